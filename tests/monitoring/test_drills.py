@@ -320,6 +320,7 @@ def test_backups_fail(tmp_path, monkeypatch):
 @pytest.mark.parametrize("is_continuous", [False, True])
 def test_backups_share_a_small_disk(is_continuous, tmp_path, monkeypatch):
     monkeypatch.setattr("vard_http.backup.background._room.NEGLIGIBLE_BYTES", 0)
+    monkeypatch.setattr("vard_http.backup.background._room.GRACE_SECONDS", 0)
     place = tmp_path / "backups"
     small = shutil.disk_usage(tmp_path)._replace(free=100 << 20)
     settings = {"backup_interval": "1s", "backup_continuous": is_continuous}

@@ -135,6 +135,7 @@ class ScheduledBackups:
         """Writes a backup and deletes old ones, if that is due. A failure is logged and counted."""
         try:
             await self._find_newest()
+            written_bytes = 0
             if not self._seconds_until_due():
                 # On a full disk, a lower --backup-keep must take effect before the next backup.
                 with contextlib.suppress(OSError):
@@ -142,8 +143,9 @@ class ScheduledBackups:
                 await self._room.make()
                 self._newest = newest = await self._write()
                 log.info("backup written", path=self._place.path(newest.name), bytes=newest.size)
+                written_bytes = newest.size
             await self._rotate()
-            await self._room.make()
+            await self._room.make(written_bytes)
         except Exception as error:
             self._status.record_failure("backup", error)
         else:

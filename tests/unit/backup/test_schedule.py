@@ -236,6 +236,35 @@ async def test_backups_give_way_except_for_the_newest_good_one(
     assert (files(tmp_path), metric(backups, "limited_to").value) == ([good], 1)
 
 
+@pytest.mark.parametrize(
+    ("missing_by_minute", "kept"),
+    [
+        ({0: 50 << 20, 4: 50 << 20}, 5),
+        ({0: 50 << 20, 4: 0, 6: 50 << 20}, 5),
+        ({0: 50 << 20, 6: 50 << 20}, 1),
+        ({0: 1, 6: 50 << 20}, 4),
+        ({0: 90 << 20}, 1),
+        ({60: 1}, 5),
+    ],
+    ids=["brief", "twice", "lasting", "partly lasting", "writes in danger", "a sixth backup"],
+)
+async def test_a_shortage_deletes_backups_if_it_lasts_or_endangers_writes(
+    start, replica, tmp_path, missing_by_minute, kept
+):
+    replica.clock.monotonic = lambda: time.monotonic() + replica.clock.seconds
+    backups = start(keep=9)
+    for hours in range(5):
+        await back_up_at(hours, backups, replica)
+    room = 4 * ((32 << 20) + replica.machine.snapshot_bytes)
+    for minute, missing in missing_by_minute.items():
+        with (
+            mock.patch.object(_room, "NEGLIGIBLE_BYTES", 0),
+            mock.patch.object(shutil, "disk_usage", return_value=mock.Mock(free=room - missing)),
+        ):
+            await back_up_at(4 + minute / 60, backups, replica)
+    assert len(files(tmp_path)) == kept
+
+
 async def test_the_files_of_a_rollback_are_the_members_own(start, replica, tmp_path):
     await start().back_up_if_due()
     old = BackupDirectory(

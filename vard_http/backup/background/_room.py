@@ -18,7 +18,9 @@ from vard_http.util.logger import Logger
 log = Logger("backup")
 
 CHECK_INTERVAL_SECONDS: Final = 1.0
-"""Clients cannot use up the room in this time."""
+
+GRACE_SECONDS: Final = 300.0
+"""A shorter shortage, as from a trial restore, deletes backups only if writes are about to fail."""
 
 _REST_FACTOR: Final = 50
 """On a disk that stays tight, each check lists the files, of which a day can leave 40,000."""
@@ -31,6 +33,11 @@ NEGLIGIBLE_BYTES: Final = RESERVE_BYTES // 4
 """Deleting the last backups of this total size would cost their history, and gain nothing."""
 
 
+def min_free_bytes(replica: ServerReplica) -> int:
+    """With less on its disk, the member is close to rejecting writes."""
+    return 2 * RESERVE_BYTES + replica.machine.snapshot_bytes
+
+
 def bytes_to_delete(missing_bytes: int, stored_bytes: int) -> int:
     return min(missing_bytes, stored_bytes - NEGLIGIBLE_BYTES)
 
@@ -39,6 +46,22 @@ class Freed(NamedTuple):
     deleted: int
     kept: int
     kept_bytes: int
+
+
+class _Shortage:
+    def __init__(self) -> None:
+        self._since = 0.0
+        self._least_bytes = 0
+
+    def observe(self, missing_bytes: int, now: float) -> int:
+        """Returns, once, how many bytes have been missing throughout a grace period."""
+        if self._least_bytes <= 0:
+            self._since, self._least_bytes = now, missing_bytes
+        self._least_bytes = min(self._least_bytes, missing_bytes)
+        if now - self._since < GRACE_SECONDS:
+            return 0
+        lasting, self._least_bytes = self._least_bytes, 0
+        return lasting
 
 
 class Room:
@@ -57,6 +80,7 @@ class Room:
         self._keep = keep
         self._free = free
         self._lock = asyncio.Lock()
+        self._shortage = _Shortage()
 
     async def run(self) -> None:
         busy_seconds = 0.0
@@ -67,21 +91,24 @@ class Room:
             await self.make()
             busy_seconds = self._replica.clock.monotonic() - started
 
-    async def make(self) -> None:
-        """Deletes backups until the store has its room."""
+    async def make(self, written_bytes: int = 0) -> None:
+        """Deletes backups for the store's room. What a new backup took of it is freed at once."""
         # The backup itself reports a directory that fails.
         with suppress(OSError):
             async with self._lock:
-                self._status.limited_to = await self._make()
+                self._status.limited_to = await self._make(written_bytes)
 
-    async def _make(self) -> int:
+    async def _make(self, written_bytes: int) -> int:
         """Returns how many backups are kept if the disk limits that, and otherwise 0."""
         size = self._replica.machine.snapshot_bytes
         free_bytes = shutil.disk_usage(self._replica.settings.data_dir).free
         missing = _ROOM_FACTOR * (RESERVE_BYTES + size) - free_bytes
+        lasting = self._shortage.observe(missing, self._replica.clock.monotonic())
         if missing + size <= 0 or not await threads.in_thread(self._shares_disk):
             return 0
-        deleted, kept, kept_bytes = await threads.in_thread(self._free, missing)
+        urgent = min_free_bytes(self._replica) - free_bytes
+        due = max(urgent, lasting, min(missing, written_bytes))
+        deleted, kept, kept_bytes = await threads.in_thread(self._free, due)
         if deleted:
             log.warning("deleted backups early, to leave the store room", count=deleted, kept=kept)
         # A deletion stops below the negligible size, by up to one backup.

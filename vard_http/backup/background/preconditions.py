@@ -4,18 +4,17 @@ import errno
 import shutil
 from pathlib import Path
 
+from vard_http.backup.background._room import min_free_bytes
 from vard_http.backup.errors import TransferError
 from vard_http.backup.history_tag import tag_of
 from vard_http.pb.messages import AlarmType
 from vard_http.replica import ServerReplica
-from vard_http.replica.disk.quota import RESERVE_BYTES
 
 
 def require_space(replica: ServerReplica, directory: Path, size: int) -> None:
     """Raises OSError if `size` more bytes would bring the member close to rejecting writes."""
-    reserve = 2 * RESERVE_BYTES + replica.machine.snapshot_bytes
     is_shared = directory.stat().st_dev == Path(replica.settings.data_dir).stat().st_dev
-    if is_shared and shutil.disk_usage(directory).free - size < reserve:
+    if is_shared and shutil.disk_usage(directory).free - size < min_free_bytes(replica):
         raise OSError(errno.ENOSPC, "the member needs the space that is left on the disk")
 
 

@@ -99,17 +99,15 @@ class Shipper:
         self._next_full_attempt = 0.0
         self._unlisted_pause = SHIP_INTERVAL_SECONDS
         self._pruned_for: Piece | None = None
+        self._room = Room(replica, destination.place, status, schedule.keep, self._free)
 
     async def run(self) -> None:
         """Runs until cancelled. A failure is recorded, and its step is repeated."""
         while not await self._attempt("continuous backup", self._resume):
             self._audit.result = None
             await asyncio.sleep(SHIP_INTERVAL_SECONDS)
-        room = Room(
-            self._replica, self._destination.place, self._status, self._schedule.keep, self._free
-        )
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(room.run())
+            tasks.create_task(self._room.run())
             tasks.create_task(self._ship_forever())
             tasks.create_task(self._repeat("backup", self._back_up_if_due))
             tasks.create_task(self._audit_forever())
@@ -380,6 +378,7 @@ class Shipper:
                 self._files.prune, keep, interval_ns, self._audit.is_intact, self._audit.is_damaged
             )
             self._pruned_for = full
+            await self._room.make(full.size)
 
     def _free(self, size: int) -> Freed:
         return self._files.free(size, partial(self._audit.is_intact, thorough=True))
