@@ -213,6 +213,33 @@ def test_a_snapshot_that_pauses_the_sweep_stops_no_other_prefix():
     simulate(scenario, "size=1", memory_limit_bytes=500_000)
 
 
+def test_small_writes_do_not_wait_for_the_rows_that_a_snapshot_has_held():
+    async def scenario(world):
+        for number in range(100):
+            assert await put(world, b"/a/%d" % number, 1)
+        with world.site.any_host().replica.v3.pause_sweeping():
+            for _ in range(200):
+                assert await put(world, b"/a/0", 1)
+            await asyncio.sleep(2)
+        with mock.patch.object(ObsoleteRows, "take_droppable", return_value=([], False)):
+            await asyncio.sleep(1)
+            assert await put(world, b"/a/0", 1)
+            assert await put(world, b"/other/key", 1)
+            await world.site.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600))
+        await asyncio.sleep(2)
+
+        # Once those rows are gone, a smaller backlog counts again.
+        with mock.patch.object(ObsoleteRows, "take_droppable", return_value=([], False)):
+            await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/a/", b"/a0"))
+            await asyncio.sleep(2)
+            refill = asyncio.create_task(fill(world, b"/b/%d", 1, clients=10))
+            await asyncio.sleep(3)
+            assert await level(world, "memory") < 0.5
+        await refill
+
+    simulate(scenario, "size=1", memory_limit_bytes=500_000)
+
+
 def test_a_stalled_read_is_aborted_before_it_holds_all_memory():
     async def scenario(world):
         reader = world.site.any_host().replica.mvcc.revisions.readers.open(1)

@@ -25,14 +25,14 @@ from vard_http.v3.backend._recovery.policy import (
 )
 
 
-def usage_of(store: MvccStore, resource: Resource, capacity: int) -> Usage:
+def usage_of(store: MvccStore, resource: Resource, capacity: int, deferred: int) -> Usage:
     obsolete = store.revisions.obsolete
     if resource is Resource.QUOTA:
         return Usage(capacity, store.size - obsolete.readable_bytes, obsolete.readable_bytes)
     keys, key_bytes = store.revisions.live_keys
     live = keys * KEY_MEMORY_BYTES + key_bytes + len(store.leases) * LEASE_MEMORY_BYTES
     old = obsolete.readable_count * ROW_MEMORY_BYTES
-    return Usage(capacity, live, old, obsolete.unswept_memory_bytes)
+    return Usage(capacity, live, old, obsolete.unswept_memory_bytes, deferred)
 
 
 def live_sizes(items: list[Item], resource: Resource) -> list[int]:

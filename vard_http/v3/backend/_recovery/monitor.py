@@ -57,6 +57,7 @@ class ResourceMonitor:
         self.resource = resource
         self._replica = replica
         self._capacity = capacity
+        self._deferred = 0
         self._adopted: MvccStore | None = None
         self.filling: dict[bytes, str] = {}
         """Maps each prefix that fills the resource to the client of its newest sampled key."""
@@ -75,7 +76,7 @@ class ResourceMonitor:
             self._sampling.cancel()
 
     def usage(self) -> Usage:
-        return usage_of(self._replica.mvcc, self.resource, self._capacity)
+        return usage_of(self._replica.mvcc, self.resource, self._capacity, self._deferred)
 
     @property
     def is_current(self) -> bool:
@@ -94,9 +95,16 @@ class ResourceMonitor:
             # Until the member has published itself, it may still be replaying its log.
             self._adopted = replica.mvcc if replica.published.done() else None
 
+    def _update_deferred(self) -> None:
+        """It only falls while the sweep runs, so that writes which outrun the sweep still wait."""
+        unswept = self.usage().unswept
+        if self._replica.v3.is_sweep_blocked or unswept < self._deferred:
+            self._deferred = unswept
+
     def tick(self) -> None:
         if self.resource is Resource.MEMORY:
             self._adopt_keys()
+            self._update_deferred()
         now = self._replica.clock.monotonic()
         level = self.usage().level
         self._levels.append((now, level))

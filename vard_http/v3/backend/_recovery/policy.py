@@ -84,6 +84,8 @@ class Usage(NamedTuple):
     old: int
     unswept: int = 0
     """Compacted rows take memory until the sweep reaches them, which writes can outrun."""
+    deferred: int = 0
+    """This much of `unswept` is left from a time when the sweep was blocked."""
 
     @property
     def level(self) -> float:
@@ -174,6 +176,9 @@ def decide(
     spare_live = demand.max_level * usage.capacity - usage.live - demand.growth
     if demand.growth and spare_live < 0:
         return Verdict.REJECT
+    if usage.deferred and demand.added <= _FEW_KEYS_BYTES and demand.max_level >= FULL_LEVEL:
+        # Catching up after a long snapshot can take longer than the request timeout.
+        usage = usage._replace(unswept=max(0, usage.unswept - usage.deferred))
     max_backlog = _max_backlog(usage, demand, can_sweep=can_sweep)
     if usage.backlog > max_backlog:
         return Verdict.AWAIT_SWEEP
