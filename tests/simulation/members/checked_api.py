@@ -1,14 +1,16 @@
 """An Api whose every v3 response goes to the oracle."""
 
+import asyncio
 import json
 
 import msgspec
 
+from tests.simulation.durability import require
 from tests.simulation.members.api import Api, Failed
 from tests.simulation.members.oracle import plain
 from tests.simulation.members.oracle.v3_responses import V3Call
 from vard_http.pb import messages as pb
-from vard_http.pb.administration import LeaderResponse
+from vard_http.pb.administration import LeaderRequest, LeaderResponse
 
 
 class CheckedApi(Api):
@@ -51,19 +53,37 @@ class CheckedApi(Api):
 
         await self._checked(host, request, token, send)
 
-    async def observe(self, host, request):
-        """Its first response is that of Leader."""
+    async def keep_alive(self, host, requests, user, pause_seconds):
+        """Sends all on one stream, which must respond to each in order."""
+        token = host.site.tokens.get(user)
+        checks = [V3Call(self._world.v3, host, each, token) for each in requests]
+        async with self.stream(
+            host, "Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, token
+        ) as call:
+            for request in requests:
+                await call.send(request)
+                await asyncio.sleep(pause_seconds)
+            call.finish_sending()
+            async for response in call:
+                checks.pop(0).responded(plain.from_message(response))
+        require(not checks, "output_correct", "keepalives have no response")
+
+    async def observe(self, host, proclamation):
+        """An observer that has got the leader's value also gets its next one."""
         token = host.site.tokens.get("root")
-
-        async def send():
-            method = "v3electionpb.Election/Observe"
-            async with self.stream(host, method, LeaderResponse, token) as call:
-                await call.send(request, last=True)
-                if response := await call.receive():
-                    return response
-            raise Failed("the stream has ended", is_rejection=True)
-
-        await self._checked(host, request, token, send)
+        leader = proclamation.leader
+        await self.call(host, "v3electionpb.Election/Leader", LeaderRequest(leader.name))
+        async with self.stream(
+            host, "v3electionpb.Election/Observe", LeaderResponse, token
+        ) as call:
+            await call.send(LeaderRequest(leader.name), last=True)
+            await asyncio.sleep(0.05)
+            first = call.has_response and await call.receive()
+            await self.call(host, "v3electionpb.Election/Proclaim", proclamation)
+            is_observing = first and plain.key_value(first.kv).key == leader.key
+            if is_observing and (response := await call.receive()):
+                kv = plain.key_value(response.kv)
+                require(kv.value == proclamation.value, "watch_complete", kv)
 
     async def _checked(self, host, request, token, send, convert=plain.from_message):
         if host.replica is None:

@@ -17,6 +17,8 @@ WORKLOADS = (
     v3.leases,
     v3.lease_holders,
     v3.locks,
+    v3.keepalive_streams,
+    accounts.administration,
     v3.compactions,
     v3.range_streams,
     v2.v2_keys,
@@ -39,6 +41,7 @@ NUMBERS = {
     "continuous": (0, 1, 1, 1),
     "duration_percent": (100,),
     "early_faults": (0, 0, 0, 0, 1),  # before the cluster has formed
+    "final_takeover": (0, 1, 1),
     "calm": (0,),
     "mixed_releases": (0,),
     "old_reports": (0, 1, 1),  # only if calm
@@ -157,7 +160,7 @@ class Choices:
             "snapshot-count": self.snapshot_count,
             "history-bytes": self.history_bytes,
             "experimental-enable-lease-checkpoint": rng.choice(("true", "true", "false")),
-            "auto-compaction-retention": rng.choice(("0", "0", "5s")),
+            "auto-compaction-retention": rng.choice(("0s", "0s", "2s")),
             "history-retention": rng.choice(("1h", "1h", "5s")),
             "claim-version": rng.choice(("3.4.23", "3.5.30")),
             "corrupt-check-time": rng.choice(("0s", "5s")),

@@ -5,39 +5,35 @@ cluster has never had fails the run.
 """
 
 import asyncio
-import tempfile
 from contextlib import contextmanager
-from pathlib import Path
 
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
+from tests.simulation.members.commands import new_path, run_command
 from tests.simulation.members.oracle.steps import Interval, Step
 from tests.simulation.model import v3
 from tests.simulation.system.disk import flip_a_bit, read_image, write_image
-from vard_http.backup.archive import read_backup, write_archive
-from vard_http.backup.bump import bump_revision
+from vard_http.backup.archive import read_backup
 from vard_http.backup.errors import TransferError
 from vard_http.backup.recovery.restore import read_snapshot_file
-from vard_http.backup.salvage import salvage_member
-from vard_http.backup.stopped_member import read_member
 from vard_http.pb import administration as admin
 from vard_http.storage import StorageError
 
 BUMP = 100_000
 
 
-def _scratch(world):
-    return Path(tempfile.mkdtemp(dir=world.root))
-
-
 def _read_backup(world, data):
-    path = _scratch(world) / "backup"
+    path = new_path(world)
     path.write_bytes(data)
     return read_backup(path)
 
 
-def _through_a_file(world, content):
-    return _read_backup(world, b"".join(write_archive(content.header, content.chunks())))
+def _from_image(world, image, command):
+    directory = new_path(world).parent
+    path = new_path(world)
+    write_image(directory, image)
+    run_command(command, "--data-dir", directory, path)
+    return read_backup(path)
 
 
 async def online_backup(world, host, rng):
@@ -45,21 +41,17 @@ async def online_backup(world, host, rng):
 
 
 async def offline_backup(world, host, rng):
-    directory = _scratch(world)
-    write_image(directory, read_image(host.directory))
-    return _through_a_file(world, read_member(directory, scratch=world.root))
+    return _from_image(world, read_image(host.directory), "backup")
 
 
 async def salvage(world, host, rng):
-    directory = _scratch(world)
-    write_image(directory, read_image(host.directory))
-    return _through_a_file(world, salvage_member(directory, world.root, allow_gaps=False))
+    return _from_image(world, read_image(host.directory), "salvage")
 
 
 async def etcd_snapshot(world, host, rng):
     """It has no v2 keys, and its log starts anew."""
     interval = Interval(world.v3, host)
-    path = _scratch(world) / "snapshot"
+    path = new_path(world)
     blobs = []
     token = host.site.tokens.get("root")
     async with world.api.stream(
@@ -97,20 +89,16 @@ async def damaged_directory(world, host, rng):
     image = read_image(host.directory)
     name = rng.choice(sorted(each for each in image if each.name in ("vard.db", "vard.db-wal")))
     image[name] = flip_a_bit(image[name], rng)
-    directory = _scratch(world)
-    write_image(directory, image)
     with _may_notice_damage(world):
-        if rng.random() < 0.5:
-            return read_member(directory, scratch=world.root)
-        return _through_a_file(world, salvage_member(directory, world.root, allow_gaps=False))
+        return _from_image(world, image, rng.choice(("backup", "salvage")))
 
 
-def bumped(world, content):
-    raised = bump_revision(content, BUMP)
+def bump_arguments(world, content):
+    """Also tells the oracle of the state that they lead to. An unused store gets the index 1."""
     for step in world.v3.at(content.v3_index):
         state = v3.bumped(step.state, step.state.latest.number + BUMP)
-        world.v3.add(raised.v3_index, Step(state, step))
-    return raised
+        world.v3.add(content.v3_index or 1, Step(state, step))
+    return "--bump-revision", BUMP, "--mark-compacted"
 
 
 COMPLETE = (online_backup, offline_backup, salvage)

@@ -9,6 +9,9 @@ from tests.simulation.members import copies
 from tests.simulation.members.api import Failed
 from tests.simulation.members.clients.driver import rarely
 from tests.simulation.members.clients.v3 import read_everything
+from tests.simulation.members.commands import save
+from tests.simulation.members.oracle.steps import Interval
+from tests.simulation.members.oracle.stores import summarize_state
 from tests.simulation.members.site import Site
 from tests.simulation.system.clock import SECOND
 from tests.simulation.system.disk import flip_a_bit
@@ -35,15 +38,19 @@ CLOCK_ERROR_SECONDS = 0.1
 async def copy_drill(world, host, rng):
     content = await check_copy(world, host, rng.choice(copies.ALL), rng)
     if rng.random() < 0.3:
-        await _start_from(world, rng.choice((content, copies.bumped(world, content))), "127.0.4")
+        bump = rng.choice(((), copies.bump_arguments(world, content)))
+        revision = content.revision + (copies.BUMP if bump else 0)
+        await _start_from(world, "127.0.4", revision, save(world, content), *bump)
 
 
 async def check_copy(world, host, make, rng):
-    applied = [order.step_of(host.replica) for order in world.orders]
+    intervals = [Interval(order, host) for order in world.orders]
     content = await make(world, host, rng)
     steps = _check_content(world, content)
     if make in copies.COMPLETE:
-        _require_all(steps, applied)
+        _require_all(
+            steps, [each.first if make is copies.online_backup else each.own for each in intervals]
+        )
     return content
 
 
@@ -73,15 +80,27 @@ async def restore_drill(world, host, rng):
     promised_at = asked_at - float(age[1]) * SECOND - _clock_error(world)
     promised = [order.latest_at(branch, promised_at) for order in world.orders]
     _, restored = steps = _check_content(world, content)
-    # The age is 0 again if changes cancel out, such as an alarm and its end.
+    # The age is 0 again if changes cancel out, such as an alarm and its end. Logins do not count.
     later = world.v3.latest(branch).since(promised[1] or restored)
-    if any(step.state == restored.state for step in later):
+    if any(summarize_state(step.state) == summarize_state(restored.state) for step in later):
         promised[1] = None
     _require_all(steps, promised)
     rng.choice((_restore_revision, _restore_time, _restore_damaged))(world, choice, branch, rng)
     if rng.random() < 0.15:
-        await _start_from(world, content, "127.0.3")
+        await _start_from(world, "127.0.3", content.revision, save(world, content))
     world.count("backup restored")
+
+
+async def check_final_backup(world):
+    """Raises Failed until a continuous backup has caught up."""
+    choices = world.choices
+    if world.has_clock_jumps or not choices.continuous:
+        return
+    host = world.site.any_host()
+    metrics = await world.api.request(host, "GET", "/metrics")
+    if not re.search(rb"(?m)^vard_backup_age_seconds [0-2](\.|$)", metrics) or not host.is_serving:
+        raise Failed("the backup is behind")
+    await restore_drill(world, host, world.system.stream("last drill"))
 
 
 def _clock_error(world):
@@ -158,6 +177,8 @@ def _restore_damaged(world, cluster, branch, rng):
     path = rng.choice(sorted(each for each in directory.rglob("[!.]*") if each.is_file()))
     if rng.random() < 0.5:
         path.write_bytes(flip_a_bit(path.read_bytes(), rng))
+        reports = inspect_place(_source(directory), "")
+        require(any(each.problems for each in reports), "damage_is_noticed", path.name)
     else:
         path.unlink()
     try:
@@ -184,15 +205,14 @@ def _require_all(steps, promised):
             require(False, "backups_are_complete", f"it lacks {lacking}")
 
 
-async def _start_from(world, content, subnet):
+async def _start_from(world, subnet, revision, *source):
     drill = Site(world, "d", subnet, 1, {})
     (spare,) = drill.hosts
-    drill.restore(spare, content)
+    drill.restore(spare, *source)
     spare.start()
     try:
         await drill.until_serving()
-        require(spare.replica.mvcc.revisions.revision == content.revision, "restores_are_exact", "")
-        require(spare.replica.machine.store.index > content.store.index, "restores_are_exact", "v2")
+        require(spare.replica.mvcc.revisions.revision == revision, "restores_are_exact", revision)
         try:
             await read_everything(world, spare)
         except Failed:

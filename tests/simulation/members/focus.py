@@ -29,8 +29,8 @@ _BUSY = {
 _QUIET = {"request_ms": (60, 120), "burst": (2, 4)}
 
 _V3 = Focus(
-    _ALONE | _BUSY | {"size": (1,), "fault_ms": (700,)},
-    "v3_keys v3_watches leases kill power_cut terminate",
+    _ALONE | _BUSY | {"size": (1,), "fault_ms": (700,), "budget_percent": (10, 30, 60, 90)},
+    "v3_keys v3_watches leases compactions kill power_cut terminate",
     client_shares=(0.3, 0.6),
     fault_shares=(0, 0.1),
 )
@@ -41,11 +41,11 @@ _V2 = _V3._replace(
 )
 _PERMISSIONS = Focus(
     _ALONE | _BUSY | {"size": (1, 3), "routine_ms": (300,)},
-    "accounts v3_keys v3_watches leases maintenance kill",
+    "accounts v3_keys v3_watches leases maintenance administration kill",
 )
 _LEASES = Focus(
     _ALONE | {"size": (3,), "fault_ms": (2000,), "burst": (4, 8), "routine_ms": (1000,)},
-    "leases lease_holders locks pause_leader isolate_leader hang_leader_disk move_leader",
+    "leases lease_holders keepalive_streams locks pause_leader isolate_leader hang_leader_disk move_leader",
 )
 _SNAPSHOTS = Focus(
     _ALONE

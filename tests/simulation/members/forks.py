@@ -7,6 +7,8 @@ import shutil
 from tests.simulation.durability import require
 from tests.simulation.members import copies
 from tests.simulation.members.api import Failed
+from tests.simulation.members.commands import save
+from tests.simulation.members.host import REMOVED
 from tests.simulation.members.oracle.stores import summarize_state, summarize_store
 from tests.simulation.members.takeover import ask
 from tests.simulation.model.state import EMPTY
@@ -64,6 +66,7 @@ async def force_new_cluster(operator, site, rng):
             host.start()
             while host is not survivor and not host.advice:  # noqa: ASYNC110
                 await asyncio.sleep(0.2)
+            require(host.advice != REMOVED, "intact_data_is_kept", f"{host.name} is to be deleted")
 
 
 async def restore(operator, site, rng):
@@ -84,8 +87,9 @@ def _restore_all(operator, site, content, inherited, hosts):
     site.stop()
     site.configure("existing")
     operator.begin_history(inherited)
+    path = save(operator.world, content)
     for host in hosts:
-        site.restore(host, content)
+        site.restore(host, path)
     site.start()
 
 

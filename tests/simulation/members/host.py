@@ -130,6 +130,7 @@ class Host(Machine):
             self.process.pause(self.world.choices.slice_ms * SECOND // 1000)
             self.world.count("entry applied in slices")
             self.world.moments.reach(self, "a slice")
+            self.world.read_between_slices(self)
             if replica.applied < replica.raft.state.log.configuration_index <= replica.commit_index:
                 self.world.count("change behind a sliced entry")
 

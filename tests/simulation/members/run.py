@@ -28,8 +28,8 @@ NAME = "members"
 SECONDS_PER_STEP = 0.01
 """The default of 1,000 steps is long enough for several repairs."""
 
-EVENTS_PER_STEP = 3000
-"""A run with more has a member that spins. Most need under a fiftieth of that."""
+EVENTS_PER_STEP = 800
+"""A run with more has a member that spins. Most need under a tenth of that."""
 
 TRACE_LINES = 150
 

@@ -4,8 +4,8 @@ import asyncio
 from itertools import count
 
 from tests.simulation.members.api import Failed
+from tests.simulation.members.commands import run_command
 from tests.simulation.members.host import Host
-from vard_http.backup.new_cluster import make_data_directory, plan_cluster
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
@@ -48,10 +48,11 @@ class Site:
         for host in self.hosts:
             host.flags |= {"initial-cluster": self.initial_cluster, "initial-cluster-state": state}
 
-    def restore(self, host, content):
+    def restore(self, host, *source):
+        """`source` has the arguments of `vard-http restore` that choose a state."""
         host.set_disk({})
-        plan = plan_cluster(host.name, self.initial_cluster, "", content)
-        make_data_directory(host.directory, plan, content)
+        cluster = ("--name", host.name, "--initial-cluster", self.initial_cluster)
+        run_command("restore", *source, "--data-dir", host.directory, *cluster)
 
     def start(self):
         for host in self.hosts:

@@ -19,27 +19,27 @@ async def ask(world, standby, action, **options):
     return json.loads(await world.api.request(standby.any_host(), "POST", "/vard/standby", query))
 
 
-async def take_over(world, rng):
-    """May abort, or give up at any step. Once the source is stopped, it stays so."""
+async def take_over(world, rng, *, is_careful=False):
+    """Unless careful, it may abort or give up at any step. A stopped source stays so."""
     source = world.site
     standby = world.standby
     for action in rng.choice(((), ("check", "prepare"))):
         await ask(world, standby, action)
     world.fenced_at = world.v3.source
-    wait_seconds = rng.choice((0, 0, 0, 1))
+    wait_seconds = 0 if is_careful else rng.choice((0, 0, 0, 1))
     state = (await ask(world, standby, "fence", wait_seconds=wait_seconds))["state"]
     if wait_seconds:
         raise Failed("vardctl has died, and the deadline has to end the fence")
-    while state == "fencing" and rng.random() < 0.97:
+    while state == "fencing" and (is_careful or rng.random() < 0.97):
         await asyncio.sleep(0.1)
         state = (await ask(world, standby, "progress"))["state"]
     await asyncio.sleep(rng.choice((0, 0.4)))
-    if state != "drained" or rng.random() < 0.3:
+    if state != "drained" or (not is_careful and rng.random() < 0.3):
         await ask(world, standby, "abort")
         world.count("takeover aborted")
         return
     world.is_forcing_standby = False
-    if rng.random() < 0.7 and not world.choices.faults:  # A fault could stop the last member.
+    if is_careful or not world.choices.faults:  # A fault could stop the last member.
         await _finish_too_early(world, rng)
     _retire(source)
     while state == "drained":

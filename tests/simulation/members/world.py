@@ -8,10 +8,10 @@ from tests.simulation.members.api import PASSWORD, TIMEOUT_SECONDS, Api, Failed
 from tests.simulation.members.backups import Bucket
 from tests.simulation.members.checked_api import CheckedApi
 from tests.simulation.members.clients.driver import Clients
-from tests.simulation.members.clients.v3 import read_everything
+from tests.simulation.members.clients.v3 import read_everything, stale_reads
 from tests.simulation.members.clients.workloads import probes
 from tests.simulation.members.copies import offline_backup
-from tests.simulation.members.drills import check_copy
+from tests.simulation.members.drills import check_copy, check_final_backup
 from tests.simulation.members.invariants import Invariants
 from tests.simulation.members.ledger import Ledger
 from tests.simulation.members.moments import Moments
@@ -22,7 +22,7 @@ from tests.simulation.members.oracle.v2_order import V2Order
 from tests.simulation.members.oracle.v3_order import V3Order
 from tests.simulation.members.remedies import apply_remedies
 from tests.simulation.members.site import Site
-from tests.simulation.members.takeover import check_standby
+from tests.simulation.members.takeover import check_standby, take_over
 from tests.simulation.model.state import NO_END
 from tests.simulation.system.process import EPOCH
 from vard_http.pb import messages as pb
@@ -107,6 +107,11 @@ class World:
     def end_monitoring(self):
         self.monitor.is_active = False
 
+    def read_between_slices(self, host):
+        """A random read would rarely arrive while a write is half applied."""
+        if self.orders and host.is_serving and not host.is_copy and host.site is self.site:
+            self._clients.start_now(stale_reads, host)
+
     def count(self, event):
         self.system.counts[event] += 1
 
@@ -158,12 +163,12 @@ class World:
         self.is_calm = True
         Clients(self, [probes], pause_seconds=0.7).start()
 
-    def spawn(self, job):
+    def spawn(self, job, loop=None):
         def check(task):
             if not task.cancelled() and task.exception():
                 self.system.fail(task.exception())
 
-        task = asyncio.create_task(job)
+        task = (loop or asyncio).create_task(job)
         task.add_done_callback(check)
         return task
 
@@ -214,6 +219,12 @@ class World:
                 await self._clients.finish()
                 await self._free_space()
                 await self._until_expired()
+                if self.standby and self.choices.final_takeover:
+                    self.is_calm = False
+                    await take_over(self, self.system.stream("last takeover"), is_careful=True)
+                    continue
+                if self.choices.backup_minutes and self.site is self.source:
+                    await check_final_backup(self)
                 return await self._check_site(self.site)
             except Failed as error:
                 self.system.trace("all", f"not recovered yet: {error}")

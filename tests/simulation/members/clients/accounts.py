@@ -1,9 +1,14 @@
 """Changes users and roles while the other clients act as those users."""
 
+import asyncio
+
+from tests.simulation.durability import require
 from tests.simulation.members.api import PASSWORD
 from tests.simulation.members.clients.driver import bursts
+from tests.simulation.members.oracle.steps import Interval
 from tests.simulation.model.state import NO_END, kind_of
 from vard_http.pb import administration as admin
+from vard_http.pb.messages import AlarmAction, AlarmRequest, AlarmType
 
 USERS = ("ann", "bob")
 ROLES = ("red", "blue")
@@ -54,3 +59,21 @@ async def accounts(world, host, rng):
     method = kind_of(request).replace("AuthUser", "User").replace("AuthRole", "Role")
     caller = rng.choice(("root", choose_user(world, rng)))
     await world.client.call(host, f"Auth/{method}", request, user=caller)
+
+
+async def administration(world, host, rng):
+    """None of these changes anything, and each needs the role root."""
+    method, request = rng.choice(
+        (
+            ("Maintenance/Hash", admin.HashRequest()),
+            ("Maintenance/Defragment", admin.DefragmentRequest()),
+            ("Maintenance/Alarm", AlarmRequest(AlarmAction.DEACTIVATE, 1, AlarmType.CORRUPT)),
+            ("Cluster/MemberUpdate", admin.MemberUpdateRequest(host.replica.me, [host.peer_url])),
+        )
+    )
+    interval = Interval(world.v3, host)
+    async with world.api.open(host, "GET", "/vard/backup", token="Basic Og==") as response:  # ":"
+        has_users = all(step.state.accounts.users for step in interval.steps())
+        require(response.status != 200 or not has_users, "permissions_hold", "a backup")
+    await world.api.call(host, method, request, user=rng.choice((*USERS, "")))
+    await asyncio.sleep(0.3)

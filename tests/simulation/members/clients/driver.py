@@ -27,6 +27,7 @@ class Clients:
         self._world = world
         self._pause = pause_seconds
         self._starters = []
+        self._aimed = None
         self._rounds = {workload: [] for workload in workloads}
 
     def start(self):
@@ -45,12 +46,18 @@ class Clients:
                     unfinished.append(world.spawn(self._run_round(workload, rng)))
                     unfinished[-1].add_done_callback(unfinished.remove)
 
-    async def _run_round(self, workload, rng):
+    def start_now(self, workload, host):
+        """Can be called from within a member."""
+        if self._starters and (self._aimed is None or self._aimed.done()):
+            loop = self._starters[0].get_loop()
+            self._aimed = self._world.spawn(self._run_round(workload, loop.rng, host), loop)
+
+    async def _run_round(self, workload, rng, host=None):
         world = self._world
         try:
-            host = world.site.any_host()
-            if host.replica.is_standby:
-                return  # It has yet to apply the promotion.
+            host = host or world.site.any_host()
+            if not host.is_serving or host.replica.is_standby:
+                return  # It has stopped, or has yet to apply the promotion.
             await workload(world, host, rng)
         except Failed as error:
             is_expected = error.is_rejection or not world.is_calm

@@ -38,6 +38,14 @@ async def v3_keys(world, host, rng):
         await _send(world, world.site.any_host(), requests.range(), rng)
 
 
+async def stale_reads(world, host, rng):
+    read = Requests(world, host, rng).range()
+    read.serializable = True
+    everything = pb.RangeRequest(b"bulk/", NO_END, serializable=True, keys_only=True)
+    txn = pb.TxnRequest([], [pb.RequestOp(request_range=each) for each in (read, everything)])
+    await _send(world, host, rng.choice((read, everything, txn)), rng)
+
+
 async def range_streams(world, host, rng):
     read = Requests(world, host, rng).range()
     plain = pb.RangeRequest(read.key, read.range_end, read.limit, read.revision)
@@ -87,6 +95,12 @@ async def lease_holders(world, host, rng):
             await asyncio.sleep(pause)
 
 
+async def keepalive_streams(world, host, rng):
+    requests = Requests(world, host, rng)
+    renewals = [pb.LeaseKeepAliveRequest(max(1, requests.lease_id())) for _ in range(5)]
+    await world.client.keep_alive(host, renewals, choose_user(world, rng), rng.choice((0, 0.02)))
+
+
 async def locks(world, host, rng):
     hold = rng.choice((_hold_lock, _lead))
     rivals = [hold(world.api, host, rng), hold(world.api, world.site.any_host(), rng)]
@@ -110,8 +124,7 @@ async def _lead(api, host, rng):
     lease = await api.call(host, "Lease/LeaseGrant", pb.LeaseGrantRequest(2))
     won = await call(admin.CampaignRequest(b"lock", lease.ID, b"first"))
     await asyncio.sleep(rng.choice((0, 0.1, 0.1, 3)))
-    await call(admin.ProclaimRequest(won.leader, b"second"))
-    await api.observe(host, admin.LeaderRequest(b"lock"))
+    await api.observe(host, admin.ProclaimRequest(won.leader, b"second"))
     await call(admin.LeaderRequest(b"lock"))
     await call(admin.ResignRequest(won.leader))
 

@@ -68,6 +68,9 @@ async def _watch_v3(world, host, rng):
                     await asyncio.sleep(rng.choice((0, 0, 0, 0.005, 0.1, 0.5)))
             latest = stream.state.latest
             await _wait_until(lambda: stream.has_delivered(latest), receiver)
+            while stream.lacks_progress(latest) and not receiver.done():
+                await call.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+                await asyncio.sleep(0.1)
 
 
 def _choose_request(stream, requests, rng):
@@ -151,4 +154,4 @@ async def _stream(world, host, member, target, watch):
     async with world.client.open(host, "GET", f"{target}&stream=true") as response:
         watch.seen = int(response.headers.get("x-etcd-index", 0))
         async for line in _lines(response):
-            watch.received(parse(line))
+            watch.received(parse(line), is_live=True)

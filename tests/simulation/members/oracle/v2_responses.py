@@ -89,11 +89,14 @@ class V2Watch:
     def is_due(self):
         return any(map(self._must_match, self._unseen()))
 
-    def received(self, event):
+    def received(self, event, *, is_live=False):
         if event == self._last_event and event["node"]["key"] == self._path:
             return  # A stream gets the removal of its own key twice (v2 contract 10.4).
+        # After a snapshot, a waiting watcher gets removals as the history matches them.
+        is_exact = is_live and v2.is_within(event["node"]["key"], self._path)
+        matches = self._must_match if is_exact else self._may_match
         for step in self._unseen():
-            if step.response == event and self._may_match(step):
+            if step.response == event and matches(step):
                 self.seen = step.state.index
                 self._last_event = event
                 self._world.count("watched event")

@@ -10,6 +10,7 @@ from tests.simulation.members.oracle.steps import Order, Step, running_host
 from tests.simulation.members.oracle.stores import accounts_in, summarize_state, summarize_store
 from tests.simulation.model import keys, v3
 from tests.simulation.model.state import EMPTY, NO_END, Lease, Rejected, kind_of
+from tests.simulation.system.clock import SECOND
 from tests.unit.statemachine.mvcc.outcomes import finished
 from vard_http.pb.messages import RangeRequest
 from vard_http.pb.protobuf import encode
@@ -112,8 +113,21 @@ class V3Order(Order):
         kind = kind_of(request)
         if kind == "LeaseRevoke" and user is None and (host := running_host()):
             self.lease_times.expired(host.branch, state.leases[request.ID])
+        if kind == "Compaction" and user is None and (host := running_host()):
+            self._check_retention(host, request.revision)
         if kind in v3.KV_KINDS and not keys.parts_of(request)[0].key.startswith(LOCK_PREFIX):
             self.use_up(request)
+
+    def _check_retention(self, host, revision):
+        """The leader samples its revision ten times in a period, so it can be a tenth early."""
+        choices = self.world.choices
+        if choices.quota_bytes or self.world.has_clock_jumps:
+            return
+        seconds = int(choices.flags["auto-compaction-retention"].removesuffix("s"))
+        age = 0.85 * seconds * SECOND / (1 + choices.skew)
+        then = self.latest_at(host.branch, self.world.system.scheduler.now - age)
+        is_old = then is None or revision <= then.state.latest.number
+        require(seconds and is_old, "revisions_are_retained", revision)
 
     def use_up(self, request):
         """Each sent request either takes effect once, or gets a response that denies that."""

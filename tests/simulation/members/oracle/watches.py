@@ -38,6 +38,7 @@ class WatchStream:
         self._token = token
         self._interval = Interval(order, host)
         self._creating = deque()
+        self._progress = 0
 
     @property
     def state(self):
@@ -52,11 +53,19 @@ class WatchStream:
         waits = (each.is_cancelled or each.due(latest) for each in self.watchers.values())
         return not (self._creating or any(waits))
 
+    def lacks_progress(self, latest):
+        """Kubernetes repeats its request until it has a response."""
+        has_begun = all(
+            each.request.start_revision <= latest.number for each in self.watchers.values()
+        )
+        return self.watchers and has_begun and self._progress < latest.number
+
     def received(self, response):
         if response.created:
             self._created(response)
             return
         if response.watch_id == _ALL_WATCHERS:
+            self._progress = response.header.revision
             for watcher in self.watchers.values():
                 self._check_events(watcher, [], response.header.revision)
             return
@@ -69,6 +78,7 @@ class WatchStream:
             self._order.world.count("watch compacted" if is_compacted else "watch cancelled")
             del self.watchers[response.watch_id]
         else:
+            require(response.events or watcher.request.progress_notify, "watch_complete", response)
             watcher.fragments += [decode(pb.Event, each) for each in response.events]
             if not response.fragment:
                 events, watcher.fragments = watcher.fragments, []

@@ -16,6 +16,9 @@ from tests.verification.mutation.score.draw import compile_mutant
 
 STEPS = 1000
 MAX_RUN_SECONDS = 60
+SLOW_FACTOR = 3
+SLOW_SECONDS = 4
+"""A mutant that makes a run this much longer goes on alone, on its own budget."""
 MAX_MEMORY_BYTES = 4 << 30
 
 
@@ -52,42 +55,56 @@ class Trial:
         The group's mutants run together until a seed fails. One can hide another, which lowers the
         score. None is counted unless it fails alone.
         """
-        survivors = list(group)
-        spent = 0
+        spent = dict.fromkeys(group, 0)
+        budget = sum(self.seeds.values())
+        alone = []
         for seed, seconds in self.seeds.items():
-            for mutant, outcome in self._failing(seed, list(survivors)):
-                survivors.remove(mutant)
-                yield mutant, outcome._replace(seconds=spent + outcome.seconds)
-            spent += seconds
+            together = [each for each in spent if each not in alone]
+            groups = [together, *([each] for each in alone if each in spent)]
+            outcomes = dict(pair for each in groups for pair in self._isolate(seed, each))
+            for mutant in list(spent):
+                outcome = outcomes.get(mutant, Outcome("", seconds))
+                spent[mutant] += outcome.seconds
+                if outcome.failure:
+                    yield mutant, outcome._replace(seconds=spent.pop(mutant))
+                elif spent[mutant] > budget:
+                    del spent[mutant]
+                elif mutant in outcomes and mutant not in alone:
+                    alone.append(mutant)
 
-    def _failing(self, seed, group):
-        if not group or not (outcome := self._run(seed, group)).failure:
+    def _isolate(self, seed, group):
+        """Yields the mutants with which the seed fails or takes far longer."""
+        if not group:
+            return
+        limit = int(SLOW_FACTOR * self.seeds[seed]) + SLOW_SECONDS
+        outcome = self._run(seed, group, MAX_RUN_SECONDS if len(group) == 1 else limit)
+        if not outcome.failure and outcome.seconds < limit:
             return
         if len(group) == 1:
             yield group[0], outcome
         else:
-            yield from self._failing(seed, group[::2])
-            yield from self._failing(seed, group[1::2])
+            yield from self._isolate(seed, group[::2])
+            yield from self._isolate(seed, group[1::2])
 
-    def _run(self, seed, mutants):
+    def _run(self, seed, mutants, limit=MAX_RUN_SECONDS):
         """A run that its limits end has reported nothing, and so has found nothing."""
         context = multiprocessing.get_context("fork")
         receiver, sender = context.Pipe(duplex=False)
         scratch = tempfile.mkdtemp(dir=members.SCRATCH)
-        child = context.Process(target=self._play, args=(seed, mutants, scratch, sender))
+        child = context.Process(target=self._play, args=(seed, mutants, limit, scratch, sender))
         child.start()
         sender.close()
         try:
             return receiver.recv()
         except EOFError:
-            return Outcome("" if len(mutants) == 1 else "no result", MAX_RUN_SECONDS)
+            return Outcome("" if mutants else "no result", limit)
         finally:
             child.kill()
             child.join()
             shutil.rmtree(scratch, ignore_errors=True)
 
-    def _play(self, seed, mutants, scratch, sender):
-        resource.setrlimit(resource.RLIMIT_CPU, (MAX_RUN_SECONDS, MAX_RUN_SECONDS))
+    def _play(self, seed, mutants, limit, scratch, sender):
+        resource.setrlimit(resource.RLIMIT_CPU, (limit, limit))
         resource.setrlimit(resource.RLIMIT_AS, (MAX_MEMORY_BYTES, MAX_MEMORY_BYTES))
         members.SCRATCH = scratch
         for function, code in map(self._code.get, mutants):
