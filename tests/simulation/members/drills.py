@@ -82,7 +82,7 @@ async def restore_drill(world, host, rng):
     _, restored = steps = _check_content(world, content)
     # The age is 0 again if changes cancel out, such as an alarm and its end. Logins do not count.
     later = world.v3.latest(branch).since(promised[1] or restored)
-    if any(summarize_state(step.state) == summarize_state(restored.state) for step in later):
+    if any(_as_the_age_sees(step) == _as_the_age_sees(restored) for step in later):
         promised[1] = None
     _require_all(steps, promised)
     rng.choice((_restore_revision, _restore_time, _restore_damaged))(world, choice, branch, rng)
@@ -101,6 +101,11 @@ async def check_final_backup(world):
     if not re.search(rb"(?m)^vard_backup_age_seconds [0-2](\.|$)", metrics) or not host.is_serving:
         raise Failed("the backup is behind")
     await restore_drill(world, host, world.system.stream("last drill"))
+
+
+def _as_the_age_sees(step):
+    """It only counts the leases, which is a documented limit."""
+    return summarize_state(step.state) | {"leases": len(step.state.leases)}
 
 
 def _clock_error(world):
