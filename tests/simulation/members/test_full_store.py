@@ -265,6 +265,33 @@ def test_keys_from_before_the_memory_limit_stop_nobody():
     simulate(scenario, "size=1")
 
 
+def test_a_restart_gives_a_runaway_nothing_of_the_other_members_reserve():
+    async def scenario(world):
+        await fill(world, b"/runaway/%d", 1)
+        for number in itertools.count():
+            assert await put(world, b"/%c/key" % (ord("a") + number), 1)
+            if await level(world, "memory") > 0.905:
+                break
+        restarted = world.site.hosts[0]
+        restarted.kill()
+        await world.site.until_serving()
+        for _ in range(2):
+            await asyncio.sleep(3)
+            with contextlib.suppress(Failed):
+                for number in itertools.count():
+                    await world.api.call(
+                        restarted, "KV/Put", pb.PutRequest(b"/runaway/x%d" % number)
+                    )
+            for host in world.site.hosts:
+                await world.api.call(host, "KV/Put", pb.PutRequest(f"/{host.name}/key".encode()))
+            await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/", b"0"))
+        await fill(world, b"/runaway/%d", 1)
+        for _ in range(6):
+            assert 0.84 < await level(world, "memory") <= 0.85
+
+    simulate(scenario, memory_limit_bytes=1_000_000)
+
+
 def test_the_flag_that_the_alarm_names_ends_the_outage():
     async def scenario(world):
         while await put(world, b"hot", 100_000):

@@ -56,7 +56,7 @@ class ResourceMonitor:
     def __init__(self, replica: ServerReplica, resource: Resource, capacity: int) -> None:
         self.resource = resource
         self._replica = replica
-        self._capacity = capacity
+        self._capacity = self._configured_capacity = capacity
         self._deferred = 0
         self._adopted: MvccStore | None = None
         self.filling: dict[bytes, str] = {}
@@ -94,6 +94,8 @@ class ResourceMonitor:
             self._capacity = capacity_for_inherited(self.usage())
             # Until the member has published itself, it may still be replaying its log.
             self._adopted = replica.mvcc if replica.published.done() else None
+        if self.usage().live <= WARNING_LEVEL * self._configured_capacity:
+            self._capacity = self._configured_capacity
 
     def _update_deferred(self) -> None:
         """It only falls while the sweep runs, so that writes which outrun the sweep still wait."""

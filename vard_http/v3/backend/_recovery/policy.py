@@ -142,6 +142,10 @@ def capacity_for_inherited(usage: Usage) -> int:
     """
     if usage.level <= _INHERITED_LEVEL:
         return usage.capacity
+    if usage.level <= 1:
+        # The policy itself may have admitted these, and the other members keep their capacity.
+        # Room for the filling prefix would then come out of their reserve.
+        return int(usage.live / FILLING_LEVEL)
     return int(usage.live / WARNING_LEVEL)
 
 
