@@ -45,7 +45,8 @@ _PERMISSIONS = Focus(
 )
 _LEASES = Focus(
     _ALONE | {"size": (3,), "fault_ms": (2000,), "burst": (4, 8), "routine_ms": (1000,)},
-    "leases lease_holders keepalive_streams locks pause_leader isolate_leader hang_leader_disk move_leader",
+    "leases lease_holders keepalive_streams locks"
+    " pause_leader isolate_leader hang_leader_disk move_leader",
 )
 _SNAPSHOTS = Focus(
     _ALONE
