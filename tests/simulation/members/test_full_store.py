@@ -11,7 +11,7 @@ import pytest
 from tests.simulation.members.api import Failed
 from tests.simulation.members.drills import restore_drill
 from tests.simulation.members.run import simulated_world
-from tests.simulation.members.takeover import check_standby
+from tests.simulation.members.takeover import check_standby, take_over
 from tests.simulation.run import play
 from tests.simulation.schedule import Schedule
 from vard_http.pb import administration as admin
@@ -265,18 +265,20 @@ def test_keys_from_before_the_memory_limit_stop_nobody():
     simulate(scenario, "size=1")
 
 
-def test_a_restart_gives_a_runaway_nothing_of_the_other_members_reserve():
+@pytest.mark.parametrize("restart_level", [0.87, 0.905, 0.925])
+def test_a_restart_gives_a_runaway_nothing_of_the_other_members_reserve(restart_level):
     async def scenario(world):
         await fill(world, b"/runaway/%d", 1)
         for number in itertools.count():
-            assert await put(world, b"/%c/key" % (ord("a") + number), 1)
-            if await level(world, "memory") > 0.905:
+            assert await put(world, b"/other%d/key" % number, 1)
+            if await level(world, "memory") > restart_level:
                 break
         restarted = world.site.hosts[0]
         restarted.kill()
         await world.site.until_serving()
         for _ in range(2):
             await asyncio.sleep(3)
+            assert len({await level(world, "memory") for _ in range(10)}) == 1
             with contextlib.suppress(Failed):
                 for number in itertools.count():
                     await world.api.call(
@@ -287,9 +289,23 @@ def test_a_restart_gives_a_runaway_nothing_of_the_other_members_reserve():
             await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/", b"0"))
         await fill(world, b"/runaway/%d", 1)
         for _ in range(6):
-            assert 0.84 < await level(world, "memory") <= 0.85
+            assert 0.84 < await level(world, "memory") < 0.86  # A follower may lag by a key.
 
     simulate(scenario, memory_limit_bytes=1_000_000)
+
+
+@pytest.mark.parametrize("keys", [225, 240, 300])
+def test_a_standby_that_has_outgrown_its_memory_limit_stops_nobody_after_a_takeover(keys):
+    async def scenario(world):
+        await restart(world, **{"memory-limit-bytes": -1})
+        for number in range(keys):
+            assert await put(world, b"/data/%d" % number, 1)
+            await asyncio.sleep(0.02)
+        await take_over(world, world.system.stream("takeover"), is_careful=True)
+        assert await level(world, "memory") == pytest.approx(0.75, abs=0.02)
+        assert await put(world, b"/data/new", 1)
+
+    simulate(scenario, "size=1,standby_size=1", memory_limit_bytes=850_000)
 
 
 def test_the_flag_that_the_alarm_names_ends_the_outage():

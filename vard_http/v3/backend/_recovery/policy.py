@@ -21,8 +21,6 @@ FILLING_LEVEL: Final = 0.85
 FULL_LEVEL: Final = 0.95
 
 WARNING_LEVEL: Final = 0.75
-_INHERITED_LEVEL: Final = 0.9
-"""One prefix cannot get this far under the policy, so a restart gives it no further room."""
 
 SLIGHT_GROWTH_MARGIN: Final = 0.03
 """Slight growth may go this much further. Without any limit, many small steps would add up."""
@@ -135,18 +133,16 @@ class Demand(NamedTuple):
     max_level: float = FULL_LEVEL + SLIGHT_GROWTH_MARGIN
 
 
-def capacity_for_inherited(usage: Usage) -> int:
+def capacity_for_inherited(live: int, configured: int, *, is_standby: bool) -> int:
     """Returns the memory for keys, given keys that were written without this limit.
 
     They evidently fit, so they must not stop all clients at once. They get a warning and a reserve.
+    What the policy itself may have admitted gets no further room, which would come out of the
+    reserve of the members that have not restarted. A standby's members all adopt the same keys.
     """
-    if usage.level <= _INHERITED_LEVEL:
-        return usage.capacity
-    if usage.level <= 1:
-        # The policy itself may have admitted these, and the other members keep their capacity.
-        # Room for the filling prefix would then come out of their reserve.
-        return int(usage.live / FILLING_LEVEL)
-    return int(usage.live / WARNING_LEVEL)
+    if live <= configured and not is_standby:
+        return configured
+    return max(configured, int(live / WARNING_LEVEL))
 
 
 def demand_of(puts: Sequence[Put], resource: Resource, filling: Set[bytes] | None) -> Demand:
