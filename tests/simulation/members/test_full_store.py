@@ -294,7 +294,7 @@ def test_a_restart_gives_a_runaway_nothing_of_the_other_members_reserve(restart_
     simulate(scenario, memory_limit_bytes=1_000_000)
 
 
-@pytest.mark.parametrize("keys", [225, 240, 300])
+@pytest.mark.parametrize("keys", [280, 300])
 def test_a_standby_that_has_outgrown_its_memory_limit_stops_nobody_after_a_takeover(keys):
     async def scenario(world):
         await restart(world, **{"memory-limit-bytes": -1})

@@ -91,9 +91,7 @@ class ResourceMonitor:
         """The keys of a start, a snapshot or a standby's source have passed no check here."""
         replica = self._replica
         if replica.mvcc is not self._adopted or replica.is_standby:
-            needed = capacity_for_inherited(
-                self.usage().live, self._configured_capacity, is_standby=replica.is_standby
-            )
+            needed = capacity_for_inherited(self.usage().live, self._configured_capacity)
             self._capacity = max(self._capacity, needed)
             # Until the member has published itself, it may still be replaying its log.
             self._adopted = replica.mvcc if replica.published.done() else None

@@ -133,16 +133,16 @@ class Demand(NamedTuple):
     max_level: float = FULL_LEVEL + SLIGHT_GROWTH_MARGIN
 
 
-def capacity_for_inherited(live: int, configured: int, *, is_standby: bool) -> int:
+def capacity_for_inherited(live: int, configured: int) -> int:
     """Returns the memory for keys, given keys that were written without this limit.
 
     They evidently fit, so they must not stop all clients at once. They get a warning and a reserve.
     What the policy itself may have admitted gets no further room, which would come out of the
-    reserve of the members that have not restarted. A standby's members all adopt the same keys.
+    reserve of the members that have not restarted.
     """
-    if live <= configured and not is_standby:
+    if live <= configured:
         return configured
-    return max(configured, int(live / WARNING_LEVEL))
+    return int(live / WARNING_LEVEL)
 
 
 def demand_of(puts: Sequence[Put], resource: Resource, filling: Set[bytes] | None) -> Demand:
