@@ -129,7 +129,7 @@ REPLICATION = (
     caught(replication.truncate_always, core("lossy", "durability_order", "committed_by_quorum")),
     caught(
         replication.heartbeats_truncate,
-        core("lossy", "durability_order", "leader_completeness", "liveness"),
+        core("lossy", "durability_order", "leader_completeness", "liveness", "AssertionError"),
     ),
     caught(
         replication.replace_committed_entries,
