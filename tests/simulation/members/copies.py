@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.commands import new_path, run_command
-from tests.simulation.members.oracle.steps import Interval, Step
+from tests.simulation.members.oracle.steps import Step
 from tests.simulation.model import v3
 from tests.simulation.system.disk import flip_a_bit, read_image, write_image
 from vard_http.backup.archive import read_backup
@@ -49,8 +49,7 @@ async def salvage(world, host, rng):
 
 
 async def etcd_snapshot(world, host, rng):
-    """It has no v2 keys, and its log starts anew."""
-    interval = Interval(world.v3, host)
+    """It has no v2 keys."""
     path = new_path(world)
     blobs = []
     token = host.site.tokens.get("root")
@@ -62,10 +61,7 @@ async def etcd_snapshot(world, host, rng):
             blobs.append(each.blob)
             await asyncio.sleep(rng.uniform(0, 0.05))
     path.write_bytes(b"".join(blobs))
-    content = read_snapshot_file(path, path.parent, skip_hash_check=False)
-    for step in interval.steps(stale=True):
-        world.v3.add(content.v3_index, step)
-    return content
+    return read_snapshot_file(path, path.parent, skip_hash_check=False)
 
 
 @contextmanager

@@ -47,7 +47,9 @@ async def check_copy(world, host, make, rng):
     intervals = [Interval(order, host) for order in world.orders]
     content = await make(world, host, rng)
     steps = _check_content(world, content)
-    if make in copies.COMPLETE:
+    if make is copies.etcd_snapshot:
+        _require_all(steps, [None, intervals[1].own])
+    elif make in copies.COMPLETE:
         _require_all(
             steps, [each.first if make is copies.online_backup else each.own for each in intervals]
         )

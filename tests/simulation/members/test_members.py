@@ -5,12 +5,14 @@ import asyncio
 import pytest
 
 from tests.simulation.members import rare_states
+from tests.simulation.members.nemesis import FAULTS
 from tests.simulation.members.run import NAME
 from tests.simulation.run import SimulationFailed, play
 from vard_http.replica.requests.waiting import WaitingRequests
 
 STEPS = 1000
 SHORT_STEPS = 200
+ALL_FAULTS = "members:size=3,fault_ms=50," + ",".join(fault.__name__ for fault in FAULTS)
 SLICED_CHANGES = (
     "members:size=1,budget_percent=100,slice_ms=4,request_ms=20,action_ms=300,"
     "add_absent_learners,bulk_writes"
@@ -29,6 +31,7 @@ def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
     runs = [play(NAME, seed, STEPS) for seed in range(rare_states.BATCH_SEEDS)]
     # Few seeds choose all that puts a change of the members behind a sliced entry.
     runs += [play(SLICED_CHANGES, seed, SHORT_STEPS) for seed in range(3)]
+    runs.append(play(ALL_FAULTS, 0, STEPS))  # Most seeds have few kinds.
     assert sum(run.acknowledged for run in runs) > 4 * len(runs)
     assert rare_states.unreached(runs) == []
 
