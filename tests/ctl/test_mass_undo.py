@@ -16,7 +16,7 @@ from vard_http.client import ClientError
 from vard_http.client.v3.keys import commit, put_operation
 from vard_http.ctl.apis._recent_writes import history_query
 from vard_http.ctl.apis.v3 import _undo
-from vard_http.embed import Server
+from vard_http.embed import Cluster, Server
 from vard_http.httpapi import history_queries
 
 QUOTA_BYTES = 1_000_000
@@ -62,6 +62,14 @@ def test_a_store_that_recovers_is_restored_at_once():
     with Server(quota_backend_bytes=QUOTA_BYTES, quota_mode="recover", **SMALL_HISTORY) as server:
         keys, revision = fill_and_delete(server)
         assert vardctl(server, f"diff --v3 @{revision}").out.count("+++ /dev/null") == len(keys)
+        assert vardctl(server, f"restore --v3 --yes @{revision}").status == 0
+        assert state(server) == keys
+
+
+def test_a_batch_that_is_too_large_for_several_members_is_split():
+    with Cluster(3, quota_backend_bytes=QUOTA_BYTES, quota_mode="recover") as cluster:
+        server = cluster.members[0]
+        keys, revision = fill_and_delete(server)
         assert vardctl(server, f"restore --v3 --yes @{revision}").status == 0
         assert state(server) == keys
 

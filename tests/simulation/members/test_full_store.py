@@ -7,6 +7,7 @@ import re
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
 from tests.simulation.members.api import Failed
 from tests.simulation.members.drills import restore_drill
@@ -16,6 +17,8 @@ from tests.simulation.run import play
 from tests.simulation.schedule import Schedule
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
+from vard_http.raft import Raft
+from vard_http.raft.messages import AppendEntries
 from vard_http.statemachine.mvcc.keys.obsolete import ObsoleteRows
 
 QUOTA_BYTES = 1_000_000
@@ -148,7 +151,7 @@ def test_only_the_prefix_that_has_grown_is_stopped_until_it_is_deleted(clients):
         await fill(world, b"/second/%d", 4000, clients)
         assert await put(world, b"/third/key", 4000)
         await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/app/jobs/", b"/app/jobs0"))
-        assert await put(world, b"/app/jobs/new/log", 100_000)
+        assert await put(world, b"/app/jobs/new/log", 50_000)
 
     simulate(scenario)
 
@@ -180,6 +183,109 @@ def test_small_keys_are_stopped_by_the_memory_limit():
         assert await put(world, b"/small/0", 1)
 
     simulate(scenario, "size=1", memory_limit_bytes=3_000_000)
+
+
+@contextlib.contextmanager
+def lagging(hosts):
+    """They forward writes and hear from the leader, but get no entries, as during a snapshot."""
+    rafts = [host.replica.raft for host in hosts]
+    real_step = Raft.step
+
+    def step(raft, source, message):
+        if raft in rafts and isinstance(message, AppendEntries):
+            log = raft.state.log
+            last = {"prev_log_index": log.last_index, "prev_log_term": log.last_term}
+            if message.entries or message.prev_log_index > log.last_index:
+                message = replace(message, entries=(), **last)
+        real_step(raft, source, message)
+
+    with mock.patch.object(Raft, "step", step):
+        yield
+
+
+class Runaway:
+    """Creates keys in Txns, each of which takes `share` of the quota or of the memory for keys."""
+
+    MEMORY_LIMIT_BYTES = 4_200_000  # For 1,000 keys
+
+    def __init__(self, world, limit, share, first_number=0):
+        self._world = world
+        self._numbers = itertools.count(first_number)
+        self._puts = round(share * 1000) if limit == "memory" else 1
+        self._value = b"" if limit == "memory" else bytes(round(share * QUOTA_BYTES))
+
+    async def create(self, host):
+        keys = (b"/run/%07d" % next(self._numbers) for _ in range(self._puts))
+        puts = [pb.RequestOp(request_put=pb.PutRequest(key, self._value)) for key in keys]
+        await self._world.api.call(host, "KV/Txn", pb.TxnRequest(success=puts))
+
+    async def burst(self, hosts, count):
+        calls = (self.create(host) for _ in range(count) for host in hosts)
+        for outcome in await asyncio.gather(*calls, return_exceptions=True):
+            assert outcome is None or isinstance(outcome, Failed)
+
+    async def fill(self, host):
+        with pytest.raises(Failed, match="space exceeded"):
+            await self._create_forever(host)
+
+    async def _create_forever(self, host):
+        while True:
+            await self.create(host)
+
+
+async def check_the_reserve(world, limit):
+    await asyncio.sleep(3)
+    assert 0.5 < await level(world, limit) <= 0.9
+    for host in world.site.hosts:
+        await world.api.call(host, "KV/Put", pb.PutRequest(f"/{host.name}/key".encode()))
+        await world.api.call(host, "Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600))
+
+
+def simulate_runaway(scenario, limit, size):
+    memory = Runaway.MEMORY_LIMIT_BYTES if limit == "memory" else -1
+    # A quota that is far away must not be what holds back the Txns.
+    flags = {"quota_backend_bytes": 1 << 30} if limit == "memory" else {}
+    simulate(scenario, f"size={size}", memory_limit_bytes=memory, **flags)
+
+
+@pytest.mark.parametrize("limit", ["memory", "quota"])
+@pytest.mark.parametrize(("size", "share"), [(3, 0.004), (3, 0.12), (5, 0.003), (5, 0.05)])
+def test_members_that_lag_give_a_runaway_nothing_of_the_reserve(limit, size, share):
+    async def scenario(world):
+        (leader,) = world.site.leaders
+        followers = [host for host in world.site.hosts if host is not leader][: size // 2]
+        with lagging(followers):
+            await Runaway(world, limit, 0.01).fill(leader)
+            runaway = Runaway(world, limit, share, first_number=10_000)
+            # Each burst ends with timeouts, which must not make room for the next.
+            for _ in range(4):
+                await runaway.burst(followers, 16)
+        await check_the_reserve(world, limit)
+
+    simulate_runaway(scenario, limit, size)
+
+
+@pytest.mark.parametrize("limit", ["memory", "quota"])
+@pytest.mark.parametrize(("size", "share"), [(1, 0.095), (3, 0.02), (3, 0.12), (5, 0.08)])
+def test_writes_through_all_members_at_once_take_nothing_of_the_reserve(limit, size, share):
+    async def scenario(world):
+        await Runaway(world, limit, share).burst(world.site.hosts, round(2 / share / size))
+        await check_the_reserve(world, limit)
+
+    simulate_runaway(scenario, limit, size)
+
+
+def test_a_large_write_that_is_lost_does_not_hold_up_the_next_until_its_timeout():
+    async def scenario(world):
+        follower = next(host for host in world.site.hosts if host not in world.site.leaders)
+        with mock.patch.object(Raft, "propose", return_value=True):
+            lost = asyncio.create_task(Runaway(world, "quota", 0.1).burst([follower], 1))
+            await asyncio.sleep(1)
+        await world.api.call(follower, "KV/Put", pb.PutRequest(b"next"))
+        assert not lost.done()
+        await lost
+
+    simulate(scenario)
 
 
 def test_new_keys_wait_for_a_sweep_that_lags():

@@ -30,7 +30,7 @@ _SORT_TARGETS: Final = frozenset(map(int, pb.SortTarget))
 _INT64_RANGE: Final = range(-(1 << 63), 1 << 63)
 
 # etcd's quota charges this much for a Put, in addition to its key and value.
-_PUT_OVERHEAD_BYTES: Final = 256
+PUT_OVERHEAD_BYTES: Final = 256
 
 
 def check_range(request: pb.RangeRequest) -> None:
@@ -73,7 +73,7 @@ def check_grant(request: pb.LeaseGrantRequest) -> None:
 def added_bytes(request: object) -> int:
     """Returns etcd's estimate of how much a request grows the store, before any validation."""
     if type(request) is pb.PutRequest:
-        return _PUT_OVERHEAD_BYTES + len(request.key) + len(request.value)
+        return PUT_OVERHEAD_BYTES + len(request.key) + len(request.value)
     if type(request) is pb.TxnRequest:
         return max(_branch_added_bytes(request.success), _branch_added_bytes(request.failure))
     return LEASE_BYTES if type(request) is pb.LeaseGrantRequest else 0
@@ -83,7 +83,7 @@ def _branch_added_bytes(branch: Sequence[pb.RequestOp]) -> int:
     size = 0
     for operation in branch:
         if (put := operation.request_put) is not None:
-            size += _PUT_OVERHEAD_BYTES + len(put.key) + len(put.value)
+            size += PUT_OVERHEAD_BYTES + len(put.key) + len(put.value)
         elif operation.request_txn is not None:
             size += added_bytes(operation.request_txn)
     return size

@@ -72,8 +72,6 @@ class SpaceQuota:
         self._replica = replica
         self._proposer = proposer
         self._quota_bytes = quota_bytes
-        self._unchecked_bytes = quota_bytes
-        """While the store is well below this size, a write needs no `confirm_space`."""
         self._max_value_bytes = max_value_bytes
         self._in_flight_bytes = 0
         self._waiting: deque[_WaitingWrite] = deque()
@@ -175,7 +173,7 @@ class SpaceQuota:
 
     def _fits_in_flight(self, size: int) -> bool:
         replica = self._replica
-        remaining = min(self._unchecked_bytes - replica.mvcc.size, replica.quota.disk_room_bytes)
+        remaining = min(self._quota_bytes - replica.mvcc.size, replica.quota.disk_room_bytes)
         return (self._in_flight_bytes + size) * IN_FLIGHT_DIVISOR <= remaining
 
     def _decide_waiting(self) -> None:

@@ -16,6 +16,7 @@ from vard_http.v3.backend._recovery.policy import Demand, Put, Resource, Usage, 
 
 CAPACITY = 1_000_000
 sizes = st.integers(0, 2 * CAPACITY)
+members = st.integers(1, 7)
 
 
 @given(sizes, sizes, sizes, sizes)
@@ -25,6 +26,41 @@ def test_an_update_goes_on_after_the_compaction_that_it_causes(live, old, added,
     assert policy.decide(usage, demand, in_flight, can_compact=True) is not Verdict.REJECT
     usage = usage._replace(old=max(0, old - policy.excess(usage, added, is_leader=False)))
     assert policy.decide(usage, demand, 0, can_compact=True) is Verdict.PROPOSE
+
+
+usages = st.builds(Usage, st.just(CAPACITY), *[st.integers(0, CAPACITY)] * 3, members=members)
+
+
+@given(usages, st.integers(0, 30_000), st.floats(0, 1), st.booleans())
+def test_the_allowance_admits_only_what_the_policy_would(usage, in_flight, share, grows):
+    if (added := int(share * policy.allowance(usage, in_flight))) > 0:
+        demand = Demand(added, added * grows, policy.FILLING_LEVEL)
+        verdict = policy.decide(usage, demand, in_flight, can_compact=True, is_recent=False)
+        assert verdict is Verdict.PROPOSE
+
+
+@given(st.integers(0, 850_000), members, st.integers(1000, CAPACITY), st.booleans())
+def test_members_that_see_no_write_of_each_other_leave_a_reserve(live, members, size, is_recent):
+    usage = Usage(CAPACITY, live, 0, members=members)
+    demand = Demand(size, size, policy.FILLING_LEVEL)
+    for in_flight in itertools.count(0, size):
+        verdict = policy.decide(usage, demand, in_flight, can_compact=True, is_recent=is_recent)
+        if verdict is not Verdict.PROPOSE:
+            break
+    # A state that is not recent may stand for any other.
+    assert (live if is_recent else 850_000) + members * in_flight <= 0.9 * CAPACITY
+
+
+@given(
+    st.integers(0, CAPACITY), members, st.integers(1, 200_000), st.sampled_from([b"/a/", b"/b/"])
+)
+def test_the_last_write_of_an_assured_growth_is_not_rejected(live, members, largest, prefix):
+    usage = Usage(CAPACITY, live, 0, members=members)
+    growth = int(policy.assured_growth(usage, prefix, {b"/a/"}, largest))
+    size = min(growth, largest)
+    demand = policy.demand_of([Put(prefix + b"k", 0, size)], Resource.QUOTA, {b"/a/"})
+    usage = usage._replace(live=live + growth - size)
+    assert policy.decide(usage, demand, 0, can_compact=True) is not Verdict.REJECT
 
 
 @given(st.integers(0, 940_000), st.sampled_from([0, 1]))

@@ -8,6 +8,7 @@ from itertools import accumulate
 from typing import Final
 
 from vard_http.client import ApiError, ClientError, v3
+from vard_http.client._error_texts import ErrorText
 from vard_http.client.v3.keys import commit, compare_mod_revision, key_range, put_operation
 from vard_http.client.v3.limits import has_too_many_operations, is_too_large
 from vard_http.client.v3.messages import NOT_FOUND
@@ -76,14 +77,15 @@ def _needs(writes: Sequence[Write]) -> dict[str, int]:
     new_keys = [write.key for write in writes if write.current.value is None]
     added = sum(stored(write.key, write.value or b"") for write in writes)
     # The live data is largest at some point of the run, not necessarily at its end.
-    changes = (
+    changes = [
         stored(each.key, each.value) - stored(each.key, each.current.value) for each in writes
-    )
+    ]
     return {
         "added": added + _PUT_ESTIMATE_BYTES * min(len(writes), MAX_BATCH_WRITES),
         "growth": max(accumulate(changes, initial=0)),
         "new_keys": len(new_keys),
         "new_key_bytes": sum(map(len, new_keys)),
+        "largest": max(0, *changes),
     }
 
 
@@ -123,4 +125,7 @@ def has_lease_ended(error: ClientError) -> bool:
 
 def _is_fatal(error: ClientError) -> bool:
     is_of_one_key = isinstance(error, v3.Conflict) or has_lease_ended(error)
-    return not (is_of_one_key or is_too_large(error) or has_too_many_operations(error))
+    # With --quota-mode=recover, a smaller transaction may still fit.
+    lacks_space = ErrorText.NO_SPACE.matches(error)
+    is_of_size = lacks_space or is_too_large(error) or has_too_many_operations(error)
+    return not (is_of_one_key or is_of_size)

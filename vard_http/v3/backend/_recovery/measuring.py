@@ -14,6 +14,7 @@ from vard_http.statemachine.mvcc.keys.revisions import Revisions
 from vard_http.statemachine.mvcc.keys.stamps import revision_of, size_of, sizes_of
 from vard_http.statemachine.mvcc.lease.leases import LEASE_BYTES
 from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.statemachine.mvcc.validation import PUT_OVERHEAD_BYTES
 from vard_http.v3.backend._recovery.policy import (
     KEY_MEMORY_BYTES,
     LEASE_MEMORY_BYTES,
@@ -25,14 +26,17 @@ from vard_http.v3.backend._recovery.policy import (
 )
 
 
-def usage_of(store: MvccStore, resource: Resource, capacity: int, deferred: int) -> Usage:
+def usage_of(
+    store: MvccStore, resource: Resource, capacity: int, deferred: int, members: int
+) -> Usage:
     obsolete = store.revisions.obsolete
     if resource is Resource.QUOTA:
-        return Usage(capacity, store.size - obsolete.readable_bytes, obsolete.readable_bytes)
+        old = obsolete.readable_bytes
+        return Usage(capacity, store.size - old, old, members=members)
     keys, key_bytes = store.revisions.live_keys
     live = keys * KEY_MEMORY_BYTES + key_bytes + len(store.leases) * LEASE_MEMORY_BYTES
     old = obsolete.readable_count * ROW_MEMORY_BYTES
-    return Usage(capacity, live, old, obsolete.unswept_memory_bytes, deferred)
+    return Usage(capacity, live, old, obsolete.unswept_memory_bytes, deferred, members)
 
 
 def live_sizes(items: list[Item], resource: Resource) -> list[int]:
@@ -52,11 +56,36 @@ def lease_demand(resource: Resource) -> Demand:
     return Demand(size, size)
 
 
+def largest_write(writes: BulkWrite, resource: Resource) -> int:
+    return writes.largest if resource is Resource.QUOTA else KEY_MEMORY_BYTES
+
+
 def bulk_demand(writes: BulkWrite, resource: Resource) -> Demand:
     if resource is Resource.QUOTA:
         return Demand(writes.added, writes.growth)
     size = writes.new_keys * KEY_MEMORY_BYTES + writes.new_key_bytes
     return Demand(size, size)
+
+
+def max_added(request: object, max_value_bytes: int) -> tuple[int, int]:
+    """Returns the most that a request can add to the quota and to the memory, in any state.
+
+    Every write passes here, so one walk finds both.
+    """
+    if type(request) is pb.PutRequest:
+        key_bytes = len(request.key)
+        value_bytes = max_value_bytes if request.ignore_value else len(request.value)
+        return PUT_OVERHEAD_BYTES + key_bytes + value_bytes, KEY_MEMORY_BYTES + key_bytes
+    if type(request) is pb.LeaseGrantRequest:
+        return LEASE_BYTES, LEASE_MEMORY_BYTES
+    size = memory = 0
+    if type(request) is pb.TxnRequest:
+        for operation in (*request.success, *request.failure):
+            if (part := operation.request_put or operation.request_txn) is not None:
+                part_size, part_memory = max_added(part, max_value_bytes)
+                size += part_size
+                memory += part_memory
+    return size, memory
 
 
 def puts_of(revisions: Revisions, request: object) -> list[Put]:

@@ -76,7 +76,8 @@ class ResourceMonitor:
             self._sampling.cancel()
 
     def usage(self) -> Usage:
-        return usage_of(self._replica.mvcc, self.resource, self._capacity, self._deferred)
+        members = len(self._replica.voters) or 1  # One that has just joined knows none.
+        return usage_of(self._replica.mvcc, self.resource, self._capacity, self._deferred, members)
 
     @property
     def is_current(self) -> bool:

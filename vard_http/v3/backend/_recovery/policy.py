@@ -2,6 +2,11 @@
 
 Only live data can make a write fail, and only old revisions can make it wait. A *level* is the live
 data's share of a capacity.
+
+A member decides by its own state, which lacks the others' writes in flight and may be far behind.
+Its own writes are *in flight* until that state includes them. They must fit into its *window*, so
+all members together pass a level by at most the sum of their windows, however far they lag. A
+larger write is proposed alone, on a recent state, and only if it would fit once for each member.
 """
 
 import math
@@ -26,7 +31,17 @@ SLIGHT_GROWTH_MARGIN: Final = 0.03
 """Slight growth may go this much further. Without any limit, many small steps would add up."""
 
 STEP_LEVEL: Final = STEP / KEYS_PER_CAPACITY
-"""The reserve is given out in such steps, after each of which a new sample shows who took it."""
+"""After each such step, a new sample shows who has taken it."""
+
+_FILLING_GROWTH: Final = MIN_GROWTH / KEYS_PER_CAPACITY
+
+_WINDOWS_LEVEL: Final = 0.02
+"""The windows of all members together."""
+
+_CONCURRENT_MARGIN: Final = 0.05
+"""A filling prefix may pass its level by this much, if it writes through all members at once."""
+
+_UNCHECKED_LEVEL: Final = 0.75
 
 _SLIGHT_BYTES: Final = 1024
 _SLIGHT_FRACTION: Final = 1 / 8
@@ -39,7 +54,7 @@ _LOW_FREE_FRACTION: Final = 1 / 8
 _TARGET_FREE_FRACTION: Final = 1 / 4
 
 _IN_FLIGHT_FACTOR: Final = 4
-"""A member does not see the others' writes in flight, so it leaves this many times its own."""
+"""Near a limit, a member leaves this many times its own writes in flight for the others'."""
 
 _SMALL_WRITE_FRACTION: Final = 1 / 256
 
@@ -69,9 +84,11 @@ class Verdict(IntEnum):
     PROPOSE = 0
     AWAIT_WRITES = 1
     """It would be proposed if this member had no writes in flight."""
-    AWAIT_COMPACTION = 2
-    AWAIT_SWEEP = 3
-    REJECT = 4
+    AWAIT_CATCH_UP = 2
+    """It is too large to be judged by a state that may be old."""
+    AWAIT_COMPACTION = 3
+    AWAIT_SWEEP = 4
+    REJECT = 5
 
 
 class Usage(NamedTuple):
@@ -84,6 +101,12 @@ class Usage(NamedTuple):
     """Compacted rows take memory until the sweep reaches them, which writes can outrun."""
     deferred: int = 0
     """This much of `unswept` is left from a time when the sweep was blocked."""
+    members: int = 1
+    """This many admit writes, each without knowing of the others'."""
+
+    @property
+    def window(self) -> float:
+        return self.capacity * _WINDOWS_LEVEL / self.members
 
     @property
     def level(self) -> float:
@@ -169,11 +192,20 @@ def _max_level(put: Put, filling: Set[bytes] | None) -> float:
 
 
 def decide(
-    usage: Usage, demand: Demand, in_flight: int, *, can_compact: bool, can_sweep: bool = True
+    usage: Usage,
+    demand: Demand,
+    in_flight: int,
+    *,
+    can_compact: bool,
+    can_sweep: bool = True,
+    is_recent: bool = True,
 ) -> Verdict:
-    """`in_flight` is what this member's proposed writes may still add."""
+    """`in_flight` is what this member's proposed writes may add to `usage`."""
+    if demand.growth >= _FILLING_GROWTH * usage.capacity:
+        # The next sample would name its prefix, but only after it has taken the reserve.
+        demand = demand._replace(max_level=FILLING_LEVEL)
     spare = usage.free - _needed(usage, demand.added)
-    spare_live = demand.max_level * usage.capacity - usage.live - demand.growth
+    spare_live = _max_growth(usage, demand.max_level, demand.growth) - demand.growth
     if demand.growth and spare_live < 0:
         return Verdict.REJECT
     if usage.deferred and demand.added <= _FEW_KEYS_BYTES and demand.max_level >= FULL_LEVEL:
@@ -184,12 +216,27 @@ def decide(
         return Verdict.AWAIT_SWEEP
     if spare < 0 and can_compact:
         return Verdict.AWAIT_COMPACTION
+    if demand.added > usage.window and not is_recent:
+        return Verdict.AWAIT_CATCH_UP
     if demand.growth:
-        step = max(FILLING_LEVEL - usage.level, STEP_LEVEL) * usage.capacity
-        spare = min(spare, spare_live, max_backlog - usage.backlog, step)
-    if in_flight * _IN_FLIGHT_FACTOR > max(0, spare):
+        spare = min(spare, spare_live, max_backlog - usage.backlog)
+    if in_flight > max(0, min(usage.window - demand.added, spare / _IN_FLIGHT_FACTOR)):
         return Verdict.AWAIT_WRITES
     return Verdict.PROPOSE
+
+
+def allowance(usage: Usage, in_flight: int) -> float:
+    """Returns how much any further writes may add together before `decide` is needed again."""
+    if usage.live + usage.old + usage.backlog > _UNCHECKED_LEVEL * usage.capacity:
+        return 0
+    return usage.window - in_flight
+
+
+def _max_growth(usage: Usage, max_level: float, write: int) -> float:
+    """Returns how much live data may grow, if each other member may just be adding `write` too."""
+    margin = _CONCURRENT_MARGIN * usage.capacity if max_level < FULL_LEVEL else 0
+    others = (usage.members - 1) * write
+    return max_level * usage.capacity - usage.live - max(0, others - margin)
 
 
 def _max_backlog(usage: Usage, demand: Demand, *, can_sweep: bool) -> float:
@@ -225,13 +272,14 @@ def excess(usage: Usage, waiting: int, *, is_leader: bool) -> float:
     return needed + usage.room * _TARGET_FREE_FRACTION - usage.free
 
 
-def assured_growth(usage: Usage, prefix: bytes, filling: Set[bytes]) -> float:
-    """Returns how much the keys below `prefix` can grow before a write may be rejected."""
-    level = FILLING_LEVEL
+def assured_growth(usage: Usage, prefix: bytes, filling: Set[bytes], largest: int) -> float:
+    """Returns how much the keys below `prefix` can grow, in writes of up to `largest` bytes."""
+    growth = max(0, _max_growth(usage, FILLING_LEVEL, largest))
     is_above = any(each.startswith(prefix) for each in filling)
-    if not is_above and filling.isdisjoint(prefixes_of(prefix)):
-        level = max(level, min(FULL_LEVEL, usage.level + MIN_GROWTH / KEYS_PER_CAPACITY))
-    return max(0, level * usage.capacity - usage.live)
+    if is_above or not filling.isdisjoint(prefixes_of(prefix)):
+        return growth
+    unnoticed = _FILLING_GROWTH * usage.capacity - 1
+    return max(growth, min(unnoticed, _max_growth(usage, FULL_LEVEL, largest)))
 
 
 def causes_compaction(usage: Usage, demand: Demand) -> bool:

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -9,7 +10,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from vard_http.pb.messages import AlarmType, CompactionRequest, LeaseGrantRequest
+from vard_http.pb.messages import AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest
 from vard_http.pb.protobuf import Message
 from vard_http.replica import ReplicaError, ServerReplica, await_callback
 from vard_http.replica.callbacks import run_callback
@@ -17,14 +18,16 @@ from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc._bulk_writes import BulkWrite, Fit
 from vard_http.statemachine.mvcc.auth.auth_store import ROOT
 from vard_http.statemachine.mvcc.errors import StatusError
+from vard_http.statemachine.mvcc.growth import ACCOUNT_ADDITIONS
+from vard_http.statemachine.mvcc.log.commands import Outcome
 from vard_http.util._memory_limit import index_capacity
 from vard_http.util.logger import Logger
 from vard_http.v3.backend._recovery import measuring, policy
 from vard_http.v3.backend._recovery.monitor import ResourceMonitor
 from vard_http.v3.backend._recovery.policy import Demand, Resource, Usage, Verdict
-from vard_http.v3.backend.proposals import Proposer
+from vard_http.v3.backend.proposals import Proposer, ResponseCallback
 from vard_http.v3.backend.quota import IN_FLIGHT_DIVISOR, DecisionCallback, SpaceQuota
-from vard_http.v3.backend.write_errors import status_of_failed_write
+from vard_http.v3.backend.write_errors import is_outcome_unknown, status_of_failed_write
 
 log = Logger("quota")
 
@@ -34,14 +37,16 @@ MIN_REVISION_AGE_SECONDS: Final = 1.0
 _MAX_COMPACTED_ROWS: Final = 50_000
 """Finding the revision for more rows would stall the event loop. The next tick continues."""
 
-_UNCHECKED_LEVEL: Final = 0.75
-_MEMORY_BYTES_PER_TICK: Final = 8 << 20
-"""Below that level, memory is looked at only once a tick, in which Txns can add this much."""
+_SLICE_SECONDS: Final = 0.01
+"""Judging a large Txn takes milliseconds, and many of them may wait."""
 
 _LOG_INTERVAL_SECONDS: Final = 600
 
 _PROPOSER_ADDRESS: Final = "quota"
 """With an address, a compaction is applied as a client's: not on a standby, nor behind a fence."""
+
+_Totals = tuple[int, int]
+"""The most that this member's writes so far may add to each resource, in the monitors' order."""
 
 
 @dataclass(slots=True)
@@ -54,7 +59,7 @@ class _Write:
 
 
 class RecoveringQuota(SpaceQuota):
-    """Never raises the alarm. Far from the limits, a write runs only the code of SpaceQuota."""
+    """Never raises the alarm. Far from the limits, writes only draw on the policy's allowance."""
 
     def __init__(
         self, replica: ServerReplica, proposer: Proposer, quota_bytes: int, max_value_bytes: int
@@ -64,6 +69,18 @@ class RecoveringQuota(SpaceQuota):
         if limit := replica.settings.memory_limit_bytes:
             capacity = index_capacity(limit)
             self.monitors.append(ResourceMonitor(replica, Resource.MEMORY, capacity))
+        self._proposed: _Totals = (0, 0)
+        self._proposed_by_last_tick = self._proposed
+        self._settled = self._proposed
+        """The totals up to the last write that was applied. The rest is in flight.
+
+        Proposals keep their order, so the earlier ones are applied too, or lost. A timeout settles
+        nothing: the others may have applied that write while this member lags.
+        """
+        self._allowance = 0
+        self._caught_up_at = -math.inf
+        """This member has applied all that was committed at this time."""
+        self._next_decision: asyncio.Handle | None = None
         self._small: deque[_Write] = deque()
         self._large: deque[_Write] = deque()
         self._unconfirmed: list[_Write] = []
@@ -79,8 +96,9 @@ class RecoveringQuota(SpaceQuota):
 
     def close(self) -> None:
         super().close()
-        if self._compaction is not None:
-            self._compaction.cancel()
+        for pending in (self._compaction, self._next_decision):
+            if pending is not None:
+                pending.cancel()
         for monitor in self.monitors:
             monitor.close()
 
@@ -95,6 +113,7 @@ class RecoveringQuota(SpaceQuota):
             self._enqueue(write)
         self._awaiting_sweep.clear()
         self._decide_waiting()
+        self._settle_overdue()
         if self._compaction is None and self._revision_to_compact():
             self._compaction = asyncio.create_task(self._compact())
         self._disarm()
@@ -104,8 +123,18 @@ class RecoveringQuota(SpaceQuota):
     def confirm_space(self, request: Message, done: DecisionCallback) -> None:
         replica = self._replica
         deadline = replica.clock.monotonic() + replica.settings.request_timeout
-        self._enqueue(_Write(request, done, deadline))
-        self._decide_waiting()
+        if len(self._enqueue(_Write(request, done, deadline))) == 1:
+            self._decide_waiting()
+
+    def propose(self, request: Message, peer: str, done: ResponseCallback, user: str = "") -> None:
+        if type(request) in ACCOUNT_ADDITIONS:
+            self._check_account(request)
+        size, memory = measuring.max_added(request, self._max_value_bytes)
+        total_size, total_memory = self._proposed
+        totals = (total_size + size, total_memory + memory)
+        self._proposer.propose(request, peer, partial(self._settle, totals, done), user)
+        self._proposed = totals
+        self._allowance -= size if size > memory else memory  # Cheaper than max().
 
     async def fit(self, prefix: bytes, writes: BulkWrite) -> Fit:
         await self._update_size()
@@ -115,39 +144,81 @@ class RecoveringQuota(SpaceQuota):
             usage = monitor.usage()
             demand = measuring.bulk_demand(writes, monitor.resource)
             is_quota = monitor.resource is Resource.QUOTA
-            if demand.growth > policy.assured_growth(usage, prefix, monitor.filling.keys()):
+            largest = measuring.largest_write(writes, monitor.resource)
+            filling = monitor.filling.keys()
+            if demand.growth > policy.assured_growth(usage, prefix, filling, largest):
                 return Fit.EXCEEDS_QUOTA if is_quota else Fit.EXCEEDS_MEMORY
             if policy.causes_compaction(usage, demand):
                 fit = Fit.COMPACTS_FOR_QUOTA if is_quota else Fit.COMPACTS_FOR_MEMORY
         return fit
 
-    def _enqueue(self, write: _Write) -> None:
-        is_small = policy.is_small(self.monitors[0].usage(), self._current_growth(write.request))
-        (self._small if is_small else self._large).append(write)
+    def _fits_in_flight(self, size: int) -> bool:
+        return size <= self._allowance
+
+    def _in_flight(self) -> list[int]:
+        return [total - part for total, part in zip(self._proposed, self._settled, strict=True)]
+
+    def _settle(self, totals: _Totals, done: ResponseCallback, outcome: Outcome) -> None:
+        has_failed = type(outcome) is StatusError and is_outcome_unknown(outcome)
+        if totals > self._settled and not has_failed:
+            self._settled = totals
+            if self._has_waiting:
+                self._decide_soon()
+        done(outcome)
+
+    def _settle_overdue(self) -> None:
+        """Writes that were lost or have timed out hold the window until a later entry is applied.
+
+        Listing the alarms is an entry that changes nothing.
+        """
+        overdue = self._proposed_by_last_tick
+        self._proposed_by_last_tick = self._proposed
+        if self._has_waiting and overdue > self._settled:
+            settle = partial(self._settle, overdue, lambda _: None)
+            with contextlib.suppress(StatusError):  # An older member may not support alarms.
+                self._proposer.propose(AlarmRequest(), "", settle)
+
+    def _enqueue(self, write: _Write) -> deque[_Write]:
+        """Returns the queue that it has joined."""
+        _, memory = measuring.max_added(write.request, self._max_value_bytes)
+        sizes = zip(self.monitors, (self._current_growth(write.request), memory), strict=False)
+        is_small = all(policy.is_small(monitor.usage(), size) for monitor, size in sizes)
+        queue = self._small if is_small else self._large
+        queue.append(write)
+        return queue
+
+    def _decide_soon(self) -> None:
+        """The writes of a batch end together, and need only one decision."""
+        if self._next_decision is None:
+            self._next_decision = asyncio.get_running_loop().call_soon(self._decide_waiting)
 
     def _decide_waiting(self) -> None:
+        if self._next_decision is not None:
+            self._next_decision.cancel()
+            self._next_decision = None
+        clock = self._replica.clock
+        slice_end = clock.monotonic() + _SLICE_SECONDS
         while self._decide_next():
-            pass
-        if self._unconfirmed and self._confirmation is None:
-            self._confirmation = asyncio.create_task(self._confirm_rejections())
+            if clock.monotonic() > slice_end:
+                self._decide_soon()
+                break
+        if self._unconfirmed:
+            self._start_catching_up()
         self._has_waiting = bool(self._small or self._large)
-        self._unchecked_bytes = self._unchecked_size()
+        # Until the member has published itself, it may still be replaying its log.
+        if self._replica.published.done():
+            usages = (monitor.usage() for monitor in self.monitors)
+            allowances = map(policy.allowance, usages, self._in_flight())
+            self._allowance = int(min(self._disk_allowance(), *allowances))
 
-    def _unchecked_size(self) -> int:
-        """Returns a size of the store up to which the policy would let every write pass."""
-        for monitor in self.monitors:
-            usage = monitor.usage()
-            limit = _UNCHECKED_LEVEL * usage.capacity
-            if monitor.resource is Resource.MEMORY:
-                limit = min(limit, policy.FILLING_LEVEL * usage.capacity - _MEMORY_BYTES_PER_TICK)
-            if usage.live + usage.old + usage.backlog > limit:
-                return 0
-        return int(policy.FILLING_LEVEL * self._quota_bytes)
+    def _disk_allowance(self) -> int:
+        in_flight, _ = self._in_flight()
+        return self._replica.quota.disk_room_bytes // IN_FLIGHT_DIVISOR - in_flight
 
     def _decide_next(self) -> bool:
         """Returns False if all writes have to go on waiting.
 
-        Only a write that awaits a compaction is overtaken. One that awaits others would starve.
+        A write that awaits other writes is not overtaken, because it would starve.
         """
         now = self._replica.clock.monotonic()
         queues = filter(None, (self._small, self._large))
@@ -158,7 +229,9 @@ class RecoveringQuota(SpaceQuota):
             verdict = self._judge(queue[0])
             if verdict is Verdict.AWAIT_WRITES:
                 return False
-            if verdict is not Verdict.AWAIT_COMPACTION:
+            if verdict is Verdict.AWAIT_CATCH_UP:
+                self._start_catching_up()
+            elif verdict is not Verdict.AWAIT_COMPACTION:
                 self._carry_out(verdict, queue.popleft())
                 return True
         return False
@@ -177,21 +250,20 @@ class RecoveringQuota(SpaceQuota):
         return write.is_confirmed and all(monitor.is_current for monitor in self.monitors)
 
     def _judge(self, write: _Write) -> Verdict:
-        revisions = self._replica.mvcc.revisions
-        can_compact = self._may_compact and revisions.obsolete.has_readable(revisions.revision)
-        can_sweep = not self._replica.v3.is_sweep_blocked
-        in_flight = self._in_flight_bytes
-        is_disk_short = in_flight and (
-            (in_flight + self._max_growth(write.request)) * IN_FLIGHT_DIVISOR
-            > self._replica.quota.disk_room_bytes
+        replica = self._replica
+        revisions = replica.mvcc.revisions
+        age = replica.clock.monotonic() - self._caught_up_at
+        decide = partial(
+            policy.decide,
+            can_compact=self._may_compact and revisions.obsolete.has_readable(revisions.revision),
+            can_sweep=not replica.v3.is_sweep_blocked,
+            is_recent=age < replica.settings.election_timeout,
         )
+        in_flight = self._in_flight()
+        is_disk_short = any(in_flight) and self._max_growth(write.request) > self._disk_allowance()
         verdicts = [Verdict.AWAIT_WRITES if is_disk_short else Verdict.PROPOSE]
-        for monitor, usage, demand in self._demands(write):
-            verdicts.append(
-                policy.decide(
-                    usage, demand, in_flight, can_compact=can_compact, can_sweep=can_sweep
-                )
-            )
+        for (monitor, usage, demand), added in zip(self._demands(write), in_flight, strict=False):
+            verdicts.append(decide(usage, demand, added))
             if verdicts[-1] is Verdict.REJECT and self._may_reject(write):
                 monitor.note_rejection()
         return max(verdicts)
@@ -206,12 +278,18 @@ class RecoveringQuota(SpaceQuota):
             filling = monitor.filling.keys() if monitor.is_current else None
             yield monitor, usage, policy.demand_of(puts, monitor.resource, filling)
 
-    async def _confirm_rejections(self) -> None:
-        """A member that lags may not have applied the deletion that has made room."""
+    def _start_catching_up(self) -> None:
+        if self._confirmation is None:
+            self._confirmation = asyncio.create_task(self._catch_up())
+
+    async def _catch_up(self) -> None:
+        """A member that lags may not have applied the writes that have taken or made room."""
         writes = self._unconfirmed
         self._unconfirmed = []
+        started = self._replica.clock.monotonic()
         try:
             await self._replica.read_barrier()
+            self._caught_up_at = started
             for monitor in self.monitors:
                 await monitor.refresh()
         except ReplicaError as error:
