@@ -275,6 +275,22 @@ def test_writes_through_all_members_at_once_take_nothing_of_the_reserve(limit, s
     simulate_runaway(scenario, limit, size)
 
 
+def test_a_small_write_does_not_wait_for_all_large_ones_before_it():
+    async def scenario(world):
+        (host,) = world.site.hosts
+        host.write_times = (20_000,)
+        revisions = host.replica.mvcc.revisions
+        burst = asyncio.create_task(Runaway(world, "quota", 0.025).burst([host], 20))
+        await asyncio.sleep(0.1)
+        before = revisions.revision
+        assert await put(world, b"small", 1)
+        assert revisions.get_live(b"small").created - before <= 3
+        await burst
+        assert revisions.revision - before > 10
+
+    simulate(scenario, "size=1")
+
+
 def test_a_large_write_that_is_lost_does_not_hold_up_the_next_until_its_timeout():
     async def scenario(world):
         follower = next(host for host in world.site.hosts if host not in world.site.leaders)

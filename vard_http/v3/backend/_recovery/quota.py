@@ -37,6 +37,9 @@ MIN_REVISION_AGE_SECONDS: Final = 1.0
 _MAX_COMPACTED_ROWS: Final = 50_000
 """Finding the revision for more rows would stall the event loop. The next tick continues."""
 
+_RECENT_SECONDS: Final = 1.0
+"""A state of this age may admit a large write. A longer election timeout implies slow links."""
+
 _SLICE_SECONDS: Final = 0.01
 """Judging a large Txn takes milliseconds, and many of them may wait."""
 
@@ -74,8 +77,8 @@ class RecoveringQuota(SpaceQuota):
         self._settled = self._proposed
         """The totals up to the last write that was applied. The rest is in flight.
 
-        Proposals keep their order, so the earlier ones are applied too, or lost. A timeout settles
-        nothing: the others may have applied that write while this member lags.
+        The proposals of earlier cycles are then applied too, or lost. A timeout settles nothing:
+        the others may have applied that write while this member lags.
         """
         self._allowance = 0
         self._caught_up_at = -math.inf
@@ -83,6 +86,8 @@ class RecoveringQuota(SpaceQuota):
         self._next_decision: asyncio.Handle | None = None
         self._small: deque[_Write] = deque()
         self._large: deque[_Write] = deque()
+        self._overtaking = 0
+        """This many small writes have waited for a large one, and go before the next."""
         self._unconfirmed: list[_Write] = []
         """These would be rejected, by a state that may be outdated."""
         self._awaiting_sweep: list[_Write] = []
@@ -159,8 +164,8 @@ class RecoveringQuota(SpaceQuota):
         return [total - part for total, part in zip(self._proposed, self._settled, strict=True)]
 
     def _settle(self, totals: _Totals, done: ResponseCallback, outcome: Outcome) -> None:
-        has_failed = type(outcome) is StatusError and is_outcome_unknown(outcome)
-        if totals > self._settled and not has_failed:
+        is_unknown = type(outcome) is StatusError and is_outcome_unknown(outcome)
+        if totals > self._settled and not is_unknown:
             self._settled = totals
             if self._has_waiting:
                 self._decide_soon()
@@ -221,10 +226,12 @@ class RecoveringQuota(SpaceQuota):
         A write that awaits other writes is not overtaken, because it would starve.
         """
         now = self._replica.clock.monotonic()
-        queues = filter(None, (self._small, self._large))
-        for queue in sorted(queues, key=lambda queue: queue[0].deadline):
+        queues = [queue for queue in (self._small, self._large) if queue]
+        if not self._overtaking:
+            queues.sort(key=lambda queue: queue[0].deadline)
+        for queue in queues:
             if now > queue[0].deadline:
-                run_callback(queue.popleft().done, errors.TIMED_OUT.error())
+                run_callback(self._dequeue(queue).done, errors.TIMED_OUT.error())
                 return True
             verdict = self._judge(queue[0])
             if verdict is Verdict.AWAIT_WRITES:
@@ -232,9 +239,14 @@ class RecoveringQuota(SpaceQuota):
             if verdict is Verdict.AWAIT_CATCH_UP:
                 self._start_catching_up()
             elif verdict is not Verdict.AWAIT_COMPACTION:
-                self._carry_out(verdict, queue.popleft())
+                self._carry_out(verdict, self._dequeue(queue))
                 return True
         return False
+
+    def _dequeue(self, queue: deque[_Write]) -> _Write:
+        is_large = queue is self._large
+        self._overtaking = len(self._small) if is_large else max(0, self._overtaking - 1)
+        return queue.popleft()
 
     def _carry_out(self, verdict: Verdict, write: _Write) -> None:
         if verdict is Verdict.PROPOSE:
@@ -257,7 +269,7 @@ class RecoveringQuota(SpaceQuota):
             policy.decide,
             can_compact=self._may_compact and revisions.obsolete.has_readable(revisions.revision),
             can_sweep=not replica.v3.is_sweep_blocked,
-            is_recent=age < replica.settings.election_timeout,
+            is_recent=age < max(_RECENT_SECONDS, replica.settings.election_timeout),
         )
         in_flight = self._in_flight()
         is_disk_short = any(in_flight) and self._max_growth(write.request) > self._disk_allowance()
