@@ -74,6 +74,21 @@ def test_a_batch_that_is_too_large_for_several_members_is_split():
         assert state(server) == keys
 
 
+def test_the_advised_quota_suffices_for_a_value_that_must_fit_once_for_each_member():
+    def restore(quota):
+        with Cluster(3, quota_backend_bytes=quota, quota_mode="recover") as cluster:
+            with v3_client(cluster.members[0]) as client:
+                revision = client.put("/app/large", "v" * 250_000)
+                client.delete("/app/large")
+                client.compact(client.put("/other", "v" * 200_000), physical=True)
+            return vardctl(cluster.members[0], f"restore --v3 --yes /app/@{revision}")
+
+    refusal = restore(QUOTA_BYTES)
+    quota = re.search(r"nothing was written.* --quota-backend-bytes=(\d+)", refusal.err)[1]
+    assert int(quota) > QUOTA_BYTES
+    assert restore(int(quota)).status == 0
+
+
 def test_a_compaction_is_advised_if_the_history_keeps_the_keys():
     with Server(quota_backend_bytes=QUOTA_BYTES, **SMALL_HISTORY) as server:
         keys, revision = fill_and_delete(server)

@@ -30,6 +30,9 @@ _PUT_ESTIMATE_BYTES: Final = 256
 _QUOTA_FACTOR: Final = 2
 """The advised quota leaves room for etcd's partly filled pages, and for a reserve."""
 
+_MAX_VOTERS: Final = 7
+"""With --quota-mode=recover, the largest value must fit once for each. Few clusters have more."""
+
 DO_NOT_COMPACT: Final = "Do not compact, which may destroy the old values."
 
 _REMEDIES: Final = {
@@ -62,7 +65,8 @@ def require_space(
     else:
         obstacle, size = _obstacle_by_metrics(session, needs["added"])
     if obstacle:
-        remedy = _REMEDIES[obstacle].format(quota=_QUOTA_FACTOR * (size + needs["added"]))
+        quota = _QUOTA_FACTOR * (size + needs["added"]) + _MAX_VOTERS * needs["largest"]
+        remedy = _REMEDIES[obstacle].format(quota=quota)
         raise command_error(
             ExitCode.SERVER_ERROR,
             f"nothing was written: this needs {format_size(needs['added'])}, and {remedy}."
