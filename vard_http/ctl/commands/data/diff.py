@@ -185,9 +185,11 @@ def print_diff(
         old, new = comparable(key, old, new, show_secrets=show_secrets)
     old_name, old_lines = _diff_side(key, old, old_label)
     new_name, new_lines = _diff_side(key, new, new_label)
+    parts: list[str | Styled] = []
     for line in difflib.unified_diff(old_lines, new_lines, old_name, new_name, lineterm=""):
         is_header = line.startswith(("+++", "---"))
-        write(Styled(line, None if is_header else _LINE_COLOURS.get(line[:1])))
+        parts += (Styled(line, None if is_header else _LINE_COLOURS.get(line[:1])), "\n")
+    write(*parts, end="")
 
 
 def _diff_side(key: bytes, value: bytes | None, label: str) -> tuple[str, list[str]]:
