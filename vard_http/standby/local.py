@@ -17,7 +17,7 @@ from vard_http.replica import ReplicaError, ServerReplica, await_callback
 from vard_http.standby.errors import Interrupted, OtherCluster, Replaced
 from vard_http.standby.governor import Governor
 from vard_http.standby.phases import FENCED, Plan, next_state
-from vard_http.standby.progress import Progress
+from vard_http.standby.progress import Progress, stored_bound_ns
 from vard_http.standby.source import SourceConnection
 from vard_http.statemachine import ApplierCommand
 from vard_http.statemachine.mvcc.errors import StatusError
@@ -73,7 +73,7 @@ class LocalCopy:
 
     def __init__(self, replica: ServerReplica, *, is_throttled: bool = True) -> None:
         self.replica = replica
-        self.progress = Progress(replica.clock.time_ns, self.state.verified_at_ns)
+        self.progress = Progress(replica.clock.time_ns, stored_bound_ns(replica))
         self.governor = Governor(
             self.progress, lambda: self.is_in_takeover, is_enabled=is_throttled
         )

@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from vard_http.replica import ServerReplica
 from vard_http.standby.errors import Postponed
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
@@ -19,6 +20,16 @@ class Comparison(NamedTuple):
     started_ns: int
     revision: int
     next_key: bytes
+
+
+def stored_bound_ns(replica: ServerReplica) -> int:
+    """Returns a time by which the stored copy had every write of the source, or 0.
+
+    A seeding erases the time of the last verification. No copy is older than its cluster.
+    """
+    state = replica.mvcc.standby
+    history = replica.machine.history_id.history
+    return (state.verified_at_ns if state else 0) or (history.time_ns if history else 0)
 
 
 class Progress:

@@ -9,7 +9,7 @@ from vard_http.httpapi.metrics import family
 from vard_http.replica import ServerReplica
 from vard_http.standby.messages import Status
 from vard_http.standby.phases import FENCED
-from vard_http.standby.progress import Progress
+from vard_http.standby.progress import Progress, stored_bound_ns
 from vard_http.standby.tasks import now
 from vard_http.statemachine.mvcc.standby.state import Phase, StandbyState
 from vard_http.util.formatting import printable_path
@@ -44,7 +44,7 @@ def status_of(replica: ServerReplica, progress: Progress | None, caught_up_ns: i
         return with_old_source(status, progress.old_source_url if progress else "")
     state = store.standby or StandbyState()
     if progress is None:
-        progress = Progress(replica.clock.time_ns, state.verified_at_ns)
+        progress = Progress(replica.clock.time_ns, stored_bound_ns(replica))
         progress.inherit(caught_up_ns)
         progress.problem = "the standby's leader cannot be reached"
     problem = _problem(state, progress, has_alarm=bool(store.alarms.raised))

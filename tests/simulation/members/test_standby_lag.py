@@ -3,6 +3,7 @@ import json
 
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
+from vard_http.standby import session
 
 PROFILE = "members:size=1,standby_size=3,budget_percent=0,skew_percent=0,counts_as_large=0,kill"
 
@@ -26,3 +27,27 @@ def test_an_election_does_not_raise_the_lag_to_the_age_of_the_last_verification(
     with simulated_world(PROFILE, 0, Schedule()) as (world, run):
         world.end_monitoring()
         run(lose_source_and_leader(world))
+
+
+async def restart_before_a_verification(world):
+    for site in world.sites:
+        site.start()
+    await asyncio.sleep(3)
+    await world.ledger.write(world.site.any_host())
+    await asyncio.sleep(1)
+    world.site.stop()
+    await asyncio.sleep(10)
+    world.standby.stop()
+    world.standby.start()
+    await world.standby.until_serving()
+    await asyncio.sleep(1)
+    status = json.loads(await world.api.request(world.standby.any_host(), "GET", "/vard/standby"))
+    assert (status["revision"], status["verified_seconds_ago"]) == (2, None)
+    assert status["lag_seconds"] > 10
+
+
+def test_a_restart_does_not_lower_the_lag_of_a_copy_that_has_not_been_verified(monkeypatch):
+    monkeypatch.setattr(session, "verify_regularly", lambda *_: asyncio.Event().wait())
+    with simulated_world(PROFILE, 0, Schedule()) as (world, run):
+        world.end_monitoring()
+        run(restart_before_a_verification(world))
