@@ -21,6 +21,9 @@ SLOW_SECONDS = 4
 """A mutant that makes a run this much longer goes on alone, on its own budget."""
 MAX_MEMORY_BYTES = 4 << 30
 
+_WARM_UP = "members:size=1,standby_size=1,backup_minutes=1,v3_keys,v2_keys,accounts,copy_drill"
+"""Each forked run would otherwise import the libraries again that a member loads on first use."""
+
 
 class Outcome(NamedTuple):
     failure: str
@@ -35,6 +38,7 @@ class Trial:
         self._code = {mutant: compile_mutant(mutant) for mutant in mutants}
         for release in (CURRENT, last_release()):
             find_budgets(release)
+        play(_WARM_UP, 0, 100)
         gc.freeze()
 
     def fill_budget(self, seed, seconds):
