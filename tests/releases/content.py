@@ -49,7 +49,7 @@ def _random_write(rng):
 def summarize(server, version):
     """Leaves out the key history, which expires by the clock."""
     v2_keys = list_keys(server)
-    summary = {"v2 keys": len(v2_keys), "v2 SHA-256": _digest(v2_keys)}
+    summary = {"v2 keys": len(v2_keys), "v2 SHA-256": digest(v2_keys)}
     if not has_v3(version):
         return summary
     token = v3.log_in(server, "root")
@@ -63,12 +63,12 @@ def summarize(server, version):
         "revision": revision,
         "HashKV": hash_kv(server, token),
         "v3 keys": len(past[-1]),
-        "v3 SHA-256 over all revisions": _digest(past),
+        "v3 SHA-256 over all revisions": digest(past),
         "leased keys": sorted(call("lease/timetolive", ID=LEASE, keys=True)["keys"]),
         "users": call("auth/user/list")["users"],
         "roles": call("auth/role/list")["roles"],
     }
 
 
-def _digest(value):
+def digest(value):
     return hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()

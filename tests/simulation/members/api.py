@@ -48,7 +48,7 @@ class Api:
         response_type = response_type or _response_type(type(request))
         token = host.site.tokens.get(user)
         try:
-            return await self._send(host, method, request, response_type, token)
+            return await self.send(host, method, request, response_type, token)
         except Failed as error:
             needs_login = user and any(text in str(error) for text in _NEEDS_LOGIN)
             if (
@@ -70,7 +70,7 @@ class Api:
         finally:
             self._logging_in.remove((host.site, user))
 
-    async def _send(self, host, method, request, response_type, token):
+    async def send(self, host, method, request, response_type, token):
         member = host.member
         message = encode(request)
         try:

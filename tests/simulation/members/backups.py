@@ -4,19 +4,30 @@ import errno
 import functools
 
 from tests.simulation.members.host import Host
-from tests.simulation.system import threads
+from tests.simulation.system import age, threads
 from tests.simulation.system.process import System
+from vard_http.backup.places.encryption import Identities
 from vard_http.backup.places.local import Draft, LocalDirectory
 
 
 class Bucket:
-    def __init__(self, patch, directory):
+    def __init__(self, patch, directory, *, is_encrypted):
         self.directory = directory
         self.failure_rate = 0
+        self.identity_file = directory.with_name("identity")
+        self.identity_file.write_text(age.IDENTITY)
+        self.identities = Identities([self.identity_file])
+        if is_encrypted:
+            age.install(patch)
         directory.mkdir()
         patch.setattr(Draft, "publish", self._unreliable(Draft.publish))
         for name in ("files", "open", "delete"):
             patch.setattr(LocalDirectory, name, self._unreliable(getattr(LocalDirectory, name)))
+
+    @property
+    def files(self):
+        """Leaves out unfinished uploads."""
+        return sorted(each for each in self.directory.rglob("[!.]*") if each.is_file())
 
     def _unreliable(self, method):
         """A request may also fail after it has taken effect."""

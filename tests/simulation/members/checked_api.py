@@ -10,7 +10,6 @@ from tests.simulation.members.api import Api, Failed
 from tests.simulation.members.oracle import plain
 from tests.simulation.members.oracle.v3_responses import V3Call
 from vard_http.pb import messages as pb
-from vard_http.pb.administration import LeaderRequest, LeaderResponse
 
 
 class CheckedApi(Api):
@@ -18,8 +17,8 @@ class CheckedApi(Api):
         super().__init__(timeout_seconds)
         self._world = world
 
-    async def _send(self, host, method, request, response_type, token):
-        send = super()._send
+    async def send(self, host, method, request, response_type, token):
+        send = super().send
         return await self._checked(
             host, request, token, lambda: send(host, method, request, response_type, token)
         )
@@ -67,23 +66,6 @@ class CheckedApi(Api):
             async for response in call:
                 checks.pop(0).responded(plain.from_message(response))
         require(not checks, "output_correct", "keepalives have no response")
-
-    async def observe(self, host, proclamation):
-        """An observer that has got the leader's value also gets its next one."""
-        token = host.site.tokens.get("root")
-        leader = proclamation.leader
-        await self.call(host, "v3electionpb.Election/Leader", LeaderRequest(leader.name))
-        async with self.stream(
-            host, "v3electionpb.Election/Observe", LeaderResponse, token
-        ) as call:
-            await call.send(LeaderRequest(leader.name), last=True)
-            await asyncio.sleep(0.05)
-            first = call.has_response and await call.receive()
-            await self.call(host, "v3electionpb.Election/Proclaim", proclamation)
-            is_observing = first and plain.key_value(first.kv).key == leader.key
-            if is_observing and (response := await call.receive()):
-                kv = plain.key_value(response.kv)
-                require(kv.value == proclamation.value, "watch_complete", kv)
 
     async def _checked(self, host, request, token, send, convert=plain.from_message):
         if host.replica is None:

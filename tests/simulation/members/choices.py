@@ -6,10 +6,14 @@ queues short, and a large budget keeps work from being sliced.
 
 from random import Random
 
-from tests.simulation.members import drills, forks, nemesis, operator
+from tests.simulation.members import drills, forks, nemesis, operator, standby
 from tests.simulation.members.clients import accounts, history, v2, v3, vard, watchers, workloads
+from tests.simulation.members.clients.tokens import idle_tokens
 from tests.simulation.members.clients.v2_accounts import v2_accounts
 from tests.simulation.members.focus import ANYTHING, TURNS
+from tests.simulation.members.hand_back import hand_back
+from tests.simulation.members.lost_sources import replace_source
+from tests.simulation.members.salvages import salvage_drill
 from tests.simulation.system.releases import CURRENT, last_release
 
 WORKLOADS = (
@@ -32,7 +36,15 @@ WORKLOADS = (
     workloads.bulk_writes,
     workloads.maintenance,
     drills.copy_drill,
+    v3.observers,
+    idle_tokens,
+    salvage_drill,
 )
+
+FORKS = (*forks.FORKS, hand_back)
+STANDBY_ACTIONS = (*standby.ACTIONS, *operator.TAKEOVERS, replace_source)
+
+_DISTURBANCES = {*operator.ACTIONS, standby.interrupt_staging, operator.Operator.change_release}
 
 NUMBERS = {
     "size": (1, 1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 5),
@@ -79,6 +91,17 @@ NUMBERS = {
     "theorems": (0,),
 }
 
+VARIANTS = {
+    "small_buffers": (0, 1),  # and short intervals, of the standby and the backup
+    "standby_delay": (0, 0, 2),  # A standby that starts late is seeded with data.
+    "encrypted": (0, 0, 1),
+    "token_seconds": (300,),
+    "fragment_bytes": (0, 100, 3000),
+    "retained_revisions": (0, 0, 0, 0, 0, 30),
+    "old_directories": (0,),
+}
+"""These are like NUMBERS, but a profile that does not name one has its first value."""
+
 
 class Choices:
     def __init__(self, profile, seed):
@@ -98,15 +121,21 @@ class Choices:
             fixed = {"auto_resize": 0, "quota_bytes": 0, "quota_alarm": 0, "continuous": 1} | fixed
         rng = Random(f"{seed} choices")
         focus = ANYTHING if words else TURNS[seed % len(TURNS)]
-        for name, values in (NUMBERS | focus.numbers).items():
-            setattr(self, name, fixed.get(name, rng.choice(values)))
+        for name, values in NUMBERS.items():
+            setattr(self, name, fixed.get(name, rng.choice(focus.numbers.get(name, values))))
+        for name, values in VARIANTS.items():
+            value = values[0] if words else rng.choice(focus.numbers.get(name, values))
+            setattr(self, name, fixed.get(name, value))
 
         self.old_reports &= self.calm and not (self.standby_size or self.backup_minutes)
         self.auto_resize &= self.auto_rejoin
         self.releases = (CURRENT, last_release()) if self.mixed_releases else (CURRENT,)
         if self.calm or self.mixed_releases or (self.standby_size and not words):
             self.quota_bytes = 0
+        if self.small_buffers and self.standby_size:
+            self.value_bytes = min(self.value_bytes, 300)
         if self.calm:
+            self.small_buffers = self.standby_delay = 0
             self.skew_percent = self.slice_ms = self.budget_percent = 0
             self.append_bytes = 1 << 20
             self.catch_up_entries = 5000
@@ -117,6 +146,11 @@ class Choices:
             self.history_bytes > 1 << 20 and self.flags["history-retention"] == "1h"
         )
         self._choose_events(rng, named, focus)
+        self.is_disturbed = bool(self.faults or {*self.actions} & _DISTURBANCES)
+        """If not, whatever an action waits for happens at once."""
+        if self.retained_revisions:
+            self.flags["auto-compaction-mode"] = "revision"
+            self.flags["auto-compaction-retention"] = self.retained_revisions
         self.has_power_cuts = nemesis.power_cut in self.faults
         if self.quota_bytes:
             self.flags["quota-mode"] = "alarm" if self.quota_alarm else "recover"
@@ -138,13 +172,13 @@ class Choices:
         if self.mixed_releases:  # Forks would find the known faults of the last release.
             self.actions += [operator.Operator.change_release] * 2
         else:
-            self.actions += some(forks.FORKS, focus.fork_shares)
+            self.actions += some(FORKS, focus.fork_shares)
         if self.backup_minutes:
             self.workloads.append(drills.restore_drill)
             self.faults.append(nemesis.failing_bucket)
         if self.standby_size:
             self.workloads.append(workloads.standby_reads)
-            self.actions += [*operator.STANDBY_ACTIONS, *some([forks.revert_source], (0.3,))]
+            self.actions += some(STANDBY_ACTIONS, focus.standby_shares) or STANDBY_ACTIONS
         if self.calm:
             self.faults = [nemesis.changing_latency]
             self.routine = [operator.Operator.compact, operator.Operator.defragment]
@@ -154,6 +188,7 @@ class Choices:
         return {
             "auto-rejoin": self.auto_rejoin,
             "auto-resize": self.auto_resize,
+            "auth-token-ttl": self.token_seconds,
             "watch-progress-notify-interval": "300ms",
             "election-timeout": self.election_ms,
             "pre-vote": self.pre_vote,
@@ -168,7 +203,8 @@ class Choices:
 
 
 def _reject_unknown(named, fixed):
-    items = (*nemesis.FAULTS, *operator.ACTIONS, *operator.ROUTINE, *forks.FORKS, *WORKLOADS)
-    unknown = (named - {item.__name__ for item in items}) | (fixed.keys() - NUMBERS.keys())
+    items = (*nemesis.FAULTS, *operator.ACTIONS, *operator.ROUTINE, *FORKS, *WORKLOADS)
+    items += STANDBY_ACTIONS
+    unknown = (named - {item.__name__ for item in items}) | (fixed.keys() - {*NUMBERS, *VARIANTS})
     if unknown:
         raise ValueError(f"the profile has unknown choices: {', '.join(sorted(unknown))}")

@@ -16,11 +16,13 @@ class Focus(NamedTuple):
     fault_shares: tuple = (0, 0.15, 0.3)
     action_shares: tuple = (0, 0.15)
     fork_shares: tuple = (0,)
+    standby_shares: tuple = (0.5,)
 
 
 _ALONE = {"standby_size": (0,), "backup_minutes": (0,)}
 _BUSY = {
     "request_ms": (8, 15),
+    "burst": (16, 32, 32),
     "routine_ms": (30, 100),
     "duration_percent": (30,),
     "downtime_ms": (50,),
@@ -40,12 +42,14 @@ _V2 = _V3._replace(
     client_shares=(0,),
 )
 _PERMISSIONS = Focus(
-    _ALONE | _BUSY | {"size": (1, 3), "routine_ms": (300,)},
-    "accounts v3_keys v3_watches leases maintenance administration kill",
+    _ALONE
+    | _BUSY
+    | {"size": (1, 3), "burst": (8, 16), "routine_ms": (300,), "token_seconds": (1, 1, 300)},
+    "accounts v3_keys v3_watches leases maintenance administration idle_tokens kill",
 )
 _LEASES = Focus(
     _ALONE | {"size": (3,), "fault_ms": (2000,), "burst": (4, 8), "routine_ms": (1000,)},
-    "leases lease_holders keepalive_streams locks"
+    "leases lease_holders keepalive_streams locks observers"
     " pause_leader isolate_leader hang_leader_disk move_leader",
 )
 _SNAPSHOTS = Focus(
@@ -68,19 +72,65 @@ _FORKS = _REPAIRS._replace(
     action_shares=(0, 0.15),
     fork_shares=(0.4, 0.8),
 )
+_LONE_FORKS = _FORKS._replace(
+    numbers=_FORKS.numbers | {"size": (1,), "backup_minutes": (60,), "early_faults": (0,)},
+    always="lose_all_disks delete_open_files",
+    fault_shares=(0,),
+    action_shares=(0,),
+    fork_shares=(0, 0.3),
+)
 _BACKUPS = Focus(
     _QUIET
     | {"size": (1, 1, 3), "standby_size": (0,), "backup_minutes": (0.05, 0.05, 60)}
-    | {"drill_ms": (600,), "downtime_ms": (200,), "skew_percent": (0,), "fault_ms": (2000,)},
+    | {"drill_ms": (600,), "downtime_ms": (200,), "skew_percent": (0,), "fault_ms": (2000,)}
+    | {"duration_percent": (70,)},
     "v3_keys v2_keys leases copy_drill kill",
     fault_shares=(0, 0.1),
     fork_shares=(0, 0, 0.3),
 )
-_STANDBY = Focus(
+_SALVAGES = Focus(
+    _ALONE
+    | _QUIET
+    | {"size": (1,), "old_directories": (1,), "snapshot_count": (30, 100, 100_000)}
+    | {"drill_ms": (400,), "duration_percent": (40,), "early_faults": (0,), "quota_bytes": (0,)},
+    "v3_keys v2_keys leases salvage_drill power_cut",
+    client_shares=(0.1,),
+    fault_shares=(0,),
+)
+_STANDBY = (
     _QUIET
-    | {"size": (1, 1, 3), "standby_size": (1, 1, 1, 3), "backup_minutes": (0,)}
-    | {"action_ms": (700, 1500), "routine_ms": (500,), "fault_ms": (1000, 3000)},
-    "v3_keys leases accounts",
+    | {"size": (1, 1, 1, 3), "standby_size": (1, 1, 1, 3), "backup_minutes": (0,)}
+    | {"action_ms": (500, 1000), "routine_ms": (500,), "fault_ms": (1000, 3000)}
+    | {"early_faults": (0,), "duration_percent": (70,)}
+)
+_FOLLOWING = Focus(
+    _STANDBY | {"small_buffers": (0, 1, 1, 1), "action_ms": (400,), "request_ms": (30, 60)},
+    "v3_keys leases accounts tend_standby outrun_standby interrupt_staging overload_watch",
+    client_shares=(0.1,),
+    action_shares=(0,),
+    standby_shares=(0,),
+)
+_TAKEOVERS = Focus(
+    _STANDBY,
+    "v3_keys leases take_over",
+    fault_shares=(0, 0, 0.15, 0.3),
+    action_shares=(0,),
+    standby_shares=(0, 0.3),
+)
+_LOST_SOURCES = _TAKEOVERS._replace(
+    numbers=_STANDBY | {"size": (1,), "routine_ms": (3000,), "duration_percent": (40,)},
+    always="v3_keys replace_source",
+    client_shares=(0, 0.1),
+    standby_shares=(0,),
+)
+_HAND_BACKS = Focus(
+    _ALONE
+    | _QUIET
+    | {"size": (1, 1, 3), "action_ms": (200,), "routine_ms": (2000,)}
+    | {"duration_percent": (60,)},
+    "v3_keys leases accounts hand_back",
+    client_shares=(0,),
+    fault_shares=(0, 0, 0.15),
     action_shares=(0,),
 )
 _CALM = Focus(
@@ -97,6 +147,7 @@ _UPGRADES = Focus(
 ANYTHING = Focus({}, "", (0.3, 0.6), (0.15, 0.3, 0.6), (0.15, 0.3, 0.6), (0, 0.3))
 
 TURNS = (
-    *(_V3, _STANDBY, _V2, _BACKUPS, _SNAPSHOTS, _FORKS, _PERMISSIONS, _LEASES),
-    *(_V3, _STANDBY, _CALM, _BACKUPS, _REPAIRS, _V3, _UPGRADES, _FORKS, ANYTHING),
+    *(_V3, _FOLLOWING, _V2, _BACKUPS, _SNAPSHOTS, _FORKS, _PERMISSIONS, _TAKEOVERS),
+    *(_LEASES, _LOST_SOURCES, _SALVAGES, _HAND_BACKS, _V3, _FOLLOWING, _CALM, _BACKUPS),
+    *(_REPAIRS, _TAKEOVERS, _LOST_SOURCES, _UPGRADES, _BACKUPS, _FORKS, _LONE_FORKS, ANYTHING),
 )

@@ -9,13 +9,11 @@ from tests.simulation.members import copies
 from tests.simulation.members.api import Failed
 from tests.simulation.members.commands import save
 from tests.simulation.members.host import REMOVED
-from tests.simulation.members.oracle.stores import summarize_state, summarize_store
-from tests.simulation.members.takeover import ask
-from tests.simulation.model.state import EMPTY
+from tests.simulation.members.nemesis import failing_bucket
 from tests.simulation.system.disk import read_image
 
 NOTICE_SECONDS = 6
-"""A member notices this soon that its files were deleted, or that its source has gone back."""
+"""A member notices this soon that its files were deleted."""
 
 
 async def boot_without_disks(operator, site, rng):
@@ -34,7 +32,7 @@ async def boot_without_disks(operator, site, rng):
         for returned, host in enumerate(rng.sample(site.hosts, len(site.hosts))):
             host.set_disk(volumes[host])
             # Once a majority is back, it may have replaced this member.
-            host.has_lost_data = 2 * returned > len(site.hosts)
+            host.has_lost_data = host.may_be_replaced = 2 * returned > len(site.hosts)
             host.start()
             await asyncio.sleep(rng.uniform(0, 3))
         for host in site.hosts:
@@ -78,12 +76,12 @@ async def restore(operator, site, rng):
         restored = list(site.hosts)
         if len(restored) > 2 and rng.random() < 0.5:
             restored.pop(rng.randrange(len(restored))).has_lost_data = True
-        _restore_all(operator, site, *operator.backup, restored)
+        restore_all(operator, site, *operator.backup, restored)
         await site.until_serving(restored)
         operator.wanted_history = restored[0].replica.history_id
 
 
-def _restore_all(operator, site, content, inherited, hosts):
+def restore_all(operator, site, content, inherited, hosts):
     site.stop()
     site.configure("existing")
     operator.begin_history(inherited)
@@ -126,7 +124,7 @@ async def revert_disks(operator, site, rng):
 async def lose_all_disks(operator, site, rng):
     """The members must wait beside their backups, until the operator restores."""
     world = operator.world
-    if not any(world.bucket.directory.rglob("*.backup")) or world.site is not world.source:
+    if not any(world.bucket.directory.rglob("*.backup*")) or world.site is not world.source:
         raise Failed("there is no backup")
     async with operator.forking(site) as written:
         content = await copies.online_backup(world, site.any_host(), rng)
@@ -137,14 +135,14 @@ async def lose_all_disks(operator, site, rng):
         await asyncio.sleep(rng.uniform(1, 4))
         serving = [host.name for host in site.hosts if host.is_serving]
         require(not serving, "no_empty_start_beside_backups", serving)
-        _restore_all(operator, site, content, written, site.hosts)
+        restore_all(operator, site, content, written, site.hosts)
         await site.until_serving()
 
 
 async def delete_open_files(operator, site, rng):
     """`rm -rf` under a single member, from which the operator then saves a backup."""
     world = operator.world
-    if len(site.hosts) > 1 or world.choices.faults:
+    if len(site.hosts) > 1 or {*world.choices.faults} - {failing_bucket}:
         raise Failed("a restart would lose the data")
     async with operator.forking(site) as written:
         host = site.any_host()
@@ -156,38 +154,8 @@ async def delete_open_files(operator, site, rng):
             await world.ledger.write(host)
             require(False, "acknowledged_writes_kept", "a write has gone to deleted files")
         written |= world.ledger.acknowledged[host.branch]
-        _restore_all(operator, site, await copies.online_backup(world, host, rng), written, [host])
+        restore_all(operator, site, await copies.online_backup(world, host, rng), written, [host])
         await site.until_serving()
-
-
-async def revert_source(operator, site, rng):
-    """The standby has writes that its source has lost. It must stop, and keep them."""
-    world = operator.world
-    source = world.site
-    standby = world.standby
-    if not standby or operator.is_taking_over or len(source.hosts) > 1 or world.choices.faults:
-        raise Failed("a standby that is cut off for long is a documented limit")
-    host = source.any_host()
-    written = await world.ledger.check(host)
-    image = read_image(host.directory)
-    await world.ledger.write(host)
-    await asyncio.sleep(0.5)
-    status = await ask(world, standby, "progress")
-    if operator.is_taking_over or world.standby is None or status["state"] != "following":
-        raise Failed("the standby is in use")
-    world.standby = None
-    operator.has_forked = True
-    operator.inherited = written
-    world.end_monitoring()
-    latest = world.v3.source.state.latest
-    source.reverts += 1
-    host.set_disk(image)
-    host.start()
-    await asyncio.sleep(NOTICE_SECONDS)
-    found = summarize_store(standby.any_host().replica.mvcc)
-    expected = summarize_state(EMPTY._replace(latest=latest.at(found["revision"])))
-    standby.stop()
-    require(found["keys"] == expected["keys"], "histories_never_mix", found["revision"])
 
 
 FORKS = (

@@ -14,10 +14,14 @@ from tests.simulation.system.releases import CURRENT
 
 VARD_PORT = 8000
 
+STAGED = "staged rows"
+
 REMOVED = "the member has been permanently removed"
 
 TRUE_WARNINGS = ("incorrect password", "slow request")
 """A calm run has causes for these."""
+
+_UNKNOWN_END = (0, math.inf)
 
 COUNTED_EVENTS = (
     "snapshot taken",
@@ -65,9 +69,10 @@ class Host(Machine):
         self.release = CURRENT
         """The next start runs this."""
         self.reverts = site.reverts
-        self.tokens = set()
-        """Those that the member has seen issued, and so must accept."""
-        self._loaded_index = math.inf
+        self.tokens = {}
+        """Those that the member has seen issued, each with a time at which it was in use."""
+        self.loaded_end = _UNKNOWN_END
+        """The term and index of the last entry that the member has found on its disk."""
         self.process = None
         self.member = None
         self.has_real_time_clock = True
@@ -80,6 +85,8 @@ class Host(Machine):
         """Why the member has last exited or is waiting."""
         self.has_lost_data = False
         """True from an operator's mistake until the member serves again."""
+        self.may_be_replaced = False
+        """Its disk is back, but the request that it has made without one may still take effect."""
         self.old_disk = None
         """While the directory is an earlier image: "unnoticed" or "detected"."""
         self.volume = object()
@@ -125,6 +132,8 @@ class Host(Machine):
         if replica is None:
             return
         self.world.invariants.check(self, replica)
+        if replica.mvcc.revisions.staged:
+            self.world.moments.reach(self, STAGED)
         if replica._handler.is_inside_command and not replica.is_writing:
             # Unless a slice takes time, nothing can happen between two.
             self.process.pause(self.world.choices.slice_ms * SECOND // 1000)
@@ -178,8 +187,8 @@ class Host(Machine):
         disk.write_image(self.directory, image)
 
     def on_login(self, token, index):
-        if index > self._loaded_index:
-            self.tokens.add(token)
+        if index > self.loaded_end[1]:
+            self.tokens[token] = self.world.seconds
 
     def on_log(self, level, event, fields):
         self.world.moments.reach(self, event)
@@ -219,15 +228,15 @@ class Host(Machine):
             return
 
     async def _run(self, member):
-        self.tokens = set()
-        self._loaded_index = math.inf
+        self.tokens = {}
+        self.loaded_end = _UNKNOWN_END
         try:
             member.bind()
             await member.answer_probes()
             await member.discover()
             await member.load_in_thread()
             if hasattr(member.replica, "log_end"):  # 0.9 forgets some tokens.
-                self._loaded_index, _ = member.replica.log_end
+                self.loaded_end = member.replica.log_end[::-1]
             self.world.monitor.attach(self)
             if await member.serve():
                 self.is_serving = True

@@ -75,6 +75,8 @@ class Invariants:
         require(not self._world.choices.calm, "no_guard_acts", f"{host.name}: {error}")
         errors = module("replica.errors")
         storage = module("storage.errors")
+        if host.may_be_replaced and "another member has replaced it" in str(error):
+            host.has_lost_data = True
         if isinstance(error, errors.DataLost) or storage.is_damage(error):
             require(host.has_lost_data, "intact_data_is_kept", f"{host.name}: {error}")
             host.old_disk = host.old_disk and "detected"

@@ -40,6 +40,7 @@ class Ledger:
         self.acknowledged[history].add(number)
         self._times[number] = asyncio.get_running_loop().time()
         self._world.count("write acknowledged")
+        return number
 
     async def check(self, host, also=frozenset()):
         """Reads linearizably, and returns the numbers."""

@@ -36,7 +36,7 @@ class Operator:
         """The writes of earlier histories that it must have."""
         self.world = world
         self._is_changing_members = False
-        self.is_taking_over = False
+        self._is_using_standby = False
         self.backup = None
         self.has_purged = False
         self._has_forced = False
@@ -102,7 +102,7 @@ class Operator:
         copy.set_disk(read_image(real.directory))
         for name in ("name", "initial-cluster", "initial-advertise-peer-urls"):
             copy.flags[name] = real.flags[name]
-        for name in ("backup-dir", "backup-interval", "backup-continuous"):
+        for name in ("backup-dir", "backup-interval", "backup-continuous", "backup-recipient"):
             copy.flags.pop(name, None)  # The manual gives a clone another place.
         copy.has_lost_data = copy.is_copy = True
         await asyncio.sleep(rng.uniform(0, 3))
@@ -113,7 +113,7 @@ class Operator:
     # The membership
 
     @contextlib.contextmanager
-    def _changing_members(self):
+    def changing_members(self):
         if self.is_busy or self._is_changing_members:
             raise Failed("the operator does one of these at a time")
         self._is_changing_members = True
@@ -123,7 +123,7 @@ class Operator:
             self._is_changing_members = False
 
     async def add_member(self, site, rng):
-        with self._changing_members():
+        with self.changing_members():
             if len(site.hosts) == MAX_HOSTS or site.may_force or self._awaits_settings(site):
                 raise Failed("the cluster cannot grow now")
             await site.members()  # The founders need their settings until the cluster exists.
@@ -148,7 +148,7 @@ class Operator:
         host = site.any_host()
         if not self._can_spare(site, host):
             raise Failed("that would be a second mistake")
-        with self._changing_members():
+        with self.changing_members():
             request = admin.MemberRemoveRequest(host.replica.me)
             try:
                 await site.call("Cluster/MemberRemove", request)
@@ -161,7 +161,7 @@ class Operator:
         is_whole = all(host.is_serving and not host.has_lost_data for host in site.hosts)
         if not (self.world.choices.auto_resize and kept and is_whole):
             raise Failed("the cluster cannot shrink now")
-        with self._changing_members():
+        with self.changing_members():
             urls = [host.peer_url for host in site.hosts]
             leaving = frozenset([last.peer_url])
             query = messages.Query(messages.Remove(leaving))
@@ -233,7 +233,7 @@ class Operator:
 
     async def restart_all(self, site, rng):
         """One machine comes back well before the others."""
-        with self._changing_members():
+        with self.changing_members():
             site.stop()
             rng.choice(site.hosts).start()
             await asyncio.sleep(rng.uniform(0, 2))
@@ -247,35 +247,23 @@ class Operator:
 
     # The standby
 
+    @contextlib.contextmanager
+    def using_standby(self):
+        if self.world.standby is None or self._is_using_standby:
+            raise Failed("that has been done, or is being done")
+        self._is_using_standby = True
+        try:
+            yield self.world.standby
+        finally:
+            self._is_using_standby = False
+
     async def take_over(self, site, rng):
-        await self._switch_over(takeover.take_over, rng)
+        with self.using_standby():
+            await takeover.take_over(self.world, rng)
 
     async def promote_by_force(self, site, rng):
-        await self._switch_over(takeover.promote_by_force, rng)
-
-    async def tend_standby(self, site, rng):
-        standby = self.world.standby or site
-        for action in rng.choice((["check"], ["verify"], ["hash"], ["pause", "resume"])):
-            await takeover.ask(self.world, standby, action)
-            await self.world.api.request(standby.any_host(), "GET", "/metrics")
-            await asyncio.sleep(rng.uniform(0, 3))
-
-    async def outrun_standby(self, site, rng):
-        """The source compacts what a paused standby has not copied, which then needs a snapshot."""
-        standby = self.world.standby or site
-        await takeover.ask(self.world, standby, "pause")
-        await asyncio.sleep(rng.uniform(1, 3))
-        await self.compact(self.world.site, rng)
-        await takeover.ask(self.world, standby, "resume")
-
-    async def _switch_over(self, procedure, rng):
-        if self.world.standby is None or self.is_taking_over:
-            raise Failed("that has been done, or is being done")
-        self.is_taking_over = True
-        try:
-            await procedure(self.world, rng)
-        finally:
-            self.is_taking_over = False
+        with self.using_standby():
+            await takeover.promote_by_force(self.world, rng)
 
     # Administration
 
@@ -343,11 +331,4 @@ ROUTINE = (
 )
 """These leave the members alone, so they can come more often."""
 
-STANDBY_ACTIONS = (
-    Operator.take_over,
-    Operator.take_over,
-    Operator.take_over,
-    Operator.outrun_standby,
-    Operator.tend_standby,
-    Operator.promote_by_force,
-)
+TAKEOVERS = (Operator.take_over, Operator.promote_by_force)

@@ -10,15 +10,18 @@ import pytest
 
 from tests.simulation.budgets import choose_budgets
 from tests.simulation.failure import build_failure
+from tests.simulation.members.backup_endings import AUDIT_SECONDS
 from tests.simulation.members.choices import Choices
 from tests.simulation.members.host import log_event
 from tests.simulation.members.invariants import Undetectable
+from tests.simulation.members.standby import SMALL_MESSAGE_BYTES
 from tests.simulation.members.world import World
 from tests.simulation.result import RunResult
 from tests.simulation.system.process import Machine, Process, System
 from tests.simulation.system.releases import CURRENT
 from tests.simulation.system.seams import simulated_system
 from vard_http.backup.continuous import backlog, shipper
+from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.rejoin.report import ListedMember
 from vard_http.standby import local, verification
 from vard_http.statemachine import history_id, members
@@ -35,6 +38,20 @@ TRACE_LINES = 150
 
 SCRATCH = "/dev/shm" if os.path.isdir("/dev/shm") else None
 
+_SMALL_BUFFERS = {
+    "standby.spool._BLOCK_BYTES": 100,
+    "standby.snapshot._WRITE_BYTES": 100,
+    "standby.source.MAX_MESSAGE_BYTES": SMALL_MESSAGE_BYTES,
+    "standby.backlog._BUFFERED_REVISIONS": 2,
+    "standby.reconciler.CONCURRENT_CALLS": 2,
+    "standby.events.ENTRY_BYTES": 1000,
+    "standby.local.ENTRY_BYTES": 1000,
+    "backup.continuous.segment._CHUNK_BYTES": 300,
+    "backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
+    "backup.places.transfer.BLOCK_BYTES": 500,
+    "server.backups.CHECK_INTERVAL_SECONDS": AUDIT_SECONDS,
+}
+
 
 def _choose_settings(patch, choices, release):
     """No flag sets these."""
@@ -47,6 +64,14 @@ def _choose_settings(patch, choices, release):
     patch.setattr(start, "ReplicaSettings", settings)
     events = release.module("statemachine.v2.event_history")
     patch.setattr(events, "MAX_HISTORY_EVENTS", choices.v2_events)
+    retention = release.module("statemachine.mvcc.keys.retention")
+    patch.setattr(retention, "REVISION_CHECK_INTERVAL_SECONDS", 1)
+    if choices.fragment_bytes:
+        overhead = choices.fragment_bytes - MAX_REQUEST_BYTES
+        patch.setattr(release.module("v3.services.watch"), "GRPC_OVERHEAD_BYTES", overhead)
+    if choices.small_buffers and release is CURRENT:
+        for name, value in _SMALL_BUFFERS.items():
+            patch.setattr(f"vard_http.{name}", value)
     if choices.counts_as_large and release is CURRENT:
         patch.setattr(verification, "MAX_HASHED_BYTES", 0)
         patch.setattr(verification, "_PAGE_KEYS", 5)

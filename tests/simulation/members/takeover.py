@@ -2,21 +2,15 @@
 
 import asyncio
 import contextlib
-import json
-
-from msgspec.structs import replace
 
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
-from tests.simulation.members.ledger import ALL_KEYS, numbers_in
-from vard_http.pb.messages import RangeResponse
+from tests.simulation.members.standby import SHORT_WAIT_SECONDS, ask, copied_writes
+from vard_http.pb.administration import AuthRoleAddRequest
+from vard_http.pb.messages import AlarmType
 
-_STALE_READ = replace(ALL_KEYS, serializable=True)
-
-
-async def ask(world, standby, action, **options):
-    query = {"action": action, "discard_v2": True, "accept_accounts": True, **options}
-    return json.loads(await world.api.request(standby.any_host(), "POST", "/vard/standby", query))
+NOTICE_SECONDS = 1
+"""Without faults, a standby notices a broken fence this soon."""
 
 
 async def take_over(world, rng, *, is_careful=False):
@@ -26,7 +20,9 @@ async def take_over(world, rng, *, is_careful=False):
     for action in rng.choice(((), ("check", "prepare"))):
         await ask(world, standby, action)
     world.fenced_at = world.v3.source
-    wait_seconds = 0 if is_careful else rng.choice((0, 0, 0, 1))
+    if not is_careful and rng.random() < 0.15:
+        await _keep_v2_keys(world)
+    wait_seconds = 0 if is_careful else rng.choice((0, 0, 0, 0, SHORT_WAIT_SECONDS))
     state = (await ask(world, standby, "fence", wait_seconds=wait_seconds))["state"]
     if wait_seconds:
         raise Failed("vardctl has died, and the deadline has to end the fence")
@@ -34,13 +30,19 @@ async def take_over(world, rng, *, is_careful=False):
         await asyncio.sleep(0.1)
         state = (await ask(world, standby, "progress"))["state"]
     await asyncio.sleep(rng.choice((0, 0.4)))
-    if state != "drained" or (not is_careful and rng.random() < 0.3):
+    if state != "drained" or (not is_careful and rng.random() < 0.25):
         await ask(world, standby, "abort")
         world.count("takeover aborted")
         return
+    if not is_careful and rng.random() < 0.6:
+        await _break_fence(world, rng)
+    if rng.random() < 0.3 and _is_fenced(world):
+        await ask(world, standby, "fence")  # The operator repeats the command.
     world.is_forcing_standby = False
     if is_careful or not world.choices.faults:  # A fault could stop the last member.
         await _finish_too_early(world, rng)
+    if not _is_fenced(world):
+        raise Failed("a fence that is removed just before the stop is a documented limit")
     _retire(source)
     while state == "drained":
         await asyncio.sleep(0.3)
@@ -49,13 +51,58 @@ async def take_over(world, rng, *, is_careful=False):
     _conclude(world, state, world.ledger.acknowledged_before(float("inf")))
 
 
+def _is_fenced(world):
+    if not world.orders:
+        return True  # A scenario without the oracle has nobody who disarms alarms.
+    return any(kind == AlarmType.CORRUPT for kind, _ in world.v3.source.state.alarms)
+
+
+@contextlib.contextmanager
+def _cut_off(world, hosts):
+    """The standby then gets no response from these, which proves nothing."""
+    pairs = {(one.address, other.address) for one in hosts for other in world.standby.hosts}
+    links = pairs | {pair[::-1] for pair in pairs}
+    world.system.network.blocked |= links
+    try:
+        yield
+    finally:
+        world.system.network.blocked -= links
+
+
+async def _keep_v2_keys(world):
+    """A standby does not copy them, so only the operator may give them up."""
+    await world.api.request(world.site.any_host(), "PUT", "/v2/keys/left-behind", "value=")
+    before = await ask(world, world.standby, "progress")
+    status = await ask(world, world.standby, "fence", discard_v2=False)
+    is_begun = before["state"] == "following" and status["state"] in ("fencing", "drained")
+    require(not is_begun or world.choices.is_disturbed, "takeovers_are_exact", "v2 keys are left")
+
+
+async def _break_fence(world, rng):
+    """The standby notices that by itself, or at least does not vouch for a fence it cannot see."""
+    source = world.site
+    is_cut_off = rng.random() < 0.3
+    with _cut_off(world, source.hosts if is_cut_off else ()):
+        if rng.random() < 0.3:
+            await source.call("Auth/RoleAdd", AuthRoleAddRequest(f"late-{rng.getrandbits(32)}"))
+        else:
+            await source.disarm(AlarmType.CORRUPT)
+            if rng.random() < 0.5:
+                await world.ledger.write(source.any_host())
+        await asyncio.sleep(NOTICE_SECONDS)
+        status = await ask(world, world.standby, "fence" if is_cut_off else "progress")
+    is_noticed = status["state"] != "drained" or world.choices.is_disturbed
+    require(is_noticed, "broken_fences_abort", status)
+    raise Failed("the fence is broken")
+
+
 async def _finish_too_early(world, rng):
     """Nothing may be promoted while one member of the source runs."""
     spared = world.site.any_host()
     for host in world.site.hosts:
         if host is not spared:
             host.kill()
-    with contextlib.suppress(Failed):
+    with _cut_off(world, [spared] if rng.random() < 0.3 else ()), contextlib.suppress(Failed):
         await ask(world, world.standby, "finish")
     await asyncio.sleep(rng.uniform(0, 0.2))
 
@@ -67,7 +114,7 @@ async def promote_by_force(world, rng):
         is_running = not world.choices.faults and world.site.any_host()
         await ask(world, standby, "force" if is_running else "check-force")
         return
-    copied = numbers_in(await standby.call("KV/Range", _STALE_READ, RangeResponse))
+    copied = await copied_writes(standby)
     world.is_forcing_standby = True
     _retire(world.site)
     state = None
@@ -97,20 +144,3 @@ def _conclude(world, state, inherited):
     world.site = world.standby
     world.standby = None
     world.count("standby promoted")
-
-
-async def check_standby(world):
-    """Ends an abandoned takeover, and raises Failed until the standby has every write."""
-    standby = world.standby
-    expected = world.ledger.acknowledged_before(float("inf"))
-    status = await ask(world, standby, "progress")
-    require(status["state"] != "stopped", "the_standby_keeps_following", status)
-    if status["state"] in ("fencing", "drained"):
-        await ask(world, standby, "abort")
-    if status["state"] == "paused":
-        await ask(world, standby, "resume")
-    if status["state"] != "following" or not status["healthy"]:
-        raise Failed(f"the standby is {status['state']}: {status['problem']}")
-    await standby.until_serving()
-    if expected - numbers_in(await standby.call("KV/Range", _STALE_READ, RangeResponse)):
-        raise Failed("the standby lags")

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from tests.simulation.members.api import Failed
 from tests.simulation.members.drills import restore_drill
 from tests.simulation.members.run import simulated_world
-from tests.simulation.members.takeover import check_standby, take_over
+from tests.simulation.members.standby import check_standby
+from tests.simulation.members.takeover import take_over
 from tests.simulation.run import play
 from tests.simulation.schedule import Schedule
 from vard_http.pb import administration as admin

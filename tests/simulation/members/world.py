@@ -2,28 +2,36 @@
 
 import asyncio
 import contextlib
+import math
 
 from tests.simulation.durability import require
 from tests.simulation.members.api import PASSWORD, TIMEOUT_SECONDS, Api, Failed
+from tests.simulation.members.backup_endings import check_final_backup, end_backups
 from tests.simulation.members.backups import Bucket
 from tests.simulation.members.checked_api import CheckedApi
 from tests.simulation.members.clients.driver import Clients
+from tests.simulation.members.clients.history import check_past
 from tests.simulation.members.clients.v3 import read_everything, stale_reads
+from tests.simulation.members.clients.watchers import watch_everything
 from tests.simulation.members.clients.workloads import probes
 from tests.simulation.members.copies import offline_backup
-from tests.simulation.members.drills import check_copy, check_final_backup
+from tests.simulation.members.drills import check_copy
 from tests.simulation.members.invariants import Invariants
 from tests.simulation.members.ledger import Ledger
 from tests.simulation.members.moments import Moments
 from tests.simulation.members.monitor import Monitor
 from tests.simulation.members.nemesis import full_disk, small_quota
+from tests.simulation.members.old_directories import open_old_directories
 from tests.simulation.members.operator import Operator
 from tests.simulation.members.oracle.v2_order import V2Order
 from tests.simulation.members.oracle.v3_order import V3Order
 from tests.simulation.members.remedies import apply_remedies
 from tests.simulation.members.site import Site
-from tests.simulation.members.takeover import check_standby, take_over
+from tests.simulation.members.standby import check_standby, compare_with_source
+from tests.simulation.members.takeover import take_over
 from tests.simulation.model.state import NO_END
+from tests.simulation.system import age
+from tests.simulation.system.clock import SECOND
 from tests.simulation.system.process import EPOCH
 from vard_http.pb import messages as pb
 
@@ -31,6 +39,9 @@ FOUNDING_SECONDS = 4
 RECOVERY_SECONDS = 120
 IDLE_SECONDS = 24
 """Every ten seconds, a guard looks whether the log has stood still."""
+
+CLOCK_ERROR_SECONDS = 0.1
+"""Beside the skew. The clocks of a write's members are read at different moments."""
 
 
 class World:
@@ -61,7 +72,7 @@ class World:
         self.api = Api()
         self.ledger = Ledger(self)
         self.operator = Operator(self)
-        self.bucket = Bucket(patch, root / "bucket")
+        self.bucket = Bucket(patch, root / "bucket", is_encrypted=choices.encrypted)
         self.site = self.source = self._make_site()
         """The cluster that clients use, and the one that they have used first."""
         self.standby = self._make_standby() if self.choices.standby_size else None
@@ -80,6 +91,8 @@ class World:
                 flags["backup-keep"] = 2
             flags["backup-dir"] = self.bucket.directory
             flags["backup-continuous"] = self.choices.continuous
+            if self.choices.encrypted:
+                flags["backup-recipient"] = age.RECIPIENT
         return Site(self, "n", "127.0.1", self.choices.size, flags)
 
     def _make_standby(self):
@@ -101,6 +114,17 @@ class World:
         jumps = ("wall_clock_jump", "monotonic_jump", "boot_without_a_date")
         return any(map(self.system.counts.get, jumps))
 
+    @property
+    def clock_error(self):
+        """A member's date differs from the true one by at most this many microseconds."""
+        if self.has_clock_jumps:
+            return math.inf
+        return CLOCK_ERROR_SECONDS * SECOND + 3 * self.choices.skew * self.system.scheduler.now
+
+    @property
+    def seconds(self):
+        return self.system.scheduler.now / SECOND
+
     def date_at(self, time):
         return EPOCH + time * 1000
 
@@ -117,9 +141,13 @@ class World:
 
     async def run(self, seconds):
         choices = self.choices
+        rng = self.system.stream("world")
+        if choices.old_directories:
+            await self._in_time(open_old_directories(self, rng))
         self.start_oracle()
-        for site in self.sites:
-            site.start()
+        self.site.start()
+        if self.standby:
+            asyncio.get_running_loop().call_later(choices.standby_delay, self.standby.start)
         remedies = self.spawn(self._apply_remedies())
         self._clients.start()
         if not choices.early_faults:
@@ -140,7 +168,9 @@ class World:
             await asyncio.sleep(IDLE_SECONDS)
         self._remedy_seconds = 1
         self.system.trace("all", "faults end")
-        await self._in_time(self._recover())
+        await self._in_time(self._recover(rng))
+        if not choices.calm:
+            await self._in_time(self._end(rng))
         remedies.cancel()
 
     async def _in_time(self, job):
@@ -210,25 +240,57 @@ class World:
             for site in self.sites:
                 await apply_remedies(self, site)
 
-    async def _recover(self):
-        await asyncio.gather(*self._unfinished)
+    async def retry(self, attempt):
+        """Returns its first result. A job that never succeeds makes the run fail."""
         while True:
             try:
-                if self.standby:
-                    await check_standby(self)
-                await self._clients.finish()
-                await self._free_space()
-                await self._until_expired()
-                if self.standby and self.choices.final_takeover:
-                    self.is_calm = False
-                    await take_over(self, self.system.stream("last takeover"), is_careful=True)
-                    continue
-                if self.choices.backup_minutes and self.site is self.source:
-                    await check_final_backup(self)
-                return await self._check_site(self.site)
+                return await attempt()
             except Failed as error:
-                self.system.trace("all", f"not recovered yet: {error}")
+                self.system.trace("all", f"not yet: {error}")
             await asyncio.sleep(0.5)
+
+    async def _recover(self, rng):
+        await asyncio.gather(*self._unfinished)
+        await self.retry(lambda: self._check_recovery(rng))
+
+    async def _check_recovery(self, rng):
+        if self.standby:
+            await check_standby(self)
+        await self._clients.finish()
+        await self._free_space()
+        await self._until_expired()
+        if self.standby:
+            await compare_with_source(self, rng)
+        if self.standby and self.choices.final_takeover:
+            self.is_calm = False
+            await take_over(self, rng, is_careful=True)
+            raise Failed("the takeover has yet to be checked")
+        if self.choices.backup_minutes and self.site is self.source:
+            await check_final_backup(self)
+        await self._check_site(self.site)
+
+    async def _end(self, rng):
+        """What a member has only in memory can hide what is wrong on its disk."""
+        host = rng.choice(self.site.hosts)
+        await self.retry(lambda: self._read_all_rows(host, rng))
+        restarted = [host, *rng.sample(self.standby.hosts, 1)] if self.standby else [host]
+        for each in restarted:
+            rng.choice((each.kill, each.terminate))()
+        await asyncio.sleep(0.1)
+        await self.retry(lambda: self._read_all_rows(host, rng))
+        if self.standby:
+            await self.retry(lambda: compare_with_source(self, rng))
+        if self.choices.backup_minutes and self.site is self.source:
+            await end_backups(self, rng)
+
+    async def _read_all_rows(self, host, rng):
+        _require_serving([host])
+        await self.ledger.check(host, self.operator.inherited)
+        _require_serving([host])
+        latest = self.v3.step_of(host.replica).state.latest
+        await watch_everything(self, host)
+        for _ in range(2):
+            await check_past(self, host, latest, rng)
 
     async def _free_space(self):
         if self.choices.quota_bytes:

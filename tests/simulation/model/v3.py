@@ -6,6 +6,7 @@ from tests.simulation.model.state import Lease, Revision, kind_of, reject_if, re
 
 KV_KINDS = ("Range", "Put", "DeleteRange", "Txn")
 NO_SPACE = "database space exceeded"
+CORRUPT = "corrupt cluster"
 
 _NOSPACE_ALARM = 1
 _CORRUPT_ALARM = 2
@@ -37,7 +38,7 @@ def execute(state, request, user):
     """
     if user is not None:
         raised = {alarm for alarm, _ in state.alarms}
-        reject_if(_CORRUPT_ALARM in raised and is_write(request), "corrupt cluster")
+        reject_if(_CORRUPT_ALARM in raised and is_write(request), CORRUPT)
         reject_if(_NOSPACE_ALARM in raised and needs_space(request), NO_SPACE)
         authorize(state, request, user)
     after, fields = _dispatch(state, request)

@@ -35,6 +35,7 @@ class System:
         self.lines = []
         self.failure = None
         self.max_steps = math.inf
+        self.is_checking = True
         self.serials = count()
 
     def stream(self, name):
@@ -49,9 +50,19 @@ class System:
     def check(self, function, *arguments):
         """Is for a check within the server's code, which would handle the error as its own."""
         try:
-            return None if System.running.is_dead else function(*arguments)
+            is_skipped = System.running.is_dead or not self.is_checking
+            return None if is_skipped else function(*arguments)
         except Exception as error:
             return self.fail(error)
+
+    @contextmanager
+    def unchecked(self):
+        """Is for code that rightly builds a state which no member has had. It must not wait."""
+        self.is_checking = False
+        try:
+            yield
+        finally:
+            self.is_checking = True
 
     def run(self, task):
         """Returns the task's result, or raises the first failure of any process."""

@@ -21,6 +21,13 @@ def rarely(workload):
     return workload
 
 
+async def all_rounds(*rounds):
+    """Waits for all, and lets no failed request hide a violation."""
+    outcomes = await asyncio.gather(*rounds, return_exceptions=True)
+    if errors := [each for each in outcomes if isinstance(each, BaseException)]:
+        raise min(errors, key=lambda error: isinstance(error, Failed))
+
+
 class Clients:
     def __init__(self, world, workloads, pause_seconds):
         """Each of `workloads` is a function for one round."""

@@ -14,7 +14,7 @@ RECENT_CHANGES = 5
 
 async def key_history(world, host, rng):
     if rng.random() < 0.3:
-        await _check_past(world, host, rng)
+        await check_past(world, host, world.v3.step_of(host.replica).state.latest, rng)
     elif rng.random() < 0.5:
         await _check(world, host, 3, Requests(world, host, rng).key())
     else:
@@ -41,9 +41,8 @@ async def _check(world, host, api, key):
     world.count("checked operation")
 
 
-async def _check_past(world, host, rng):
+async def check_past(world, host, latest, rng):
     """An undo writes these values back."""
-    latest = world.v3.step_of(host.replica).state.latest
     then = latest.at(rng.randint(1, latest.number))
     query = {"api": 3, "key": b64encode(b"w/").decode(), "below": True, "then": then.number}
     body = await world.api.request(host, "POST", "/vard/history", query, allow=[404])

@@ -2,12 +2,13 @@
 
 from urllib.parse import urlencode
 
+from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.clients.driver import bursts
 from tests.simulation.members.oracle.stores import V2_ROOT
 from tests.simulation.members.oracle.v2_responses import V2Call, parse
 from tests.simulation.model.state import response
-from tests.simulation.model.v2 import Node, Request
+from tests.simulation.model.v2 import ROOT_IS_READ_ONLY, Node, Request
 
 _METHODS = {"get": "GET", "delete": "DELETE", "compareAndDelete": "DELETE"}
 
@@ -19,10 +20,19 @@ def choose_path(rng, depths=(1, 2, 2, 3)):
 @bursts
 async def v2_keys(world, host, rng):
     write = _choose_write(world, host, rng)
+    if rng.random() < 0.03 and not write.in_order and write.action != "compareAndDelete":
+        await _change_root(world, host, write)
+        return
     await send(world, host, write)
     for path in (write.path, choose_path(rng, (0, 1, 2))):
         read = Request("get", path, recursive=rng.random() < 0.5)
         await send(world, world.site.any_host(), read, stale=rng.random() < 0.2)
+
+
+async def _change_root(world, host, write):
+    outcome = parse(await _exchange(world, host, write._replace(path="/")))
+    require(outcome == ROOT_IS_READ_ONLY, "output_correct", f"{outcome} for {write} at the root")
+    world.count("checked operation")
 
 
 def _choose_write(world, host, rng):
@@ -53,6 +63,11 @@ def _choose_write(world, host, rng):
 async def send(world, host, request, *, stale=False):
     if host.replica is None:
         raise Failed("the member has stopped")
+    call = V2Call(world.v2, host, request, stale=stale)
+    call.responded(parse(await _exchange(world, host, request, stale=stale)))
+
+
+async def _exchange(world, host, request, *, stale=False):
     method = "POST" if request.in_order else _METHODS.get(request.action, "PUT")
     query = response(
         dir=request.directory,
@@ -67,6 +82,4 @@ async def send(world, host, request, *, stale=False):
     )
     target = f"/v2/keys{request.path}?{urlencode(query)}".removesuffix("?")
     form = urlencode({"value": request.value}) if request.value else None
-    call = V2Call(world.v2, host, request, stale=stale)
-    body = await world.client.request(host, method, target, form, allow=(400, 403, 404, 412))
-    call.responded(parse(body))
+    return await world.client.request(host, method, target, form, allow=(400, 403, 404, 412))

@@ -2,11 +2,14 @@
 
 import asyncio
 import contextlib
+from functools import partial
 
+from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.clients.accounts import choose_user
-from tests.simulation.members.clients.driver import bursts
+from tests.simulation.members.clients.driver import all_rounds, bursts
 from tests.simulation.members.clients.requests import LEASE_IDS, Requests
+from tests.simulation.members.oracle import plain
 from tests.simulation.model.state import NO_END, kind_of
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
@@ -48,10 +51,10 @@ async def stale_reads(world, host, rng):
 
 async def range_streams(world, host, rng):
     read = Requests(world, host, rng).range()
-    plain = pb.RangeRequest(read.key, read.range_end, read.limit, read.revision)
-    plain.keys_only = read.keys_only
-    plain.count_only = read.count_only
-    await world.client.range_stream(host, plain, choose_user(world, rng))
+    simple = pb.RangeRequest(read.key, read.range_end, read.limit, read.revision)
+    simple.keys_only = read.keys_only
+    simple.count_only = read.count_only
+    await world.client.range_stream(host, simple, choose_user(world, rng))
 
 
 async def compactions(world, host, rng):
@@ -75,6 +78,11 @@ async def leases(world, host, rng):
 
 
 async def lease_holders(world, host, rng):
+    """A long pause gets a checkpoint."""
+    await all_rounds(_hold_lease(world, host, rng, 1, 0.25), _hold_lease(world, host, rng, 5, 4.2))
+
+
+async def _hold_lease(world, host, rng, ttl, pause):
     """Keeps one lease alive, without waiting for the responses."""
 
     async def renew(is_pinned):
@@ -85,7 +93,6 @@ async def lease_holders(world, host, rng):
             await asyncio.sleep(rng.uniform(0, pause))
             await world.client.call(target, "Lease/LeaseTimeToLive", query)
 
-    ttl, pause = rng.choice(((1, 0.25), (1, 0.25), (5, 3.5)))  # A long pause gets a checkpoint.
     lease = await world.client.call(host, "Lease/LeaseGrant", pb.LeaseGrantRequest(ttl))
     keepalive = pb.LeaseKeepAliveRequest(lease.ID)
     is_pinned = rng.random() < 0.5  # Like a client that does not notice a new leader.
@@ -103,10 +110,7 @@ async def keepalive_streams(world, host, rng):
 
 async def locks(world, host, rng):
     hold = rng.choice((_hold_lock, _lead))
-    rivals = [hold(world.api, host, rng), hold(world.api, world.site.any_host(), rng)]
-    for outcome in await asyncio.gather(*rivals, return_exceptions=True):
-        if outcome:
-            raise outcome
+    await all_rounds(*[hold(world.client, each, rng) for each in (host, world.site.any_host())])
 
 
 async def _hold_lock(api, host, rng):
@@ -124,14 +128,50 @@ async def _lead(api, host, rng):
     lease = await api.call(host, "Lease/LeaseGrant", pb.LeaseGrantRequest(2))
     won = await call(admin.CampaignRequest(b"lock", lease.ID, b"first"))
     await asyncio.sleep(rng.choice((0, 0.1, 0.1, 3)))
-    await api.observe(host, admin.ProclaimRequest(won.leader, b"second"))
+    await call(admin.ProclaimRequest(won.leader, b"second"))
     await call(admin.LeaderRequest(b"lock"))
     await call(admin.ResignRequest(won.leader))
 
 
-async def read_everything(world, host):
-    """Lets the oracle see the values on a member's disk, also those of past revisions."""
-    state = world.v3.step_of(host.replica).state
+async def _observe(world, host, proclamation, rng):
+    """An observer that has got the leader's value also gets the last of several further ones."""
+    leader = proclamation.leader
+    request = admin.LeaderRequest(leader.name)
+    token = host.site.tokens.get("root")
+    method = "v3electionpb.Election/Observe"
+    async with world.client.stream(host, method, admin.LeaderResponse, token) as call:
+        await call.send(request, last=True)
+        await call.receive()
+        proclaim = partial(world.api.call, host, "v3electionpb.Election/Proclaim")
+        earlier = [admin.ProclaimRequest(leader, b"%d" % each) for each in range(rng.randrange(5))]
+        await all_rounds(*map(proclaim, earlier))
+        await proclaim(proclamation)
+        revision = 0
+        async for response in call:
+            kv = plain.key_value(response.kv)
+            require(kv.key == leader.key and kv.mod_revision >= revision, "watch_complete", kv)
+            revision = kv.mod_revision
+            if kv.value == proclamation.value:
+                return
+
+
+async def observers(world, host, rng):
+    """Its election has no rival, and its lease does not expire."""
+    lease = await world.api.call(host, "Lease/LeaseGrant", pb.LeaseGrantRequest(LONG_TTL))
+    campaign = admin.CampaignRequest(b"lock-%d" % lease.ID, lease.ID, b"first")
+    won = await world.api.call(host, "v3electionpb.Election/Campaign", campaign)
+    await _observe(world, host, admin.ProclaimRequest(won.leader, b"last"), rng)
+    await world.api.call(host, "Lease/LeaseRevoke", pb.LeaseRevokeRequest(lease.ID))
+
+
+async def read_everything(world, host, state=None):
+    """Lets the oracle see the values on a member's disk, also those of past revisions.
+
+    A standby needs the `state` of its source.
+    """
+    is_standby = state is not None
+    state = state or world.v3.step_of(host.replica).state
     oldest = max(1, state.compacted)
     for revision in (0, oldest, (oldest + state.latest.number) // 2):
-        await world.api.call(host, "KV/Range", pb.RangeRequest(NO_END, NO_END, revision=revision))
+        read = pb.RangeRequest(NO_END, NO_END, revision=revision, serializable=is_standby)
+        await world.api.call(host, "KV/Range", read)

@@ -9,11 +9,13 @@ import msgspec
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.clients.accounts import choose_user
+from tests.simulation.members.clients.driver import all_rounds
 from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.clients.v2 import choose_path
 from tests.simulation.members.oracle.plain import watch_response_from_json
 from tests.simulation.members.oracle.v2_responses import V2Watch, parse
 from tests.simulation.members.oracle.watches import WatchStream
+from tests.simulation.model.state import NO_END
 from vard_http.pb import messages as pb
 
 _HISTORY_CLEARED = 401
@@ -36,11 +38,7 @@ async def _wait_until(is_done, receiver):
 
 async def _on_two_members(watch, world, host, rng):
     """They may be the same, whose streams then share responses."""
-    hosts = (host, world.site.any_host())
-    rounds = [watch(world, each, rng) for each in hosts]
-    outcomes = await asyncio.gather(*rounds, return_exceptions=True)
-    if errors := [each for each in outcomes if each]:
-        raise min(errors, key=lambda error: isinstance(error, Failed))
+    await all_rounds(*[watch(world, each, rng) for each in (host, world.site.any_host())])
 
 
 async def v3_watches(world, host, rng):
@@ -71,6 +69,21 @@ async def _watch_v3(world, host, rng):
             while stream.lacks_progress(latest) and not receiver.done():
                 await call.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
                 await asyncio.sleep(0.1)
+
+
+async def watch_everything(world, host):
+    """Lets the oracle see every row that a member has kept."""
+    token = host.site.tokens.get("root")
+    stream = WatchStream(world.v3, host, token)
+    state = stream.state
+    create = pb.WatchCreateRequest(NO_END, NO_END, max(1, state.compacted + 1), prev_kv=True)
+    stream.creating(create)
+    async with world.api.stream(host, "Watch/Watch", pb.WatchResponse, token) as call:
+        await call.send(pb.WatchRequest(create_request=create))
+        async for response in call:
+            stream.received(response)
+            if stream.has_delivered(state.latest):
+                return
 
 
 def _choose_request(stream, requests, rng):

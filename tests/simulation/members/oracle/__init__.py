@@ -12,5 +12,6 @@ was current at some moment between the request and the response.
 | `plain` | converts responses to the model's form |
 | `v2_responses`, `v3_responses` | check one response |
 | `lease_times` | checks when leases end |
+| `standby` | checks a standby's status and data against its source |
 | `watches` | checks a stream of events |
 """

@@ -36,7 +36,7 @@ class V2Order(Order):
         def reconfigure_both(machine, index, change):
             step = check(self.step_of_store, machine.store)
             reconfigure(machine, index, change)
-            self.add(machine.store.index, step)
+            check(self.add, machine.store.index, step)
 
         patch.setattr(machine_class, "apply", apply_to_both)
         patch.setattr(machine_class, "reconfigure", reconfigure_both)

@@ -28,6 +28,7 @@ class V3Order(Order):
         self.unapplied = Counter()
         """How many more times each encoded KV request may take effect."""
         self.hashes = {}
+        self.login_indexes = {}
         self.proposal_times = {}
         """By the model's revision, and by the clock of the member that has proposed it."""
         self._steps = {}
@@ -51,7 +52,8 @@ class V3Order(Order):
         patch.setattr(applier_class, "apply", apply_to_both)
 
     def step_of(self, replica):
-        return self.step_of_store(replica.mvcc)
+        """A standby's store is an ordinary one until its first entry, and may get an alarm."""
+        return None if replica.is_standby else self.step_of_store(replica.mvcc)
 
     def step_of_store(self, store):
         if store.is_standby:
@@ -99,6 +101,7 @@ class V3Order(Order):
         expected = (step.state.latest.number, len(step.state.leases), step.state.accounts.revision)
         require(found == expected, "v3_state_safety", f"{found} at {index}, not {expected}")
         if step is not before and kind_of(step.request) == "Session" and (host := running_host()):
+            self.login_indexes[step.request.token] = index
             host.on_login(step.request.token, index)
 
     def _execute(self, step, request, user):
@@ -114,14 +117,18 @@ class V3Order(Order):
         if kind == "LeaseRevoke" and user is None and (host := running_host()):
             self.lease_times.expired(host.branch, state.leases[request.ID])
         if kind == "Compaction" and user is None and (host := running_host()):
-            self._check_retention(host, request.revision)
+            self._check_retention(host, state, request.revision)
         if kind in v3.KV_KINDS and not keys.parts_of(request)[0].key.startswith(LOCK_PREFIX):
             self.use_up(request)
 
-    def _check_retention(self, host, revision):
+    def _check_retention(self, host, state, revision):
         """The leader samples its revision ten times in a period, so it can be a tenth early."""
         choices = self.world.choices
         if choices.quota_bytes or self.world.has_clock_jumps:
+            return
+        if choices.retained_revisions:
+            newest = state.latest.number - choices.retained_revisions
+            require(revision <= newest, "revisions_are_retained", revision)
             return
         seconds = int(choices.flags["auto-compaction-retention"].removesuffix("s"))
         age = 0.85 * seconds * SECOND / (1 + choices.skew)

@@ -10,9 +10,14 @@ from tests.simulation.durability import Violation, require
 from tests.simulation.members.oracle.steps import Interval
 from tests.simulation.model import accounts, keys, permissions, v3
 from tests.simulation.model.state import Rejected, kind_of, response, without
+from tests.simulation.system.clock import SECOND
+from vard_http.pb._fences import is_hand_back_fence
 from vard_http.pb.protobuf import encode
 
 INVALID_TOKEN = "invalid auth token"
+
+MAX_JUMPS_SECONDS = 60
+"""The jumps of one monotonic clock add up to less."""
 
 _UNAUTHORIZED = (permissions.ANONYMOUS, permissions.DENIED)
 _LOCK_KINDS = ("Lock", "Unlock", "Campaign", "Proclaim", "Resign", "Leader")
@@ -29,7 +34,8 @@ class V3Call:
         self._request = request
         self._kind = kind_of(request)
         self._token = token
-        self._knew_token = token in host.tokens
+        self._known_tokens = host.tokens
+        self._token_used_at = host.tokens.get(token)
         self._sent_at = order.world.system.scheduler.now
         self._interval = interval = Interval(order, host)
         self._is_kv_write = self._kind in v3.KV_KINDS and v3.is_write(request)
@@ -50,6 +56,7 @@ class V3Call:
             self._check_login(fields["token"])
         elif v3.knows(self._request):
             self._check_by_model(fields)
+            self._record_use_of_token()
         elif self._kind in _LOCK_KINDS:
             self._check_lock(fields)
         else:
@@ -69,15 +76,33 @@ class V3Call:
         self._world.count("checked operation")
         self._world.count(f"rejected: {text}" if text in _UNAUTHORIZED else "rejected")
 
+    def _record_use_of_token(self):
+        if self._token_used_at and self._kind in v3.KV_KINDS and "" not in self._users:
+            known = self._known_tokens
+            known[self._token] = max(known[self._token], self._sent_at / SECOND)
+
+    @property
+    def _is_token_fresh(self):
+        world = self._world
+        if self._token_used_at is None:
+            return False
+        idle_seconds = (world.seconds - self._token_used_at) * (1 + world.choices.skew)
+        if world.has_clock_jumps:
+            idle_seconds += MAX_JUMPS_SECONDS
+        return idle_seconds < 0.99 * world.choices.token_seconds
+
     def _is_justified(self, text):
         request = self._request
         # A member that cannot catch up rejects a caller by its own state.
         stale = not self._world.choices.calm or not v3.knows(request) or self._may_be_stale
         if text == INVALID_TOKEN:
             states = [step.state.accounts for step in self._interval.steps(stale=True)]
-            return not (self._knew_token and all(self._token in each.tokens for each in states))
+            return not (self._is_token_fresh and all(self._token in each.tokens for each in states))
         if self._kind == "Authenticate":
             return text in self._login_rejections()
+        if text == v3.CORRUPT and self._kind.startswith("Auth"):
+            steps = self._interval.steps(stale=True)
+            return any(is_hand_back_fence(each) for step in steps for _, each in step.state.alarms)
         if text == v3.NO_SPACE and self._kind.startswith("Auth"):
             has_alarm = any(step.state.alarms for step in self._interval.steps(stale=True))
             return has_alarm or self._world.may_lack_space
@@ -231,7 +256,7 @@ class V3Call:
         if not self._interval.replica.mvcc.is_standby:
             return  # It has been promoted meanwhile.
         require(not v3.is_write(self._request), "one_cluster_serves", self._request)
-        if self._kind == "Range" and self._order.source:
+        if self._kind == "Range" and self._order.source and self._host.site is self._world.standby:
             require(self._request.serializable, "one_cluster_serves", self._request)
             source = self._order.source.state
             state = source._replace(latest=source.latest.at(fields["revision"]), compacted=-1)

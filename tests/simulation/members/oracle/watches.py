@@ -79,11 +79,21 @@ class WatchStream:
             del self.watchers[response.watch_id]
         else:
             require(response.events or watcher.request.progress_notify, "watch_complete", response)
+            self._check_size(watcher, response)
             watcher.fragments += [decode(pb.Event, each) for each in response.events]
             if not response.fragment:
                 events, watcher.fragments = watcher.fragments, []
                 end = key_value(events[-1].kv).mod_revision if events else response.header.revision
                 self._check_events(watcher, events, end)
+
+    def _check_size(self, watcher, response):
+        """A client that asks for fragments may reject a larger response."""
+        limit = self._order.world.choices.fragment_bytes
+        if not watcher.request.fragment:
+            require(not response.fragment, "watch_complete", "a fragment was not asked for")
+        elif limit and len(response.events) > 1:
+            size = sum(map(len, response.events))
+            require(size <= limit, "watch_complete", f"a fragment has {size} bytes")
 
     def _created(self, response):
         request, call, earliest = self._creating.popleft()

@@ -1,0 +1,58 @@
+"""Damages a member's files in the ways that disks do, and salvages them."""
+
+import sqlite3
+from contextlib import closing, suppress
+from pathlib import Path
+
+from tests.simulation.members.clients.driver import rarely
+from tests.simulation.members.commands import new_path, save
+from tests.simulation.members.drills import check_content, require_all
+from tests.simulation.system.disk import flip_a_bit, read_image, write_image
+from vard_http.backup.archive import read_backup
+from vard_http.backup.errors import TransferError
+from vard_http.backup.salvage import salvage_member
+from vard_http.storage import StorageError
+
+_DATABASE = Path("vard.db")
+_PAGE_BYTES = 4096
+
+
+@rarely
+async def salvage_drill(world, host, rng):
+    """Without consent to gaps, or without a note of one, it has a state that the member has had."""
+    image = _checkpointed(world, read_image(host.directory))
+    intact = check_content(world, _salvage(world, image, allow_gaps=False))
+    for _ in range(3):
+        damaged = {_DATABASE: _damage(image[_DATABASE], rng)}
+        try:
+            content = _salvage(world, damaged, allow_gaps=False)
+        except (TransferError, StorageError):
+            world.count("damage noticed")
+            with suppress(TransferError, StorageError), world.system.unchecked():
+                read_backup(save(world, _salvage(world, damaged, allow_gaps=True)))
+            continue
+        steps = check_content(world, content)
+        if "no loss was found" in content.notes:
+            require_all(steps, intact)
+
+
+def _checkpointed(world, image):
+    """In a short run, nearly all pages would otherwise be in the WAL."""
+    directory = new_path(world).parent
+    write_image(directory, image)
+    with closing(sqlite3.connect(directory / _DATABASE)) as connection:
+        connection.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+    return {_DATABASE: (directory / _DATABASE).read_bytes()}
+
+
+def _damage(content, rng):
+    start = rng.randrange(_PAGE_BYTES, len(content), _PAGE_BYTES)
+    end = start + _PAGE_BYTES
+    page = content[start:end]
+    return content[:start] + rng.choice((bytes(_PAGE_BYTES), flip_a_bit(page, rng))) + content[end:]
+
+
+def _salvage(world, image, *, allow_gaps):
+    directory = new_path(world).parent
+    write_image(directory, image)
+    return salvage_member(directory, new_path(world).parent, allow_gaps=allow_gaps)
