@@ -477,7 +477,8 @@ class MvccStore:
     def execute_auth(self, request: Message) -> Headed:
         """Executes a request that reads or changes users and roles. Raises StatusError."""
         response = self.auth.execute(request)
-        response.header = self._header()
+        # A read may run between the slices of a write, whose revision does not exist yet.
+        response.header = pb.ResponseHeader(revision=self.revisions.revision)
         return response
 
     def revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse | None:

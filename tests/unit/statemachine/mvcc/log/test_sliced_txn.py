@@ -47,7 +47,8 @@ def apply_in_slices(member, request, user=""):
         slice_budget.run_all(search.run([(b"", None)]))
         objects = {}
         slice_budget.run_all(describe_keys(store.revisions, [b"a", b"b"], objects))
-        return finished(store.range(ALL)), "".join(applier.digest()), search.matches, objects
+        reads = finished(store.range(ALL)), store.execute_auth(auth.AuthUserListRequest())
+        return reads, "".join(applier.digest()), search.matches, objects
 
     before = observe()
     body = batch_of(request, user=user)
