@@ -9,8 +9,10 @@ from tests.simulation.members import copies
 from tests.simulation.members.api import Failed
 from tests.simulation.members.commands import save
 from tests.simulation.members.host import REMOVED
+from tests.simulation.members.invariants import Undetectable
 from tests.simulation.members.nemesis import failing_bucket
 from tests.simulation.system.disk import read_image
+from vard_http.storage import database
 
 NOTICE_SECONDS = 6
 """A member notices this soon that its files were deleted."""
@@ -144,6 +146,8 @@ async def delete_open_files(operator, site, rng):
     world = operator.world
     if len(site.hosts) > 1 or {*world.choices.faults} - {failing_bucket}:
         raise Failed("a restart would lose the data")
+    if max(database.CHECKPOINT_PAGES) > database.MAX_CHECKPOINT_PAGES:
+        raise Failed("with this run's budgets, a member cannot force a checkpoint")
     async with operator.forking(site) as written:
         host = site.any_host()
         host.has_lost_data = True
@@ -154,7 +158,12 @@ async def delete_open_files(operator, site, rng):
             await world.ledger.write(host)
             require(False, "acknowledged_writes_kept", "a write has gone to deleted files")
         written |= world.ledger.acknowledged[host.branch]
-        restore_all(operator, site, await copies.online_backup(world, host, rng), written, [host])
+        try:
+            content = await copies.online_backup(world, host, rng)
+        except Failed as error:
+            require(error.is_rejection, "acknowledged_writes_kept", f"no backup: {error}")
+            raise Undetectable("the accounts give the operator no access") from error
+        restore_all(operator, site, content, written, [host])
         await site.until_serving()
 
 
