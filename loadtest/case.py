@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
 
@@ -11,7 +11,10 @@ from loadtest.cluster import Cluster
 from loadtest.results import Failure, Measurement
 from loadtest.servers import VARD, Server
 
-Suite = Literal["v3", "json", "v2", "locust", "startup"]
+Suite = Literal["v3", "json", "v2", "slow-v3", "slow-v2", "locust", "startup"]
+
+MAIN_SYNC_MS = 2.0
+"""The main results add this to each sync, which is typical of a cloud's network disks."""
 
 RATE = "ops/s"
 NODES = "nodes"
@@ -23,7 +26,8 @@ class Row:
     """One line of the report.
 
     With `by_latency`, the row's main result is its p99 latency and not its rate. A row with a
-    `baseline` is compared with that other row of the references.
+    `baseline` is compared with that other row of the references. A row with `sync_ms` is only
+    measured with that delay of syncs, whichever the run asks for.
     """
 
     name: str
@@ -32,32 +36,52 @@ class Row:
     by_latency: bool = False
     vard_only: bool = False
     baseline: str | None = None
+    sync_ms: float | None = None
+
+
+def with_sync_ms(sync_ms: float, rows: Iterable[Row]) -> tuple[Row, ...]:
+    return tuple(replace(row, sync_ms=sync_ms) for row in rows)
 
 
 @dataclass(frozen=True)
 class Bench:
-    """Measures one server in one round. Its members store their data below `data`."""
+    """Measures one server in one round.
+
+    Its members store their data below `data`, and each of their syncs takes `sync_ms` longer.
+    """
 
     server: Server
     round: int
     seconds: float
     data: Path | None = None
+    sync_ms: float = 0.0
 
     @property
     def is_vard(self) -> bool:
-        return self.server == VARD
+        """Is also true for an earlier release."""
+        return self.server.name.startswith(VARD.name)
 
     def cluster(
         self, size: int = 3, flags: Sequence[str] = (), certificates: Path | None = None
     ) -> Cluster:
         """Returns a cluster that runs for the duration of a `with` block."""
-        return Cluster(self.server, size, self.data, flags, certificates)
+        return Cluster(
+            self.server, size, self.data, flags, certificates, sync_ms=self.sync_ms or None
+        )
 
     def measurement(self, row: str, value: float) -> Measurement:
-        return Measurement(row=row, server=self.server.name, round=self.round, value=value)
+        return Measurement(
+            row=row, server=self.server.name, round=self.round, sync_ms=self.sync_ms, value=value
+        )
 
     def failure(self, row: str, error: Exception) -> Failure:
-        return Failure(row=row, server=self.server.name, round=self.round, reason=str(error))
+        return Failure(
+            row=row,
+            server=self.server.name,
+            round=self.round,
+            sync_ms=self.sync_ms,
+            reason=str(error),
+        )
 
 
 @dataclass(frozen=True)

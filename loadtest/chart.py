@@ -32,12 +32,12 @@ class Bar(NamedTuple):
     advantage: float
 
 
-def draw(reference: str, bars: Sequence[Bar]) -> str:
+def draw(reference: str, subject: str, bars: Sequence[Bar]) -> str:
     """Returns the chart. Its bars fill the left panel first, and then the right one."""
     rows_per_panel = math.ceil(len(bars) / _PANELS)
     width = _PANELS * _PANEL_WIDTH_PX
     height = _TOP_PX + rows_per_panel * _ROW_PX + 12
-    heading = escape(f"vard_http compared with {reference}: v3 workloads on three members")
+    heading = escape(f"vard_http compared with {reference}: {subject}")
     legend = "Right of the line, vard_http is better by this factor. Left of it, it is worse."
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" role="img" viewBox="0 0 {width} {height}">',

@@ -19,6 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
+from loadtest import slow_sync
 from loadtest.client import RequestFailed, request, request_ok
 from loadtest.servers import Server
 
@@ -44,7 +45,7 @@ class NoLeader(RuntimeError):
 class Member:
     """One server process. It leads a process group, whose ID is its `pid`."""
 
-    def __init__(self, name: str, directory: Path, scheme: str) -> None:
+    def __init__(self, name: str, directory: Path, scheme: str, sync_ms: float | None) -> None:
         self.name = name
         self.port = free_port()
         self.peer_port = free_port()
@@ -54,6 +55,11 @@ class Member:
         self._client_url = f"{scheme}://127.0.0.1:{self.port}"
         self._log = directory / f"{name}.log"
         self._process: subprocess.Popen[bytes] | None = None
+        self.sync_file = directory / f"{name}.sync-ms"
+        self._wrapper = []
+        if sync_ms is not None:
+            slow_sync.set_delay(self.sync_file, sync_ms)
+            self._wrapper = slow_sync.wrapper(self.sync_file)
 
     @property
     def pid(self) -> int:
@@ -77,7 +83,7 @@ class Member:
         ]
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(
-                [*server.command, *own_flags, *cluster_flags],
+                [*self._wrapper, *server.command, *own_flags, *cluster_flags],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
@@ -125,8 +131,14 @@ class Cluster:
         flags: Sequence[str] = (),
         certificates: Path | None = None,
         link_to: Callable[[int], str] | None = None,
+        sync_ms: float | None = None,
     ) -> None:
-        """`link_to` returns the URL by which the other members reach a peer port."""
+        """`link_to` returns the URL by which the other members reach a peer port.
+
+        `sync_ms` is added to each sync, until a member's `sync_file` is changed. With None, syncs
+        are not intercepted at all, which saves a little time compared with 0.
+        """
+        self._sync_ms = sync_ms
         self.certificates = certificates
         self.start_seconds = 0.0
         """The time that the last start took, until all members were healthy."""
@@ -134,7 +146,7 @@ class Cluster:
         self._tls = _client_context(certificates) if certificates else None
         self._directory = Path(tempfile.mkdtemp(prefix="loadtest-", dir=parent)).absolute()
         scheme = "https" if certificates else "http"
-        self.members = [Member(f"m{n}", self._directory, scheme) for n in range(size)]
+        self.members = [Member(f"m{n}", self._directory, scheme, sync_ms) for n in range(size)]
         if link_to is not None:
             for member in self.members:
                 member.peer_url = link_to(member.peer_port)
@@ -169,7 +181,7 @@ class Cluster:
 
     def add_learner(self) -> Member:
         """Adds and starts an empty member without waiting for it. The cluster must not use TLS."""
-        learner = Member(f"m{len(self.members)}", self._directory, "http")
+        learner = Member(f"m{len(self.members)}", self._directory, "http", self._sync_ms)
         body = json.dumps({"peerURLs": [learner.peer_url], "isLearner": True})
         request_ok(self.members[0].port, "POST", "/v3/cluster/member/add", body)
         self.members.append(learner)

@@ -1,7 +1,7 @@
 """Measures vard_http and real etcd servers alternately on this machine.
 
-It saves OUT/results.json after each group. New results replace those of the same rows, and the
-other rows stay. Ctrl-C ends the run and still writes the report; --resume continues it.
+It saves OUT/results.json after each group. New results replace those of the same rows on the same
+disks, and the others stay. Ctrl-C ends the run and still writes the report; --resume continues it.
 
 The exit status is 1 if a row could not be measured, or if vard_http responded with an error or
 incorrectly.
@@ -14,17 +14,17 @@ import signal
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from operator import attrgetter
 from pathlib import Path
 
 import msgspec
 
 from loadtest import machine, page, procfs, report, servers, wrk
-from loadtest.case import Bench, Group, Suite
+from loadtest.case import MAIN_SYNC_MS, Bench, Group, Row, Suite
 from loadtest.cases import GROUPS, UnknownRow, choose
 from loadtest.cases.mix import require_locust
-from loadtest.options import positive_float, positive_int
+from loadtest.options import delays_ms, positive_float, positive_int
 from loadtest.results import Failure, Measurement, Results, Run
 from loadtest.servers import VARD, Server, ServerMissing
 from loadtest.stats import number
@@ -38,11 +38,12 @@ _INTERRUPTED_STATUS = 130
 
 @dataclass(frozen=True)
 class Step:
-    """Runs one group on one server in one round."""
+    """Runs one group on one server and disk in one round."""
 
     group: Group
     server: Server
     round: int
+    sync_ms: float
 
     @property
     def rows(self) -> list[str]:
@@ -50,20 +51,35 @@ class Step:
 
     def is_done(self, results: Results) -> bool:
         value = attrgetter("value")
+        on_disk = results.on_disk(self.sync_ms)
         return all(
-            self.round in results.by_round(row, self.server.name, value) for row in self.rows
+            self.round in on_disk.by_round(row, self.server.name, value) for row in self.rows
         )
 
 
 def plan(
-    groups: Sequence[Group], references: Mapping[Suite, Sequence[Server]], rounds: int
+    groups: Sequence[Group],
+    references: Mapping[Suite, Sequence[Server]],
+    rounds: int,
+    disks: Sequence[float],
 ) -> Iterator[Step]:
     """Yields all steps. Servers alternate within a group, in reverse order every other round."""
+    parts = [part for group in groups for part in _split_by_disk(group, disks).items()]
     for round in range(1, rounds + 1):
-        for group in groups:
+        for sync_ms, group in parts:
             order = [*references[group.suite], VARD]
-            steps = (Step(group, each, round) for each in (order if round % 2 else order[::-1]))
-            yield from (step for step in steps if step.rows)
+            for server in order if round % 2 else order[::-1]:
+                if (step := Step(group, server, round, sync_ms)).rows:
+                    yield step
+
+
+def _split_by_disk(group: Group, disks: Sequence[float]) -> dict[float, Group]:
+    """Returns the group reduced to the rows that are measured with each delay of syncs."""
+    rows: dict[float, list[Row]] = {}
+    for row in group.rows:
+        for sync_ms in disks if row.sync_ms is None else [row.sync_ms]:
+            rows.setdefault(sync_ms, []).append(row)
+    return {sync_ms: replace(group, rows=tuple(some)) for sync_ms, some in rows.items()}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -79,15 +95,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
         suites = {group.suite for group in groups}
         references = {suite: _references(suite, options) for suite in suites}
         _prepare_tools(suites)
-        results = _open_results(groups, options)
+        steps = list(plan(groups, references, options.rounds, options.sync_ms))
+        results = _open_results(steps, options)
     except (*_FAILURES, UnknownRow, page.MarkersMissing) as error:
         print(error, file=sys.stderr)
         return 2
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    steps = list(plan(groups, references, options.rounds))
     try:
         _run_steps([step for step in steps if not step.is_done(results)], results, options)
-        status = 0 if _succeeded(results, {row for step in steps for row in step.rows}) else 1
+        status = 0 if _succeeded(results, _rows_and_disks(steps)) else 1
     except KeyboardInterrupt:
         print("Interrupted; --resume continues", file=sys.stderr)
         status = _INTERRUPTED_STATUS
@@ -97,14 +113,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def _references(suite: Suite, options: argparse.Namespace) -> list[Server]:
     """Returns the servers with which a suite compares vard_http. Raises ServerMissing."""
+    releases = [servers.release(version) for version in options.release]
     if options.no_reference:
-        return []
-    needs_v2 = suite in ("v2", "locust")
+        return releases
+    needs_v2 = suite in ("v2", "slow-v2", "locust")
     commands = (options.v2_reference or ["etcd"]) if needs_v2 else options.reference
     references = [servers.reference(command) for command in commands]
     if len({each.name for each in references}) < len(references):
         raise ServerMissing("two references have the same version, which names them in the report")
-    return references or [servers.newest_etcd()]
+    return [*(references or [servers.newest_etcd()]), *releases]
 
 
 def _prepare_tools(suites: set[Suite]) -> None:
@@ -114,12 +131,16 @@ def _prepare_tools(suites: set[Suite]) -> None:
         wrk.require()
     if "locust" in suites:
         require_locust()
-    if "v3" in suites:
+    if suites & {"v3", "slow-v3", "slow-v2"}:
         print("Building the v3 load generator", file=sys.stderr)
         workloads()
 
 
-def _open_results(groups: Sequence[Group], options: argparse.Namespace) -> Results:
+def _rows_and_disks(steps: Sequence[Step]) -> set[tuple[str, float]]:
+    return {(row.name, step.sync_ms) for step in steps for row in step.group.rows}
+
+
+def _open_results(steps: Sequence[Step], options: argparse.Namespace) -> Results:
     """Returns the stored results that this run keeps, with a record of this run."""
     path = options.out / report.RESULTS_FILE
     try:
@@ -129,15 +150,20 @@ def _open_results(groups: Sequence[Group], options: argparse.Namespace) -> Resul
     except msgspec.DecodeError as error:
         raise RuntimeError(f"cannot read {path}: {error}; delete it, or change --out") from error
     if not options.resume:
-        results.discard({row.name for group in groups for row in group.rows})
-    results.machine = machine.describe(options.data)
+        results.discard(_rows_and_disks(steps))
+    disks = ",".join(f"{sync_ms:g}" for sync_ms in options.sync_ms)
+    flags = [
+        f"--rows {options.rows} --sync-ms {disks}",
+        f"--rounds {options.rounds} --seconds {options.seconds:g}",
+        *(f"--release {version}" for version in options.release),
+    ]
     results.runs.append(
         Run(
+            number=max((run.number for run in results.runs), default=0) + 1,
             started=machine.now(),
             version=machine.version(),
-            rows=options.rows,
-            rounds=options.rounds,
-            seconds=options.seconds,
+            flags=" ".join(flags),
+            machine=machine.describe(options.data),
         )
     )
     options.out.mkdir(parents=True, exist_ok=True)
@@ -148,11 +174,13 @@ def _run_steps(steps: Sequence[Step], results: Results, options: argparse.Namesp
     began = time.monotonic()
     for position, step in enumerate(steps, 1):
         progress = f"[{position}/{len(steps)}, {time.monotonic() - began:.0f} s]"
-        title = f"round {step.round}, {step.group.name}, {step.server.name}"
+        title = (
+            f"round {step.round}, {step.group.name}, syncs +{step.sync_ms:g} ms, {step.server.name}"
+        )
         print(progress, title, file=sys.stderr)
-        for result in _run_step(
-            step, Bench(step.server, step.round, options.seconds, options.data)
-        ):
+        bench = Bench(step.server, step.round, options.seconds, options.data, step.sync_ms)
+        for result in _run_step(step, bench):
+            result.run = results.runs[-1].number
             results.add(result)
         results.save(options.out / report.RESULTS_FILE)
 
@@ -182,6 +210,7 @@ def _summary(result: Measurement | Failure, unit: str) -> str:
         return f"FAILED: {result.reason}"
     parts = [
         f"{number(result.value)} {unit}",
+        f"get {number(result.get_p90_ms)} ms" if result.get_p90_ms else "",
         f"p99 {number(result.p99_ms)} ms" if result.p99_ms else "",
         f"CPU {number(result.cpu_us)} µs/op" if result.cpu_us else "",
         report.describe_problems(result),
@@ -189,11 +218,14 @@ def _summary(result: Measurement | Failure, unit: str) -> str:
     return ", ".join(filter(None, parts))
 
 
-def _succeeded(results: Results, rows: set[str]) -> bool:
-    if any(failure.row in rows for failure in results.failures):
+def _succeeded(results: Results, rows: set[tuple[str, float]]) -> bool:
+    if any((failure.row, failure.sync_ms) in rows for failure in results.failures):
         return False
-    ours = (each for each in results.measurements if each.server == VARD.name and each.row in rows)
-    return not any(each.errors or each.incorrect for each in ours)
+    return not any(
+        each.errors or each.incorrect
+        for each in results.measurements
+        if each.server == VARD.name and (each.row, each.sync_ms) in rows
+    )
 
 
 def _catalogue() -> Iterator[str]:
@@ -208,6 +240,12 @@ def _parser() -> argparse.ArgumentParser:
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     add = parser.add_argument
     add("--rows", "--cells", default="all", help="rows, groups or suites, with commas; see --list")
+    add(
+        "--sync-ms",
+        default=f"{MAIN_SYNC_MS:g},0",
+        type=delays_ms,
+        help="the delays added to each sync, with commas; each is measured; default: %(default)s",
+    )
     add("--rounds", default=3, type=positive_int, help="default: %(default)s")
     add(
         "--seconds",
@@ -229,7 +267,14 @@ def _parser() -> argparse.ArgumentParser:
         metavar="COMMAND",
         help="a server to compare v2 and Locust with; can be repeated; default: etcd",
     )
-    add("--no-reference", action="store_true", help="measure only vard_http")
+    add(
+        "--release",
+        action="append",
+        default=[],
+        metavar="VERSION",
+        help="an archived release of vard_http to compare with as well; can be repeated",
+    )
+    add("--no-reference", action="store_true", help="measure no etcd")
     add("--out", default="benchmarks.vard", type=Path, help="default: %(default)s")
     add("--page", type=Path, help="the page to update instead of OUT/report.md")
     add("--data", type=Path, help="the directory for the members' data; default: $TMPDIR")

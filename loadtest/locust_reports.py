@@ -1,6 +1,6 @@
 """Runs Locust against both HTTP servers of vard_http and against etcd.
 
-It keeps Locust's HTML report of each run, and prints a table of the totals.
+It does so for each delay of syncs, keeps Locust's HTML reports, and prints a table of the totals.
 """
 
 from __future__ import annotations
@@ -8,15 +8,17 @@ from __future__ import annotations
 import argparse
 import sys
 from collections.abc import Mapping, Sequence
+from itertools import product
 from pathlib import Path
 
+from loadtest.case import MAIN_SYNC_MS
 from loadtest.cases.mix import AIOHTTP_FLAGS, USERS, LocustMissing, require_locust, run_locust
 from loadtest.cluster import V2_FLAGS, Cluster, NoLeader, StartFailed
-from loadtest.options import positive_int
+from loadtest.options import delays_ms, positive_int
 from loadtest.servers import VARD, ServerMissing, reference
 
 _HEADER = (
-    "| server | requests | failures | requests/s | p50 ms | p99 ms |\n"
+    "| server and disk | requests | failures | requests/s | p50 ms | p99 ms |\n"
     "| --- | ---: | ---: | ---: | ---: | ---: |"
 )
 
@@ -29,6 +31,12 @@ def main(arguments: Sequence[str]) -> int:
         "--duration", type=positive_int, default=30, help="seconds per server; default: %(default)s"
     )
     parser.add_argument("--members", type=positive_int, default=3, help="default: %(default)s")
+    parser.add_argument(
+        "--sync-ms",
+        type=delays_ms,
+        default=f"{MAIN_SYNC_MS:g},0",
+        help="the delays added to each sync, with commas; each is measured; default: %(default)s",
+    )
     parser.add_argument("--out", type=Path, default="build/locust", help="default: %(default)s")
     options = parser.parse_args(arguments)
     totals = {}
@@ -40,9 +48,10 @@ def main(arguments: Sequence[str]) -> int:
             "etcd": (reference("etcd"), V2_FLAGS),
         }
         options.out.mkdir(parents=True, exist_ok=True)
-        for name, (server, flags) in servers.items():
+        for sync_ms, (label, (server, flags)) in product(options.sync_ms, servers.items()):
+            name = f"{label}-{sync_ms:g}ms" if sync_ms else f"{label}-fast"
             print(f"{name}: {options.users} users for {options.duration} s", file=sys.stderr)
-            with Cluster(server, options.members, flags=flags) as cluster:
+            with Cluster(server, options.members, flags=flags, sync_ms=sync_ms or None) as cluster:
                 port = cluster.leader().port
                 totals[name] = run_locust(port, options.users, options.duration, options.out / name)
     except (LocustMissing, NoLeader, OSError, ServerMissing, StartFailed) as error:

@@ -47,6 +47,7 @@ def now() -> str:
 
 
 def _sync_latency_ms(directory: Path) -> float:
+    os.sync()  # A sync would otherwise wait for the files of the build before.
     samples = []
     with tempfile.TemporaryFile(dir=directory) as file:
         for _ in range(_SYNC_SAMPLES):

@@ -20,3 +20,9 @@ def positive_float(text: str) -> float:
     if not 0 < value < math.inf:
         raise argparse.ArgumentTypeError(f"{text!r} is not a positive number")
     return value
+
+
+def delays_ms(text: str) -> list[float]:
+    """Parses milliseconds that are separated by commas. 0 stands for no delay."""
+    delays = (0.0 if part == "0" else positive_float(part) for part in text.split(","))
+    return list(dict.fromkeys(delays))

@@ -12,9 +12,9 @@ from statistics import median
 import msgspec
 
 from loadtest import chart, page
-from loadtest.case import NODES, RATE, Row, Suite
+from loadtest.case import MAIN_SYNC_MS, NODES, RATE, Row, Suite
 from loadtest.cases import rows_of
-from loadtest.results import Measurement, Results, median_ratio
+from loadtest.results import Failure, Measurement, Results, median_ratio
 from loadtest.servers import VARD
 from loadtest.stats import number
 
@@ -27,6 +27,10 @@ _TITLES: Mapping[Suite, str] = {
     "v2": "The v2 API",
     "locust": "Simulated users",
     "startup": "Start-up",
+}
+_SLOW_DISK_TITLES: Mapping[Suite, str] = {
+    "slow-v3": "Disks that become slow, with the v3 API",
+    "slow-v2": "Disks that become slow, with the v2 API",
 }
 _MAX_MESSAGE_CHARACTERS = 200
 
@@ -52,23 +56,28 @@ def write(results: Results, out: Path, manual_page: Path | None) -> Path:
 
 
 def markdown(results: Results) -> str:
-    """Returns a table for each suite and reference, then any problems, then the conditions."""
+    """Returns the tables of each suite and reference, then any problems, then the runs."""
     parts = []
     for suite, title in _TITLES.items():
-        rows = rows_of(suite)
-        for reference in _references(results, rows) or [""]:
-            if table := _table(results, rows, reference):
-                heading = f"{title}, compared with {reference}" if reference else title
-                parts += [f"### {heading}", table]
+        for heading, table in _suite_tables(results, rows_of(suite), title):
+            parts += [f"### {heading}", table]
+    for suite, title in _SLOW_DISK_TITLES.items():
+        if table := _slow_disk_table(results, rows_of(suite)):
+            parts += [f"### {title}", table]
     if problems := list(_problems(results)):
         parts += ["### Errors during the run", "\n".join(problems)]
-    parts += ["### Conditions", "\n".join(_conditions(results))]
+    parts += ["### Runs", _runs_table(results)]
     return "\n\n".join(parts)
 
 
 def draw_chart(results: Results) -> str | None:
-    """Returns the chart of the v3 rows against the newest reference, or None without any."""
+    """Returns the chart of the v3 rows against the newest reference, or None without any.
+
+    All bars are from one disk: the main one, if it has any of these rows.
+    """
     rows = rows_of("v3")
+    sync_ms = MAIN_SYNC_MS if _references(results.on_disk(MAIN_SYNC_MS), rows) else 0
+    results = results.on_disk(sync_ms)
     references = _references(results, rows)
     if not references:
         return None
@@ -78,22 +87,52 @@ def draw_chart(results: Results) -> str | None:
         if ratio := median_ratio(*_both(results, row, references[0], metric)):
             label = f"{row.title} (p99)" if row.by_latency else row.title
             bars.append(chart.Bar(label, ratio if _more_is_better(row, metric) else 1 / ratio))
-    return chart.draw(references[0], bars) if bars else None
+    subject = f"v3 {_disk(sync_ms)}, run {_run_numbers(results, rows)}"
+    return chart.draw(references[0], subject, bars) if bars else None
+
+
+def _disk(sync_ms: float) -> str:
+    return f"with syncs of {sync_ms:g} ms" if sync_ms else "on the fast disk"
 
 
 def _references(results: Results, rows: Sequence[Row]) -> list[str]:
-    """Returns the servers other than vard_http that have any of these rows, the newest first."""
-    servers = results.servers({row.name for row in rows})
-    return [name for name in reversed(servers) if name != VARD.name]
+    """Returns the other servers that have any of these rows: etcd first, and the newest first."""
+    servers = reversed(results.servers({row.name for row in rows}))
+    others = (name for name in servers if name != VARD.name)
+    return sorted(others, key=lambda name: name.startswith(VARD.name))
 
 
-def _table(results: Results, rows: Sequence[Row], reference: str) -> str:
-    """Returns the table without its empty columns, or "" if none of the rows was measured."""
-    lines = [_line(results, row, reference) for row in rows if results.servers({row.name})]
-    if not lines:
-        return ""
+def _suite_tables(results: Results, rows: Sequence[Row], title: str) -> Iterator[tuple[str, str]]:
+    """Yields a heading and a table for each reference and disk.
+
+    The fast disk is a second column of the others. It only has a table for the rows that they lack.
+    Only the first reference's tables list the rows that it has not measured.
+    """
+    delays = {each.sync_ms for each in results.measurements} - {0}
+    fast = results.on_disk(0)
+    for position, reference in enumerate(_references(results, rows) or [""]):
+        listed: set[Row] = set()
+        for sync_ms in [*sorted(delays), 0]:
+            on_disk = results.on_disk(sync_ms)
+            lines = []
+            for row in rows:
+                servers = on_disk.servers({row.name})
+                if reference not in servers and (position or not servers):
+                    continue
+                if sync_ms:
+                    lines.append(_line(on_disk, row, reference) | _fast_cells(fast, row, reference))
+                    listed.add(row)
+                elif row not in listed:
+                    lines.append(_line(on_disk, row, reference))
+            if lines:
+                comparison = f", compared with {reference}" if reference else ""
+                yield f"{title} {_disk(sync_ms)}{comparison}", _table(lines, text_columns=3)
+
+
+def _table(lines: Sequence[Mapping[str, str]], text_columns: int) -> str:
+    """Returns the table without its empty columns."""
     columns = [column for column in lines[0] if any(line[column] for line in lines)]
-    return page.table(columns, ([line[each] for each in columns] for line in lines), text_columns=3)
+    return page.table(columns, ([line[each] for each in columns] for line in lines), text_columns)
 
 
 def _line(results: Results, row: Row, reference: str) -> dict[str, str]:
@@ -109,7 +148,47 @@ def _line(results: Results, row: Row, reference: str) -> dict[str, str]:
         "p99 ratio": _ratio(results, row, reference, "p99_ms"),
         "CPU µs/op": _pair(*_both(results, row, reference, "cpu_us")),
         "disk bytes/byte": _pair(*_both(results, row, reference, "write_amplification")),
+        "run": _run_numbers(results, [row]),
     }
+
+
+def _fast_cells(fast: Results, row: Row, reference: str) -> dict[str, str]:
+    return {
+        "fast disk": _pair(*_both(fast, row, reference, "value")),
+        "its ratio": _ratio(fast, row, reference, "value"),
+        "its p99 ratio": _ratio(fast, row, reference, "p99_ms"),
+        "its run": _run_numbers(fast, [row]),
+    }
+
+
+def _slow_disk_table(results: Results, rows: Sequence[Row]) -> str:
+    """Returns a line for each row and server, or "" if none of the rows was measured."""
+    lines = []
+    for row in rows:
+        for server in (VARD.name, *_references(results, rows)):
+            puts, gets, failed = (
+                results.by_round(row.name, server, attrgetter(metric))
+                for metric in ("value", "get_p90_ms", "failed_percent")
+            )
+            if puts:
+                lines.append(
+                    {
+                        "row": f"`{row.name}`",
+                        "delay of syncs": row.title,
+                        "server": server,
+                        "put p90 ms": _median_with_range(puts),
+                        "get p90 ms": _median_with_range(gets),
+                        "failed %": _median_with_range(failed),
+                        "run": _run_numbers(results, [row]),
+                    }
+                )
+    return _table(lines, text_columns=3) if lines else ""
+
+
+def _run_numbers(results: Results, rows: Sequence[Row]) -> str:
+    names = {row.name for row in rows}
+    numbers = {each.run for each in results.measurements if each.row in names}
+    return ", ".join(map(str, sorted(numbers)))
 
 
 def _both(
@@ -150,11 +229,15 @@ def _pair(*servers: Mapping[int, float]) -> str:
 
 def _problems(results: Results) -> Iterator[str]:
     for failure in results.failures:
-        where = f"`{failure.row}`, {failure.server}, round {failure.round}"
-        yield f"- {where}: not measured: {_quoted(failure.reason)}"
+        yield f"- {_origin(failure)}: not measured: {_quoted(failure.reason)}"
     for each in results.measurements:
         if problem := describe_problems(each):
-            yield f"- `{each.row}`, {each.server}, round {each.round}: {problem}"
+            yield f"- {_origin(each)}: {problem}"
+
+
+def _origin(result: Measurement | Failure) -> str:
+    row = f"`{result.row}` {_disk(result.sync_ms)}"
+    return f"{row}, run {result.run}, {result.server}, round {result.round}"
 
 
 def describe_problems(measurement: Measurement) -> str:
@@ -176,13 +259,18 @@ def _quoted(message: str) -> str:
     return f"`{line[:_MAX_MESSAGE_CHARACTERS]}`"
 
 
-def _conditions(results: Results) -> Iterator[str]:
+def _runs_table(results: Results) -> str:
+    """The last column is the most CPU time that a hypervisor withheld during any group."""
+    header = ("run", "started", VARD.name, "options of `compare`", "machine", "CPU withheld")
+    lines = []
     for run in results.runs:
-        flags = f"--rows {run.rows} --rounds {run.rounds} --seconds {run.seconds:g}"
-        yield f"- vard_http {run.version}, {run.started}: `python -m loadtest compare {flags}`"
-    yield from (f"- {name}: {value}" for name, value in results.machine.items())
-    steal_percent = max((each.steal_percent for each in results.measurements), default=0)
-    yield f"- CPU time withheld by a hypervisor: at most {steal_percent:.1f}% during any group"
+        stolen = (each.steal_percent for each in results.measurements if each.run == run.number)
+        machine = "; ".join(f"{name}: {value}" for name, value in run.machine.items())
+        withheld = f"at most {max(stolen, default=0):.1f}%"
+        lines.append(
+            (str(run.number), run.started, run.version, f"`{run.flags}`", machine, withheld)
+        )
+    return page.table(header, lines, text_columns=5)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

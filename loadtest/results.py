@@ -14,14 +14,19 @@ class Measurement(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     The CPU times are per operation: of all members, of the busiest one, and of the load generator.
     `write_amplification` is the bytes that a member writes to its disk for each byte of value.
+    `sync_ms` was added to each sync, and `run` is the number of a Run.
     """
 
     row: str
     server: str
     round: int
+    sync_ms: float = 0.0
+    run: int = 0
     value: float
     p50_ms: float | None = None
     p99_ms: float | None = None
+    get_p90_ms: float | None = None
+    failed_percent: float | None = None
     cpu_us: float | None = None
     busiest_cpu_us: float | None = None
     client_cpu_us: float | None = None
@@ -40,26 +45,28 @@ class Failure(msgspec.Struct, kw_only=True):
     row: str
     server: str
     round: int
+    sync_ms: float = 0.0
+    run: int = 0
     reason: str
 
 
 class Run(msgspec.Struct, kw_only=True):
     """Records one invocation of the benchmark that contributed to the results."""
 
+    number: int
     started: str
     version: str
-    rows: str
-    rounds: int
-    seconds: float
+    flags: str
+    """The options that determine what was measured."""
+    machine: dict[str, str]
 
 
 Metric = Callable[[Measurement], float | None]
 
 
 class Results(msgspec.Struct, kw_only=True):
-    """Holds all measurements, with the machine and the runs that they come from."""
+    """Holds all measurements, with the runs that they come from."""
 
-    machine: dict[str, str] = {}
     runs: list[Run] = []
     measurements: list[Measurement] = []
     failures: list[Failure] = []
@@ -76,7 +83,7 @@ class Results(msgspec.Struct, kw_only=True):
         temporary.replace(path)
 
     def add(self, result: Measurement | Failure) -> None:
-        """Stores a result in place of any earlier one for the same row, server and round."""
+        """Stores a result in place of any earlier one for the same row, disk, server and round."""
         self.measurements = [each for each in self.measurements if _key(each) != _key(result)]
         self.failures = [each for each in self.failures if _key(each) != _key(result)]
         if isinstance(result, Measurement):
@@ -84,12 +91,16 @@ class Results(msgspec.Struct, kw_only=True):
         else:
             self.failures.append(result)
 
-    def discard(self, rows: Collection[str]) -> None:
-        """Removes all results of these rows, and the record of the runs if nothing is left."""
-        self.measurements = [each for each in self.measurements if each.row not in rows]
-        self.failures = [each for each in self.failures if each.row not in rows]
-        if not self.measurements and not self.failures:
-            self.runs = []
+    def discard(self, rows: Collection[tuple[str, float]]) -> None:
+        """Removes the results of these pairs of a row and `sync_ms`, and the runs without any."""
+        self.measurements = [m for m in self.measurements if (m.row, m.sync_ms) not in rows]
+        self.failures = [each for each in self.failures if (each.row, each.sync_ms) not in rows]
+        cited = {each.run for each in self.measurements} | {each.run for each in self.failures}
+        self.runs = [run for run in self.runs if run.number in cited]
+
+    def on_disk(self, sync_ms: float) -> Results:
+        """Returns the measurements with this delay of syncs. Only those may be compared."""
+        return Results(measurements=[m for m in self.measurements if m.sync_ms == sync_ms])
 
     def servers(self, rows: Collection[str]) -> list[str]:
         """Returns the names of the servers that have a measurement of any of these rows."""
@@ -113,5 +124,5 @@ def median_ratio(ours: dict[int, float], theirs: dict[int, float]) -> float | No
     return median(ratios) if ratios else None
 
 
-def _key(result: Measurement | Failure) -> tuple[str, str, int]:
-    return result.row, result.server, result.round
+def _key(result: Measurement | Failure) -> tuple[str, float, str, int]:
+    return result.row, result.sync_ms, result.server, result.round

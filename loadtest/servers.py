@@ -8,6 +8,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import tarfile
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -49,6 +50,19 @@ def reference(command_line: str) -> Server:
     if version is None:
         raise ServerMissing(f"`{command_line} --version` printed no version: {done.stderr[-300:]}")
     return Server(f"{version[1]} {version[2]}", command)
+
+
+def release(version: str) -> Server:
+    """Unpacks an archived release into build/, and returns it. Raises ServerMissing."""
+    path = ROOT / "tests" / "data" / "releases" / version / "source.tar.xz"
+    if not path.is_file():
+        raise ServerMissing(f"the release {version} is not archived: there is no {path}")
+    source = ROOT / "build" / "releases" / version
+    with tarfile.open(path) as archive:
+        # Python 3.11.2 has no filters, and later versions warn without one.
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(source)
+    return Server(f"{VARD.name} {version}", VARD.command, {"PYTHONPATH": str(source)})
 
 
 def newest_etcd() -> Server:

@@ -1,7 +1,8 @@
 """Usage: slow_sync.py FILE COMMAND...
 
 Runs the command, under the same process ID, as if each fsync and fdatasync took longer by the
-milliseconds in FILE, which may change meanwhile. The disk's throughput stays the same.
+milliseconds in FILE. A change of FILE also applies to the syncs that already wait, so "inf" hangs
+them until the next change. The disk's throughput stays the same.
 
 A seccomp filter hands these two calls to a helper process, so Go and Python get the same disk.
 LD_PRELOAD would miss Go. It needs Linux 5.8 on x86-64.
@@ -9,13 +10,13 @@ LD_PRELOAD would miss Go. It needs Linux 5.8 on x86-64.
 
 import ctypes
 import fcntl
-import heapq
 import os
 import select
 import socket
 import struct
 import sys
 import time
+from collections import deque
 from contextlib import suppress
 from pathlib import Path
 
@@ -38,6 +39,21 @@ _RECEIVE = 0xC0502100
 _SEND = 0xC0182101
 _NOTIFICATION_BYTES = 80
 
+_REREAD_SECONDS = 0.05
+"""A waiting sync notices a change of the file after at most this time."""
+
+
+def wrapper(setting: Path) -> list[str]:
+    """Returns the words that precede a command whose syncs `set_delay` controls."""
+    return [sys.executable, "-I", __file__, str(setting)]
+
+
+def set_delay(setting: Path, milliseconds: float) -> None:
+    """Replaces the file atomically, because the helper may read it at any time."""
+    draft = setting.with_suffix(".new")
+    draft.write_text(str(milliseconds))
+    draft.replace(setting)
+
 
 def _install_filter() -> int:
     """Returns the descriptor on which the syncs of this process are announced."""
@@ -59,21 +75,28 @@ def _install_filter() -> int:
 
 
 def _delay_syncs(listener: int, process: int, setting: Path) -> None:
-    waiting: list[tuple[float, int]] = []
+    waiting: deque[tuple[float, int]] = deque()
+    """Holds the time of arrival and the ID of each call."""
+    delay_seconds = 0.0
     pending = select.poll()
     pending.register(listener, select.POLLIN)
     while True:
-        timeout = max(0, waiting[0][0] - time.monotonic()) if waiting else None
+        timeout = None
+        if waiting:
+            remaining = waiting[0][0] + delay_seconds - time.monotonic()
+            timeout = min(max(0, remaining), _REREAD_SECONDS)
         if process in select.select([listener, process], [], [], timeout)[0]:
             return
         with suppress(FileNotFoundError):  # A signal interrupted the call, which will come again.
-            if any(events & select.POLLIN for _, events in pending.poll(0)):
+            has_call = any(events & select.POLLIN for _, events in pending.poll(0))
+            if has_call:
                 notification = fcntl.ioctl(listener, _RECEIVE, bytes(_NOTIFICATION_BYTES))
                 (call,) = struct.unpack_from("Q", notification)
-                seconds = float(setting.read_text() or 0) / 1000
-                heapq.heappush(waiting, (time.monotonic() + seconds, call))
-            while waiting and waiting[0][0] <= time.monotonic():
-                _, call = heapq.heappop(waiting)
+                waiting.append((time.monotonic(), call))
+            if has_call or timeout == _REREAD_SECONDS:
+                delay_seconds = float(setting.read_text()) / 1000
+            while waiting and waiting[0][0] + delay_seconds <= time.monotonic():
+                _, call = waiting.popleft()
                 fcntl.ioctl(listener, _SEND, struct.pack("QqiI", call, 0, 0, _CONTINUE))
 
 

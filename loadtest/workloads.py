@@ -40,6 +40,7 @@ class CellResult(msgspec.Struct):
     elections: int
     cpu_seconds: list[float] = []
     p90_ms: float = 0.0
+    get_p90_ms: float = 0.0
 
 
 class Workloads:

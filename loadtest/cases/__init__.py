@@ -14,6 +14,7 @@ from loadtest.cases import (
     mix,
     neighbours,
     nodes,
+    slow_disk,
     standby,
     startup,
     v2,
@@ -30,6 +31,7 @@ GROUPS: tuple[Group, ...] = (
     *standby.GROUPS,
     *json_gateway.GROUPS,
     *v2.GROUPS,
+    *slow_disk.GROUPS,
     *mix.GROUPS,
     *startup.GROUPS,
 )

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from loadtest.case import Bench, Group, Row
+from loadtest.case import MAIN_SYNC_MS, Bench, Group, Row, with_sync_ms
 from loadtest.cases.v3 import FLAGS
 from loadtest.cluster import V2_FLAGS
 from loadtest.conditions import slow_cluster
@@ -11,8 +11,6 @@ from loadtest.workloads import workloads
 
 MIN_SECONDS = 8.0
 """The modest client needs this long to send enough requests for a p90."""
-
-SYNC_MS = 2.0
 
 _ROWS = (
     Row("flood-none", "A modest client's p90, alone", "ms"),
@@ -35,7 +33,7 @@ def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
         cell, flags = ("flood-puts", ["-flood-follower"]) if row == "flood-follower" else (row, [])
         server_flags = FLAGS + V2_FLAGS if "v2" in row else FLAGS
         with slow_cluster(bench.server, server_flags, bench.data) as (cluster, conditions):
-            conditions.set(SYNC_MS)
+            conditions.set(bench.sync_ms)
             result = workloads().run(cell, cluster, max(bench.seconds, MIN_SECONDS), flags)
         measurement = bench.measurement(row, result.p90_ms)
         measurement.p99_ms = result.p99_ms
@@ -46,4 +44,4 @@ def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
         yield measurement
 
 
-GROUPS = (Group("floods", "v3", _ROWS, _run),)
+GROUPS = (Group("floods", "v3", with_sync_ms(MAIN_SYNC_MS, _ROWS), _run),)

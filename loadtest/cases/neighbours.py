@@ -12,16 +12,16 @@ from loadtest.workloads import CellResult, workloads
 
 SECONDS = 5.0
 
-_SYNC_MS = {
-    Row("slower-txns", "600 Txns a second after syncs slow to 25 ms: p50", "ms"): 25,
-    Row("slower-gets", "Serializable gets on the same connections: p50", "ms"): 25,
-    Row("busy-alone", "300 JSON puts in flight, syncs of 4 ms"): 4,
-    Row("busy-probed", "The same beside probes and scrapes"): 4,
-    Row("replay-prev-kv", "A watch with `prev_kv` beside 300 replays: p90", "ms"): 0,
-    Row("replay-prefix", "200 watches of a prefix beside 300 replays: p90", "ms"): 0,
-    Row("abandoned-lists", "300 v2 lists of 5 MB, given up after 1 s: memory", "MiB"): 0,
-    Row("leaked-watches", "A new watch beside 11,000 leaked ones: p90", "ms"): 0,
-}
+_ROWS = (
+    Row("slower-txns", "600 Txns a second after syncs slow to 25 ms: p50", "ms", sync_ms=25),
+    Row("slower-gets", "Serializable gets on the same connections: p50", "ms", sync_ms=25),
+    Row("busy-alone", "300 JSON puts in flight, syncs of 4 ms", sync_ms=4),
+    Row("busy-probed", "The same beside probes and scrapes", sync_ms=4),
+    Row("replay-prev-kv", "A watch with `prev_kv` beside 300 replays: p90", "ms", sync_ms=0),
+    Row("replay-prefix", "200 watches of a prefix beside 300 replays: p90", "ms", sync_ms=0),
+    Row("abandoned-lists", "300 v2 lists of 5 MB, given up after 1 s: memory", "MiB", sync_ms=0),
+    Row("leaked-watches", "A new watch beside 11,000 leaked ones: p90", "ms", sync_ms=0),
+)
 
 
 def _value(row: Row, result: CellResult, cluster: Cluster) -> float:
@@ -33,10 +33,10 @@ def _value(row: Row, result: CellResult, cluster: Cluster) -> float:
 
 
 def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
-    for row in (each for each in _SYNC_MS if each.name in rows):
+    for row in (each for each in _ROWS if each.name in rows):
         flags = FLAGS + V2_FLAGS if row.name == "abandoned-lists" else FLAGS
         with slow_cluster(bench.server, flags, bench.data) as (cluster, conditions):
-            conditions.set(_SYNC_MS[row])
+            conditions.set(bench.sync_ms)
             result = workloads().run(row.name, cluster, SECONDS)
             measurement = bench.measurement(row.name, _value(row, result, cluster))
         measurement.errors = result.errors
@@ -46,4 +46,4 @@ def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
         yield measurement
 
 
-GROUPS = (Group("neighbours", "v3", tuple(_SYNC_MS), _run),)
+GROUPS = (Group("neighbours", "v3", _ROWS, _run),)

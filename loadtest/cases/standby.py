@@ -16,7 +16,7 @@ from statistics import quantiles
 
 from loadtest import procfs
 from loadtest.background import repeating
-from loadtest.case import Bench, Group, Row
+from loadtest.case import Bench, Group, Row, with_sync_ms
 from loadtest.client import RequestFailed, request_ok
 from loadtest.cluster import Cluster, Member, clean_environment, free_port
 from loadtest.link import Link
@@ -272,6 +272,6 @@ def _run_cost(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
 
 
 GROUPS = (
-    Group("standby", "v3", tuple(_MEASUREMENTS), _run),
-    Group("source", "v3", _COST_ROWS, _run_cost),
+    Group("standby", "v3", with_sync_ms(0, _MEASUREMENTS), _run),
+    Group("source", "v3", with_sync_ms(0, _COST_ROWS), _run_cost),
 )

@@ -47,13 +47,21 @@ GROUPS = (
     Group(
         "startup-process",
         "startup",
-        (Row("startup-cpu", "CPU time from start to `/health`", "s"),),
+        (Row("startup-cpu", "CPU time from start to `/health`", "s", sync_ms=0),),
         _process,
     ),
     Group(
         "startup-embedded",
         "startup",
-        (Row("startup-embedded", "A second embedded server, to `/health`", "ms", vard_only=True),),
+        (
+            Row(
+                "startup-embedded",
+                "A second embedded server, to `/health`",
+                "ms",
+                vard_only=True,
+                sync_ms=0,
+            ),
+        ),
         _embedded,
     ),
 )

@@ -20,6 +20,7 @@ type result struct {
 	P50Ms            float64   `json:"p50_ms"`
 	P90Ms            float64   `json:"p90_ms"`
 	P99Ms            float64   `json:"p99_ms"`
+	GetP90Ms         float64   `json:"get_p90_ms"` // in a cell whose other latencies are of puts
 	Errors           int64     `json:"errors"`
 	Incorrect        int64     `json:"incorrect"` // responses that failed their check
 	FirstError       string    `json:"first_error"`
@@ -130,11 +131,17 @@ func resetCounters() {
 func finalResult() result {
 	resultLock.Lock()
 	defer resultLock.Unlock()
-	sort.Slice(latencies, func(i, j int) bool { return latencies[i] < latencies[j] })
-	if count := len(latencies); count > 0 {
-		outcome.P50Ms = latencies[count/2].Seconds() * 1e3
-		outcome.P90Ms = latencies[count*90/100].Seconds() * 1e3
-		outcome.P99Ms = latencies[count*99/100].Seconds() * 1e3
-	}
+	outcome.P50Ms = percentileMs(latencies, 50)
+	outcome.P90Ms = percentileMs(latencies, 90)
+	outcome.P99Ms = percentileMs(latencies, 99)
 	return outcome
+}
+
+// percentileMs sorts the durations, and returns 0 if there are none.
+func percentileMs(durations []time.Duration, percent int) float64 {
+	if len(durations) == 0 {
+		return 0
+	}
+	sort.Slice(durations, func(i, j int) bool { return durations[i] < durations[j] })
+	return durations[len(durations)*percent/100].Seconds() * 1e3
 }

@@ -1,9 +1,10 @@
-// Decides when operations run: in a closed loop, or at a fixed rate.
+// Decides when operations run: in a closed loop, at a fixed rate, or at random times.
 
 package main
 
 import (
 	"context"
+	"math/rand"
 	"sync"
 	"time"
 )
@@ -65,25 +66,48 @@ func fixedRate(perSecond int, do operation) workload {
 	})
 }
 
-// openLoop returns a workload that starts operations on schedule, even if earlier ones are still
-// in flight. Each operation gets its sequence number as its worker.
+// openLoop returns a workload that starts operations at equal intervals.
 func openLoop(perSecond int, do operation, onSuccess func(latency time.Duration)) workload {
 	return func(duration time.Duration) {
-		var running sync.WaitGroup
-		start := time.Now()
-		for number := 0; number < int(duration.Seconds()*float64(perSecond)); number++ {
-			due := start.Add(time.Duration(number) * time.Second / time.Duration(perSecond))
-			time.Sleep(time.Until(due))
-			running.Add(1)
-			go func(number int, sent time.Time) {
-				defer running.Done()
-				if attempt(do, number) {
-					onSuccess(time.Since(sent))
-				}
-			}(number, time.Now())
+		offsets := make([]time.Duration, int(duration.Seconds()*float64(perSecond)))
+		for number := range offsets {
+			offsets[number] = time.Duration(number) * time.Second / time.Duration(perSecond)
 		}
-		running.Wait()
+		startAt(offsets, do, onSuccess)
 	}
+}
+
+// poisson returns a workload that starts operations at random times, which the seed determines.
+func poisson(perSecond int, seed int64, do operation, onSuccess func(latency time.Duration)) workload {
+	return func(duration time.Duration) {
+		random := rand.New(rand.NewSource(seed))
+		interval := func() time.Duration {
+			return time.Duration(random.ExpFloat64() * float64(time.Second) / float64(perSecond))
+		}
+		var offsets []time.Duration
+		for offset := interval(); offset < duration; offset += interval() {
+			offsets = append(offsets, offset)
+		}
+		startAt(offsets, do, onSuccess)
+	}
+}
+
+// startAt starts an operation at each offset from now, even if earlier ones are still in flight,
+// and waits for all. Each operation gets its sequence number as its worker.
+func startAt(offsets []time.Duration, do operation, onSuccess func(latency time.Duration)) {
+	var running sync.WaitGroup
+	start := time.Now()
+	for number, offset := range offsets {
+		time.Sleep(time.Until(start.Add(offset)))
+		running.Add(1)
+		go func(number int, sent time.Time) {
+			defer running.Done()
+			if attempt(do, number) {
+				onSuccess(time.Since(sent))
+			}
+		}(number, time.Now())
+	}
+	running.Wait()
 }
 
 // together returns a workload that runs all of the given ones at the same time.

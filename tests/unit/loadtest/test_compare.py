@@ -47,12 +47,17 @@ def fakes(monkeypatch):
 
 @pytest.fixture
 def run(tmp_path, fakes):
-    return lambda *flags: compare.main(["--rounds=1", f"--out={tmp_path}", *flags])
+    return lambda *flags: compare.main(["--rounds=1", "--sync-ms=2", f"--out={tmp_path}", *flags])
 
 
 def stored(out):
     results = Results.load(out / "results.json")
     return [(each.row, each.server, each.round) for each in results.measurements]
+
+
+def origins(out):
+    results = Results.load(out / "results.json")
+    return {(each.row, each.sync_ms, each.run) for each in results.measurements}
 
 
 def test_servers_alternate_and_change_their_order_each_round(tmp_path, fakes, run):
@@ -140,10 +145,47 @@ def test_repeating_a_group_replaces_only_its_rows(tmp_path, run):
     run("--rows=k8s")
 
     assert [row for row, _, _ in stored(tmp_path)] == ["put-1"] * 4 + ["k8s"] * 2
-    assert [each.rows for each in Results.load(tmp_path / "results.json").runs] == [
-        "k8s,put-1",
-        "k8s",
-    ]
+    assert origins(tmp_path) == {("put-1", 2, 1), ("k8s", 2, 2)}
+
+
+def test_syncs_of_2_ms_and_the_fast_disk_are_measured_by_default(tmp_path, fakes):
+    assert compare.main(["--rows=k8s", f"--out={tmp_path}"]) == 0
+
+    assert origins(tmp_path) == {("k8s", 2, 1), ("k8s", 0, 1)}
+
+
+def test_a_row_with_a_delay_of_its_own_is_measured_once_with_that(tmp_path, fakes, run):
+    run("--rows=slow-v2-all,slow-v2-leader,startup-cpu", "--sync-ms=2,0", "--no-reference")
+
+    assert len(fakes.measured) == 3
+    assert origins(tmp_path) == {
+        ("slow-v2-all", 20, 1),
+        ("slow-v2-leader", 200, 1),
+        ("startup-cpu", 0, 1),
+    }
+
+
+def test_repeating_a_row_on_one_disk_keeps_the_other_disk_with_its_run(tmp_path, run):
+    run("--rows=k8s", "--sync-ms=2,0")
+    run("--rows=k8s", "--sync-ms=2")
+    run("--rows=k8s", "--sync-ms=2")
+
+    assert origins(tmp_path) == {("k8s", 0, 1), ("k8s", 2, 2)}
+    assert [each.number for each in Results.load(tmp_path / "results.json").runs] == [1, 2]
+
+
+def test_a_resumed_run_does_not_take_one_disk_for_the_other(tmp_path, run):
+    run("--rows=k8s", "--sync-ms=2")
+    run("--rows=k8s", "--sync-ms=2,0", "--resume")
+
+    assert origins(tmp_path) == {("k8s", 2, 1), ("k8s", 0, 2)}
+
+
+def test_a_release_is_measured_beside_the_etcd_of_each_api(fakes, run):
+    run("--rows=k8s,slow-v2-all", "--release=0.9.0", "--reference=a", "--v2-reference=b")
+
+    ours = ["vard_http 0.9.0", "vard_http"]
+    assert [server for _, server, _ in fakes.measured] == ["a", *ours, "b", *ours]
 
 
 def test_a_whole_run_puts_every_row_on_the_manual_page(tmp_path, run):
@@ -165,6 +207,7 @@ def test_a_whole_run_puts_every_row_on_the_manual_page(tmp_path, run):
     [
         (["--rows=put-3"], "no such row: put-3"),
         ([f"--page={ROOT / 'LICENSE'}"], "needs the lines"),
+        (["--release=0.0.1"], "is not archived"),
         (["--reference=a", "--reference=a"], "the same version"),
     ],
 )

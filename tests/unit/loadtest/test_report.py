@@ -61,12 +61,16 @@ def test_a_row_with_a_baseline_is_compared_with_that_row_of_etcd():
 
 def test_each_reference_has_a_table_and_the_chart_uses_the_newest():
     results = results_of(
-        *(measured("k8s", s, 1) for s in ("etcd 3.5.1", "etcd 3.7.1", "vard_http"))
+        *(
+            measured("k8s", s, 1)
+            for s in ("etcd 3.5.1", "etcd 3.7.1", "vard_http", "vard_http 0.9.0")
+        )
     )
 
     assert re.findall(r"compared with (.*)", report.markdown(results)) == [
         "etcd 3.7.1",
         "etcd 3.5.1",
+        "vard_http 0.9.0",
     ]
     assert "compared with etcd 3.7.1" in report.draw_chart(results)
 
@@ -86,10 +90,54 @@ def test_the_chart_shows_how_much_better_the_main_result_of_a_row_is(row, style,
     assert f">{factor}</text>" in chart
 
 
+def two_disks():
+    """Has `k8s` on both disks from two runs, and `txn` only on the fast disk from the older."""
+    return results_of(
+        measured("k8s", "vard_http", 6, sync_ms=2, run=2),
+        measured("k8s", "etcd", 3, sync_ms=2, run=2),
+        *(measured(row, "vard_http", 10, run=1) for row in ("k8s", "txn")),
+        *(measured(row, "etcd", 40, run=1) for row in ("k8s", "txn")),
+    )
+
+
+def test_the_fast_disk_is_a_second_column_with_its_own_run():
+    line = table_line(two_disks(), "k8s")
+
+    assert (line["vard_http"], line["etcd"], line["ratio"], line["run"]) == ("6", "3", "2.00", "2")
+    assert (line["fast disk"], line["its ratio"], line["its run"]) == ("10 / 40", "**0.25**", "1")
+
+
+def test_a_row_from_the_fast_disk_stays_out_of_the_main_table_and_the_chart():
+    names = re.findall(r"### The v3 API (.*),|\| `(\w+)`", report.markdown(two_disks()))
+    chart = report.draw_chart(two_disks())
+
+    assert ["".join(each) for each in names] == [
+        "with syncs of 2 ms",
+        "k8s",
+        "on the fast disk",
+        "txn",
+    ]
+    assert "with syncs of 2 ms, run 2" in chart
+    assert re.findall(r">(\d\.\d\d)</text>", chart) == ["2.00"]
+
+
+def test_a_slow_disk_has_both_latencies_and_the_share_of_failures():
+    fields = {"sync_ms": 200, "run": 3, "get_p90_ms": 8, "failed_percent": 0}
+    results = results_of(measured("slow-v3-leader", "vard_http", 12, **fields))
+
+    assert list(table_line(results, "slow-v3-leader").values())[2:] == [
+        "vard_http",
+        "12",
+        "8",
+        "0",
+        "3",
+    ]
+
+
 def test_the_reason_for_a_failure_stays_one_line_of_code():
     results = Results(failures=[Failure(row="k8s", server="etcd", round=2, reason="`a`\n<b>")])
 
-    assert "- `k8s`, etcd, round 2: not measured: `'a' <b>`\n" in report.markdown(results)
+    assert "etcd, round 2: not measured: `'a' <b>`\n" in report.markdown(results)
 
 
 def test_results_replace_only_the_text_between_the_markers(tmp_path):

@@ -1,5 +1,8 @@
 """Tests of finding the reference servers, and starting a cluster of one."""
 
+import os
+import subprocess
+
 import pytest
 
 from loadtest import servers
@@ -30,6 +33,15 @@ def test_the_newest_installed_etcd_is_the_default(tmp_path, monkeypatch, on_path
 def test_a_command_that_is_no_server_is_rejected(command, message):
     with pytest.raises(ServerMissing, match=message):
         servers.reference(command)
+
+
+def test_a_release_runs_its_own_source(tmp_path):
+    release = servers.release("0.9.0")
+    environment = {**os.environ, **release.environment}
+
+    output = subprocess.check_output([*release.command, "--version"], cwd=tmp_path, env=environment)
+
+    assert b"0.9.0" in output.splitlines()[0]
 
 
 def test_a_member_that_exits_is_reported_with_its_log_and_leaves_no_data(tmp_path):
