@@ -9,14 +9,15 @@ import resource
 import signal
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from tests.faults import holders, v3
 from tests.faults.damage import damage
 from tests.faults.http import Connection, NoResponse, NotSent, parsed, send_request
 from tests.faults.members import Member
-from tests.faults.shim import Policy
+from tests.faults.shim import HANG_US, Crash, Policy
+from tests.faults.slow_disks import crash_in_sync, delay_syncs
 from tests.faults.testbed import RecoveryFailed, Testbed, member_request, state_of
 from tests.harness.v3 import to_base64
 from vard_http.embed.links import Cut, Link, Rule
@@ -229,19 +230,48 @@ class Clock(ShimFault):
         return f"clock {jump:+g} s", {"clock_offset_ns": int(jump * 1e9)}
 
 
-class SlowSync(ShimFault):
-    """Delays a member's fsync calls."""
+class SlowSync(MemberFault):
+    """Delays the fsync calls of one member or, a third of the time, of all."""
 
-    def settings(self, testbed: Testbed) -> tuple[str, Mapping[str, int]]:
-        milliseconds = testbed.rng.choice([5, 50, 300, 1500])
-        return f"fsync takes {milliseconds} ms", {"sync_delay_us": milliseconds * 1000}
+    needs_shim = True
+    delays_us: Sequence[int] = (5_000, 50_000, 300_000, 1_500_000)
+
+    async def inject_into_target(self, testbed: Testbed) -> str:
+        self.slowed = testbed.members if testbed.rng.random() < 1 / 3 else [self.target]
+        return delay_syncs(self.slowed, testbed.rng.choice(self.delays_us))
+
+    async def heal(self, testbed: Testbed) -> str:
+        delay_syncs(self.slowed, 0)
+        return "fsync is as before"
+
+
+class HangSync(SlowSync):
+    """Blocks the fsync calls of one member or all, until the fault is healed."""
+
+    delays_us = (HANG_US,)
+
+
+class SlowSyncCrash(SlowSync):
+    """Ends with a kill or a power cut during a write: of the slow members, or of all."""
+
+    async def heal(self, testbed: Testbed) -> str:
+        rng = testbed.rng
+        victims = rng.choice([self.slowed, testbed.members])
+        description = await crash_in_sync(testbed, victims, rng.choice(list(Crash)), rng)
+        for member in victims:
+            testbed.restart(member)
+        return f"{description}, and restart"
+
+
+class HangSyncCrash(SlowSyncCrash, HangSync):
+    """Crashes members whose disks have stored nothing since the fault began."""
 
 
 class HangLeaderDisk(LeaderFault, ShimFault):
-    """Hangs the leader's fsync. The leader keeps serving and does not learn of its successor."""
+    """Hangs the leader's fsync for longer than a lease lasts."""
 
     def settings(self, testbed: Testbed) -> tuple[str, Mapping[str, int]]:
-        return "fsync hangs", {"sync_delay_us": int(OUTLASTS_LEASE_SECONDS * 1e6)}
+        return "fsync hangs", {"sync_delay_us": HANG_US}
 
 
 class SyncError(ShimFault):
@@ -471,6 +501,9 @@ MEMBER_FAULTS: Final[Mapping[str, type[Fault]]] = {
     "quota": SmallQuota,
     "small-sizes": SmallSizes,
     "slow-sync": SlowSync,
+    "slow-sync-crash": SlowSyncCrash,
+    "hang-sync": HangSync,
+    "hang-sync-crash": HangSyncCrash,
     "sync-error": SyncError,
     "power": PowerCut,
     "corrupt": Corrupt,

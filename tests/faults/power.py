@@ -4,6 +4,8 @@ It writes to one member and cuts the power at a random file operation, sometimes
 Meanwhile the member compacts, expires its key history and shrinks its file. Unsynced data is lost
 completely or partly. After each successful restart, every acknowledged write must be present.
 
+With --slow-syncs, three members lose power while the syncs of some are slow or hang.
+
 python -m tests.faults.power --cuts 100 --seed 1
 """
 
@@ -16,157 +18,22 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from msgspec import Struct
-
-from tests.faults import v3
-from tests.faults.http import Connection, NoResponse, NotSent, parsed, send_request
+from tests.faults.http import NoResponse, NotSent
 from tests.faults.members import Member, create_members
+from tests.faults.power_clients import CLIENTS, FLAGS, PowerCuts, Writer, read_leaves, run_clients
+from tests.faults.power_cluster import cut_cluster_power
 from tests.faults.shim import MISSING, Policy, compiled
 from tests.faults.testbed import leader_known
-from tests.harness.v3 import to_base64
 
-CLIENTS: Final = 4
-KEYS: Final = 30
-FLAGS: Final = ("--snapshot-count=100", "--history-bytes=100000")
-"""The limits are so low that the log and the key history are trimmed all the time."""
-VALUE_BYTES: Final = (10, 500, 2000, 9000)
-"""The larger two are shared by the log and the v3 rows, and the largest spans several pages."""
-DELETE_PROBABILITY: Final = 0.2
 OPERATIONS: Final = (1, 10, 100, 1000, 4000)
 """The cut comes after at most this many file operations; one limit is chosen at random."""
 FRESH_START_PROBABILITY: Final = 0.1
 """The member starts with an empty directory before this fraction of the cuts."""
 START_SECONDS: Final = 60.0
 STOP_SECONDS: Final = 60.0
-
-
-class PowerCuts(Struct):
-    """Summarizes a series of cuts. `violations` lists lost writes and failed starts."""
-
-    cuts: int = 0
-    at_start: int = 0
-    at_stop: int = 0
-    fresh: int = 0
-    verified: int = 0
-    acknowledged: int = 0
-    compactions: int = 0
-    dropped: int = 0
-    torn: int = 0
-    kept: int = 0
-    names_dropped: int = 0
-    violations: list[str] = []
-
-
-class Writer:
-    """Overwrites its keys in rotation, and tracks each key's acknowledged and possible values.
-
-    Writers with an odd number use the v3 API, and also delete keys. None stands for an absent key.
-    """
-
-    def __init__(self, number: int, member: Member, rng: random.Random) -> None:
-        self._name = f"c{number}"
-        self._v3 = number % 2 == 1
-        self._connection = Connection(member.port)
-        self._rng = rng
-        self._count = 0
-        self.acknowledged = 0
-        self.confirmed: dict[str, tuple[str, int] | None] = {}
-        self.doubtful: dict[str, set[str | None]] = {}
-
-    async def run(self) -> None:
-        """Writes until the member dies."""
-        try:
-            while True:
-                await self._write()
-        except (NotSent, NoResponse):
-            return
-
-    def forget(self) -> None:
-        """Forgets all writes, because the member's data was deleted."""
-        self.confirmed.clear()
-        self.doubtful.clear()
-
-    async def _write(self) -> None:
-        self._count += 1
-        key = f"/{'v3' if self._v3 else 'power'}/{self._name}-{self._count % KEYS}"
-        if self._v3 and self._rng.random() < DELETE_PROBABILITY:
-            await self._delete(key)
-        else:
-            await self._put(key)
-        self.doubtful[key].clear()
-        self.acknowledged += 1
-
-    async def _delete(self, key: str) -> None:
-        self.doubtful.setdefault(key, set()).add(None)
-        await _call_v3(self._connection, "kv/deleterange", key=to_base64(key))
-        self.confirmed[key] = None
-
-    async def _put(self, key: str) -> None:
-        value = f"{self._count} " + "x" * self._rng.choice(VALUE_BYTES)
-        self.doubtful.setdefault(key, set()).add(value)
-        if self._v3:
-            fields = {"key": to_base64(key), "value": to_base64(value)}
-            response = await self._connection.request("POST", "/v3/kv/put", fields)
-        else:
-            response = await self._connection.request("PUT", f"/v2/keys{key}", {"value": value})
-        if response.status not in (200, 201):
-            raise NoResponse(f"{response}")
-        body = parsed(response)
-        index = body["header"]["revision"] if self._v3 else body["node"]["modifiedIndex"]
-        self.confirmed[key] = (value, int(index))
-
-    def losses(self, leaves: Mapping[str, tuple[str, int]]) -> list[str]:
-        """Returns the keys that have neither their acknowledged value nor one sent after it.
-
-        The values in `leaves` become the expected values from now on.
-        """
-        violations = []
-        for key in self.confirmed.keys() | self.doubtful.keys():
-            confirmed = self.confirmed.get(key)
-            actual = leaves.get(key)
-            later = (None if actual is None else actual[0]) in self.doubtful.get(key, ())
-            rising = confirmed is None or actual is None or actual[1] > confirmed[1]
-            if actual != confirmed and not (later and rising):
-                violations.append(
-                    f"{key} is {_short(actual)}, acknowledged was {_short(confirmed)}"
-                )
-            self.confirmed[key] = actual
-            self.doubtful.get(key, set()).clear()
-        return violations
-
-
-async def _call_v3(connection: Connection, path: str, **fields: object) -> Any:
-    """Returns the response to a v3 request. Raises NotSent or NoResponse unless it succeeds."""
-    response = await connection.request("POST", f"/v3/{path}", fields)
-    if response.status != 200:
-        raise NoResponse(f"{response}")
-    return parsed(response)
-
-
-async def _compact_repeatedly(member: Member, result: PowerCuts) -> None:
-    """Compacts up to the current revision and defragments, until the member dies."""
-    connection = Connection(member.port)
-    with suppress(NotSent, NoResponse):
-        while True:
-            # The put creates a revision that is not compacted yet.
-            written = await _call_v3(connection, "kv/put", key=to_base64("/compactor"))
-            await _call_v3(connection, "kv/compaction", revision=written["header"]["revision"])
-            await _call_v3(connection, "maintenance/defragment")
-            result.compactions += 1
-
-
-async def _run_clients(member: Member, writers: list[Writer], result: PowerCuts) -> None:
-    """Writes and compacts until the member dies."""
-    await asyncio.gather(_compact_repeatedly(member, result), *(writer.run() for writer in writers))
-
-
-def _short(content: tuple[str, int] | None) -> str:
-    return "absent" if content is None else f"{content[0][:12]!r} at {content[1]}"
 
 
 async def cut_power(cuts: int, seed: int, library: Path, *, lies: bool = False) -> PowerCuts:
@@ -214,7 +81,7 @@ async def _run_one_cut(
             result.at_stop += await _stop(member, writers, rng.randint(1, 12), policy, seed)
         elif not early:
             member.shim.arm(after, policy, seed)
-        await _run_clients(member, writers, result)
+        await run_clients(member, writers, result)
     elif not result.violations:
         result.at_start += 1
     if not result.violations:
@@ -252,19 +119,12 @@ async def _start(member: Member, writers: list[Writer], result: PowerCuts) -> bo
             result.violations.append(f"does not serve: {member.last_log_line()}")
             return False
     try:
-        leaves = await _leaves(member)
+        leaves = await read_leaves(member)
     except (NotSent, NoResponse):
         return False
     result.verified += 1
     result.violations += [loss for writer in writers for loss in writer.losses(leaves)]
     return True
-
-
-async def _leaves(member: Member) -> dict[str, tuple[str, int]]:
-    response = await send_request(member.port, "GET", "/v2/keys/power?quorum=true", timeout=10)
-    nodes: list[Any] = parsed(response)["node"].get("nodes", []) if response.status == 200 else []
-    leaves = {node["key"]: (node["value"], node["modifiedIndex"]) for node in nodes}
-    return leaves | await v3.read_prefix(member.port, "/v3/", "mod_revision")
 
 
 def describe(result: PowerCuts, seed: int) -> str:
@@ -276,8 +136,13 @@ def describe(result: PowerCuts, seed: int) -> str:
         f", compactions with defragmentation: {result.compactions}",
         f"writes that were not synced: {result.dropped} dropped, {result.torn} torn,"
         f" {result.kept} kept; {result.names_dropped} names dropped",
-        *(f"violated: {violation}" for violation in result.violations[:10]),
     ]
+    if result.in_sync:
+        lines.append(
+            f"members cut during a delayed sync: {result.in_sync}"
+            f", with more applied than their hanging disk held: {result.ahead}"
+        )
+    lines += [f"violated: {violation}" for violation in result.violations[:10]]
     return "\n".join([*lines, "violated" if result.violations else "holds"]) + "\n"
 
 
@@ -286,12 +151,14 @@ def main() -> int:
     parser.add_argument("--cuts", type=int, default=100)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
     parser.add_argument("--lies", action="store_true", help="make fsync succeed without syncing")
+    parser.add_argument("--slow-syncs", action="store_true", help="cut a cluster with slow disks")
     options = parser.parse_args()
     library = compiled()
     if library is None:
         print(MISSING)
         return 0
-    result = asyncio.run(cut_power(options.cuts, options.seed, library, lies=options.lies))
+    run = cut_cluster_power if options.slow_syncs else cut_power
+    result = asyncio.run(run(options.cuts, options.seed, library, lies=options.lies))
     print(describe(result, options.seed), end="")
     return 1 if result.violations else 0
 

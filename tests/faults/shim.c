@@ -5,7 +5,8 @@
    need an fsync of the directory. That is the minimum that POSIX guarantees. A power cut undoes
    some or all of the recorded changes, sector by sector, and immediately kills the process.
 
-   It can also fail the n-th operation on those files, or send a signal just before it.
+   It can also fail the n-th operation on those files, or send a signal just before it. A delayed
+   sync can be ended by a kill or a power cut.
 
    The file CAMPAIGN_SHIM_CONTROL is shared memory: the test writes settings to it, and the library
    writes counters. */
@@ -28,9 +29,13 @@
 #include <unistd.h>
 
 #define SECTOR 512
+#define POLL_US 2000
 #define REAL(name) ((__typeof__(&name))real(#name))
 
 enum policy { DROP_ALL, KEEP_PREFIX, KEEP_SCATTERED };
+
+/* The values must match Crash in tests/faults/shim.py. */
+enum crash { KILL = 1, POWER_CUT = 2 };
 
 /* The bits must match Calls in tests/faults/shim.py. */
 enum call { READS = 1, WRITES = 2, SYNCS = 4, METADATA = 8 };
@@ -58,6 +63,8 @@ struct control {
     int64_t fail_error;
     int64_t fail_signal;
     int64_t calls;
+    int64_t crash_in_sync; /* how a delayed sync ends the process; 0 is not at all */
+    int64_t crashes_in_sync;
 };
 
 struct file {
@@ -444,11 +451,32 @@ static void lose(struct file *file) {
     forget_file(file);
 }
 
+static int64_t monotonic_us(void) {
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return now.tv_sec * 1000000 + now.tv_nsec / 1000;
+}
+
+/* The settings are polled, so that the test can release or crash a sync that already waits. */
+static void delay_sync(void) {
+    int64_t began = monotonic_us(), left;
+    while ((left = began + control->sync_delay_us - monotonic_us()) > 0) {
+        int64_t crash = control->crash_in_sync;
+        if (crash) {
+            pthread_mutex_lock(&lock);
+            control->crashes_in_sync++;
+            if (crash == POWER_CUT) cut();
+            kill(getpid(), SIGKILL);
+        }
+        usleep(left < POLL_US ? left : POLL_US);
+    }
+}
+
 static int synced(int fd, int (*sync)(int)) {
     int ours = is_ours(fd), names = !ours && is_directory(fd);
     int failure = sync_fails(fd) ? errno : 0;
     if (!ours && !names && !failure) return sync(fd);
-    if (control->sync_delay_us) usleep(control->sync_delay_us);
+    if (control->sync_delay_us) delay_sync();
     pthread_mutex_lock(&lock);
     operation();
     struct file *file = ours && control->journal ? file_of(fd) : NULL;

@@ -15,6 +15,8 @@ from typing import Final
 
 SOURCE: Final = Path(__file__).with_name("shim.c")
 MISSING: Final = "no C compiler (cc): clock, disk and power faults are left out"
+HANG_US: Final = 3600 * 1_000_000
+"""A sync with this delay waits until the delay is changed."""
 
 _FIELDS: Final = (
     "clock_offset_ns",
@@ -38,6 +40,8 @@ _FIELDS: Final = (
     "fail_error",
     "fail_signal",
     "calls",
+    "crash_in_sync",
+    "crashes_in_sync",
 )
 _WORD: Final = struct.Struct("=q")
 
@@ -50,6 +54,14 @@ class Policy(IntEnum):
     """The first writes survive, followed by some sectors of one more."""
     KEEP_SCATTERED = 2
     """Arbitrary sectors of arbitrary writes survive."""
+
+
+class Crash(IntEnum):
+    """Selects how a process ends during a delayed sync."""
+
+    KILL = 1
+    """Its unsynced writes survive."""
+    POWER_CUT = 2
 
 
 class Calls(IntFlag):

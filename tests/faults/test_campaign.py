@@ -12,6 +12,7 @@ from tests.faults.campaign import Plan, Report, run
 from tests.faults.faults import FAULTS
 from tests.faults.power import cut_power
 from tests.faults.power import describe as describe_cuts
+from tests.faults.power_cluster import cut_cluster_power, lost_reads
 from tests.faults.shim import MISSING, compiled
 
 CI_SECONDS = {3: 15.0, 5: 8.0}
@@ -70,3 +71,33 @@ def test_acknowledged_writes_survive_power_cuts(library: Path) -> None:
 def test_a_disk_that_lies_about_syncs_is_reported(library: Path) -> None:
     result = asyncio.run(cut_power(30, 1, library, lies=True))
     assert result.violations, describe_cuts(result, 1)
+
+
+def test_acknowledged_writes_survive_power_cuts_during_slow_syncs(library: Path) -> None:
+    result = asyncio.run(cut_cluster_power(3, 1, library))
+    assert not result.violations, describe_cuts(result, 1)
+    assert result.acknowledged > 0
+    assert result.in_sync > 0
+    assert result.verified == 3
+
+
+def test_a_cluster_whose_disks_lie_about_syncs_is_reported(library: Path) -> None:
+    result = asyncio.run(cut_cluster_power(10, 1, library, lies=True))
+    assert result.violations, describe_cuts(result, 1)
+
+
+@pytest.mark.parametrize(
+    ("key", "after", "is_lost"),
+    [
+        ("/power/k", ("read", 5), False),
+        ("/power/k", ("newer", 6), False),
+        ("/power/k", ("older", 4), True),
+        ("/power/k", ("other", 5), True),
+        ("/power/k", None, True),
+        ("/v3/k", None, False),
+    ],
+)
+def test_a_write_that_was_read_must_survive(
+    key: str, after: tuple[str, int] | None, is_lost: bool
+) -> None:
+    assert any(lost_reads({key: ("read", 5)}, {key: after} if after else {})) == is_lost

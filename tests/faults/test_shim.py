@@ -8,12 +8,13 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from tests.faults.members import create_members
-from tests.faults.shim import MISSING, Policy, Shim, compiled
+from tests.faults.shim import HANG_US, MISSING, Crash, Policy, Shim, compiled
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3
 
@@ -65,6 +66,29 @@ def test_a_power_cut_discards_unsynced_writes(shim: Shim, tmp_path: Path) -> Non
     assert run(shim, tmp_path, *written, "os.ftruncate(f, 0)") == (-signal.SIGKILL, "never\n")
     assert content(tmp_path) == b"b" * 4 * BLOCK
     assert (shim.get("cuts"), shim.get("dropped")) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("settings", "status", "survivor"),
+    [
+        ({"sync_delay_us": 0}, 0, b"b"),
+        ({"crash_in_sync": Crash.KILL}, -signal.SIGKILL, b"b"),
+        ({"crash_in_sync": Crash.POWER_CUT}, -signal.SIGKILL, b"a"),
+    ],
+)
+def test_a_hanging_sync_can_be_released_or_crashed(
+    shim: Shim, tmp_path: Path, settings: dict[str, int], status: int, survivor: bytes
+) -> None:
+    shim.set(sync_delay_us=HANG_US, cut_policy=Policy.DROP_ALL)
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(run, shim, tmp_path, overwrite("b"), "os.fsync(f)")
+        while not shim.get("operations") and not running.done():
+            time.sleep(0.01)
+        with pytest.raises(TimeoutError):
+            running.result(0.2)
+        shim.set(**settings)
+    assert running.result()[0] == status
+    assert content(tmp_path) == survivor * 4 * BLOCK
 
 
 def test_a_synced_write_survives_a_power_cut(shim: Shim, tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ import grpc
 import msgspec
 
 from tests.faults.history import Event, Hold, UniqueWrite
-from tests.faults.http import parsed, send_request
+from tests.faults.http import NoResponse, parsed, send_request
 from tests.faults.register import Kind, Request, Result
 from tests.faults.watching import IDLE_TIMEOUT_SECONDS, Watcher
 from tests.faults.workload import Client, ClientContext, RegisterClient
@@ -108,11 +108,18 @@ class UniqueWriter(Client):
         ]
 
 
-async def read_prefix(port: int, directory: str, number: str) -> dict[str, tuple[str, int]]:
-    """Returns the value and the revision field `number` of each key below `directory`."""
-    response_json = parsed(
-        await send_request(port, "POST", "/v3/kv/range", 30, range_below(directory))
-    )
+async def read_prefix(
+    port: int, directory: str, number: str, *, serializable: bool = False
+) -> dict[str, tuple[str, int]]:
+    """Returns the value and the revision field `number` of each key below `directory`.
+
+    Raises NotSent or NoResponse, so that an error is not taken for an empty directory.
+    """
+    request = {**range_below(directory), "serializable": serializable}
+    response = await send_request(port, "POST", "/v3/kv/range", 30, request)
+    if response.status != 200:
+        raise NoResponse(f"{response}")
+    response_json = parsed(response)
     return {
         b64decode(kv["key"]).decode(): (b64decode(kv["value"]).decode(), int(kv[number]))
         for kv in response_json.get("kvs", ())
