@@ -12,6 +12,7 @@ from tests.faults.members import Member
 from tests.faults.shim import HANG_US, Crash, Policy
 from tests.faults.testbed import Testbed
 
+POLICIES = tuple(Policy)
 SYNC_WAIT_SECONDS: Final = 1.0
 """A member that begins no write in this time is killed while it is idle."""
 
@@ -35,7 +36,7 @@ async def crash_in_sync(
     testbed.down |= {member.name for member in members}
     before = _crashes(members)
     for member in members:
-        member.shim.set(cut_policy=rng.choice(list(Policy)), cut_seed=rng.getrandbits(31))
+        member.shim.set(cut_policy=rng.choice(POLICIES), cut_seed=rng.getrandbits(31))
     for member in members:
         # Only a delayed sync can crash, and no further one may complete.
         member.shim.set(sync_delay_us=HANG_US, crash_in_sync=crash)

@@ -7,13 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.faults import slow_disks
 from tests.faults.__main__ import describe
 from tests.faults.campaign import Plan, Report, run
 from tests.faults.faults import FAULTS
 from tests.faults.power import cut_power
 from tests.faults.power import describe as describe_cuts
 from tests.faults.power_cluster import cut_cluster_power, lost_reads
-from tests.faults.shim import MISSING, compiled
+from tests.faults.shim import MISSING, Policy, compiled
 
 CI_SECONDS = {3: 15.0, 5: 8.0}
 LONG_FAULTS = ["pause-leader", "hang-leader-disk", "compact-restart"]
@@ -81,9 +82,13 @@ def test_acknowledged_writes_survive_power_cuts_during_slow_syncs(library: Path)
     assert result.verified == 3
 
 
-def test_a_cluster_whose_disks_lie_about_syncs_is_reported(library: Path) -> None:
-    result = asyncio.run(cut_cluster_power(10, 1, library, lies=True))
-    assert result.violations, describe_cuts(result, 1)
+def test_the_writes_that_a_cluster_with_lying_disks_loses_are_reported(
+    library: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # After torn writes, the members would not start, and their keys would never be compared.
+    monkeypatch.setattr(slow_disks, "POLICIES", [Policy.DROP_ALL])
+    result = asyncio.run(cut_cluster_power(3, 1, library, lies=True))
+    assert any("acknowledged was" in each for each in result.violations), describe_cuts(result, 1)
 
 
 @pytest.mark.parametrize(
