@@ -14,6 +14,7 @@ from tests.harness.processes import StartFailed
 from tests.kubernetes import (
     faults,
     full_store,
+    hanging_disks,
     kubeadm,
     noisy_clients,
     restore,
@@ -35,6 +36,7 @@ SCENARIOS = (
     "takeover",
     "statefulset",
     "faults",
+    "hanging-disks",
     "upgrade",
     "restore",
     "full-store",
@@ -53,7 +55,7 @@ def parse_arguments() -> argparse.Namespace:
         "--store",
         choices=("vard", "etcd"),
         default="vard",
-        help="etcd gives a baseline for the faults, the full store or the soak",
+        help="etcd gives a baseline for the faults, the hanging disks, the full store or the soak",
     )
     parser.add_argument(
         "--keep-logs", action="store_true", help="keep the logs even if the run passes"
@@ -62,6 +64,8 @@ def parse_arguments() -> argparse.Namespace:
     group.add_argument("--objects", type=int, default=5000, help="default: %(default)s")
     group.add_argument("--secrets-mb", type=int, default=280, help="default: %(default)s")
     group.add_argument("--pause", type=float, default=10, help="seconds; default: %(default)s")
+    group = parser.add_argument_group("hanging-disks")
+    group.add_argument("--hang", type=float, default=60, help="seconds; default: %(default)s")
     group = parser.add_argument_group("soak")
     group.add_argument("--flood", action="store_true", help="add a client that floods /flood/")
     group.add_argument("--list-all", action="store_true", help="add a client that lists all keys")
@@ -100,6 +104,8 @@ def run_scenario(
         case "faults":
             with contextlib.closing(ControlPlane(arguments.store, programs, directory)) as plane:
                 faults.Scenario(plane, arguments).run()
+        case "hanging-disks":
+            hanging_disks.run(programs, directory, arguments)
         case "upgrade":
             upgrade.run(programs, directory, arguments)
         case "restore":

@@ -15,6 +15,9 @@ from tests.kubernetes.apiserver import ApiServer, StoreAccess
 from tests.kubernetes.process import HOST, WAIT_TIMEOUT_SECONDS, Failure, Process, to_flags, wait
 from tests.kubernetes.programs import Programs
 
+PATIENT_MANAGER = ("--leader-elect-lease-duration=45s", "--leader-elect-renew-deadline=40s")
+"""The manager exits if it cannot renew its lease, which a paused member can delay."""
+
 
 class ControlPlane:
     """Starts, checks and kills all processes of the control plane.
@@ -29,17 +32,20 @@ class ControlPlane:
         directory: Path,
         compaction_interval: str = "30s",
         member_flags: Sequence[str] = (),
+        *,
+        manager_flags: Sequence[str] = PATIENT_MANAGER,
+        member_class: type[Server] = Server,
     ) -> None:
         self._directory = directory
         self._authority = Authority(directory)
         self._ports = [lease_port() for _ in range(3)]
         self._member_urls = [f"https://{HOST}:{lease.port}" for lease in self._ports]
-        self.members = self._members(kind, self._member_urls, member_flags)
+        self.members = self._members(kind, self._member_urls, member_flags, member_class)
         self.stopped: set[Server] = set(self.members)
         """These members are down on purpose."""
         store = self.store_access("apiserver")
         self.apiserver = ApiServer(programs.apiserver, store, directory, compaction_interval)
-        manager = [programs.manager, *to_flags(self._manager_flags())]
+        manager = [programs.manager, *to_flags(self._manager_flags()), *manager_flags]
         self._manager = Process("kube-controller-manager", manager, directory)
 
     def store_access(self, name: str) -> StoreAccess:
@@ -49,7 +55,11 @@ class ControlPlane:
         return StoreAccess(self._member_urls, ca_file, pair.cert_file, pair.key_file)
 
     def _members(
-        self, kind: Kind, client_urls: Sequence[str], more_flags: Sequence[str]
+        self,
+        kind: Kind,
+        client_urls: Sequence[str],
+        more_flags: Sequence[str],
+        member_class: type[Server],
     ) -> list[Server]:
         authority = self._authority
         endpoints = [Endpoint(f"n{number}") for number in (1, 2, 3)]
@@ -77,7 +87,7 @@ class ControlPlane:
                 *more_flags,
             ]
             members.append(
-                Server(kind, endpoint, initial_cluster=cluster, members=3, extra_flags=flags)
+                member_class(kind, endpoint, initial_cluster=cluster, members=3, extra_flags=flags)
             )
         return members
 
@@ -88,9 +98,6 @@ class ControlPlane:
             "enable-hostpath-provisioner": "true",
             "root-ca-file": self.apiserver.ca_file,
             "flex-volume-plugin-dir": self._directory / "plugins",
-            # The manager exits if it cannot renew its lease, which a paused member can delay.
-            "leader-elect-lease-duration": "45s",
-            "leader-elect-renew-deadline": "40s",
         }
 
     def start(self) -> None:

@@ -56,13 +56,16 @@ class Scenario:
             self._compact()
             plane.kill()
             plane.start()
+        self._check_and_report()
+
+    def _check_and_report(self) -> None:
         with step("verify the acknowledged writes"):
             objects = self._ledger.verify()
         with step("wait for the controllers"):
             self._await_controllers("last")
         with step("compare the members"):
             hash_summary = self._compare_hashes()
-            plane.wait_ready()
+            self._plane.wait_ready()
         writes = len(self._ledger.acknowledged)
         print(f"Passed: {writes} acknowledged writes, {objects} objects intact, {hash_summary}.")
 
@@ -77,9 +80,10 @@ class Scenario:
 
     @contextlib.contextmanager
     def _under_writes(self, name: str) -> Iterator[None]:
-        """Keeps writing before, during and after the block, and prints the longest gap."""
+        """Writes before, during and after the block, and prints errors and the longest waits."""
         stop = threading.Event()
         first = len(self._ledger.acknowledged)
+        first_error = len(self._ledger.errors)
         pool = ThreadPoolExecutor(WRITERS)
         self._writers = [
             pool.submit(self._ledger.churn, stop, f"{name}-{number}") for number in range(WRITERS)
@@ -95,7 +99,10 @@ class Scenario:
             writer.result()
         times = sorted(self._ledger.acknowledged[first:])
         gap = max(later - earlier for earlier, later in itertools.pairwise(times))
-        print(f"{len(times)} writes, at most {gap:.1f} s apart;", end=" ")
+        errors = self._ledger.errors[first_error:]
+        failed = f"{len(errors)} failed attempts" + (f", the first: {errors[0]}" if errors else "")
+        slowest = f"the slowest took {max(self._ledger.durations[first:]):.1f} s"
+        print(f"{len(times)} writes, at most {gap:.1f} s apart, {slowest}, {failed};", end=" ")
 
     def _await_writes(self) -> None:
         acknowledged = self._ledger.acknowledged

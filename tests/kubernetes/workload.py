@@ -116,6 +116,10 @@ class Ledger:
         self.acknowledged: list[float] = []
         """Holds the time at which each write was acknowledged."""
         self.changes: list[Change] = []
+        self.durations: list[float] = []
+        """Holds the seconds that each write took, with all its attempts."""
+        self.errors: list[str] = []
+        """Describes each attempt that failed and was repeated."""
 
     def create(self, item: Object) -> bool:
         """Creates an object, and returns whether the first attempt succeeded."""
@@ -149,18 +153,21 @@ class Ledger:
 
         On a retry, the status `already_done` means that an earlier attempt has succeeded.
         """
-        deadline = time.monotonic() + WAIT_TIMEOUT_SECONDS
+        began = time.monotonic()
+        deadline = began + WAIT_TIMEOUT_SECONDS
         is_retry = False
         while True:
             status, text = self._apiserver.request(method, path, body)
             succeeded_earlier = is_retry and status == already_done
             if status in (HTTPStatus.OK, HTTPStatus.CREATED) or succeeded_earlier:
                 self.acknowledged.append(time.monotonic())
+                self.durations.append(time.monotonic() - began)
                 return not is_retry
             # These statuses contradict an acknowledged write, so a retry must not hide them.
             is_inconsistent = status in (HTTPStatus.NOT_FOUND, already_done)
             if is_inconsistent or self._apiserver.closed or time.monotonic() > deadline:
                 raise Failure(f"{method} {path}: status {status}, {text[:300]!r}")
+            self.errors.append(f"status {status}, {text[:300]!r}")
             is_retry = True
             time.sleep(POLL_INTERVAL_SECONDS)
 
