@@ -1,7 +1,7 @@
 """Measures vard_http and real etcd servers alternately on this machine.
 
-It saves OUT/results.json after each group. New results replace those of the same rows on the same
-disks, and the others stay. Ctrl-C ends the run and still writes the report; --resume continues it.
+It saves OUT/results.json after each group. New results replace those of the same rows and disks,
+and the others stay. Ctrl-C ends the run and still writes the report; --resume continues it.
 
 The exit status is 1 if a row could not be measured, or if vard_http responded with an error or
 incorrectly.

@@ -86,8 +86,9 @@ def draw_chart(results: Results) -> str | None:
         metric = "p99_ms" if row.by_latency else "value"
         if ratio := median_ratio(*_both(results, row, references[0], metric)):
             label = f"{row.title} (p99)" if row.by_latency else row.title
+            label += f" [{_run_numbers(results, row)}]"
             bars.append(chart.Bar(label, ratio if _more_is_better(row, metric) else 1 / ratio))
-    subject = f"v3 {_disk(sync_ms)}, run {_run_numbers(results, rows)}"
+    subject = f"v3 {_disk(sync_ms)}; the run is in brackets"
     return chart.draw(references[0], subject, bars) if bars else None
 
 
@@ -148,7 +149,7 @@ def _line(results: Results, row: Row, reference: str) -> dict[str, str]:
         "p99 ratio": _ratio(results, row, reference, "p99_ms"),
         "CPU µs/op": _pair(*_both(results, row, reference, "cpu_us")),
         "disk bytes/byte": _pair(*_both(results, row, reference, "write_amplification")),
-        "run": _run_numbers(results, [row]),
+        "run": _run_numbers(results, row),
     }
 
 
@@ -157,7 +158,7 @@ def _fast_cells(fast: Results, row: Row, reference: str) -> dict[str, str]:
         "fast disk": _pair(*_both(fast, row, reference, "value")),
         "its ratio": _ratio(fast, row, reference, "value"),
         "its p99 ratio": _ratio(fast, row, reference, "p99_ms"),
-        "its run": _run_numbers(fast, [row]),
+        "its run": _run_numbers(fast, row),
     }
 
 
@@ -179,15 +180,14 @@ def _slow_disk_table(results: Results, rows: Sequence[Row]) -> str:
                         "put p90 ms": _median_with_range(puts),
                         "get p90 ms": _median_with_range(gets),
                         "failed %": _median_with_range(failed),
-                        "run": _run_numbers(results, [row]),
+                        "run": _run_numbers(results, row),
                     }
                 )
     return _table(lines, text_columns=3) if lines else ""
 
 
-def _run_numbers(results: Results, rows: Sequence[Row]) -> str:
-    names = {row.name for row in rows}
-    numbers = {each.run for each in results.measurements if each.row in names}
+def _run_numbers(results: Results, row: Row) -> str:
+    numbers = {each.run for each in results.measurements if each.row == row.name}
     return ", ".join(map(str, sorted(numbers)))
 
 

@@ -199,7 +199,7 @@ def test_a_whole_run_puts_every_row_on_the_manual_page(tmp_path, run):
     assert [row.name for row in rows if f"| `{row.name}` | {row.title} |" not in text] == []
     assert "## Method" in text
     chart = ElementTree.parse(tmp_path / "images" / "speed.svg")
-    assert "Put of 1 MiB" in chart.getroot().itertext()
+    assert any(text.startswith("Put of 1 MiB") for text in chart.getroot().itertext())
 
 
 @pytest.mark.parametrize(

@@ -117,7 +117,8 @@ def test_a_row_from_the_fast_disk_stays_out_of_the_main_table_and_the_chart():
         "on the fast disk",
         "txn",
     ]
-    assert "with syncs of 2 ms, run 2" in chart
+    assert "with syncs of 2 ms" in chart
+    assert "Kubernetes mix, 64 clients [2]" in chart
     assert re.findall(r">(\d\.\d\d)</text>", chart) == ["2.00"]
 
 
