@@ -180,6 +180,13 @@ strict-reconfig-check: true
 # With pre-vote, a partitioned member does not force an election when it reconnects.
 pre-vote: true
 
+# The leader transfers its leadership to a healthy member with a higher priority. A member with 0
+# leads only until another can.
+# leader-priority: 1
+
+# A leader whose disk stays far slower than another member's transfers its leadership.
+# slow-leader-transfer: true
+
 # If false, everything under /v2 returns 404.
 # enable-v2: true
 

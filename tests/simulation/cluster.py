@@ -95,6 +95,7 @@ class Cluster:
             pre_vote=self._rng.random() < self.profile.pre_vote,
             max_append_bytes=self._rng.choice((1, 100, 400)),
             max_inflight_bytes=self._stream("sizes").choice((1, 30, 1000)),
+            max_unstable_bytes=self._stream("backlog").choice((1, 1000, 100_000)),
         )
 
     def _first_configuration(self) -> Configuration:

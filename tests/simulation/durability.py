@@ -49,6 +49,11 @@ def require(condition: bool, name: str, detail: object) -> None:
         raise Violation(f"{name}: {detail}")
 
 
+def promises_nothing(message: AnyMessage) -> bool:
+    """A reply that acknowledges no entry may name a term that is not durable yet."""
+    return isinstance(message, AppendEntriesReply) and not (message.success and message.index)
+
+
 class DurabilityChecker:
     """Compares each server's outgoing messages with its disk, and raises Violation."""
 
@@ -60,7 +65,7 @@ class DurabilityChecker:
 
     def sending(self, node: int, message: AnyMessage) -> None:
         """Checks that everything that `message` implies is already durable."""
-        if isinstance(message, MessageWithTerm):
+        if isinstance(message, MessageWithTerm) and not promises_nothing(message):
             disk = self._disks[node]
             if isinstance(message, RequestVote):
                 self._vote_request_is_durable(node, disk, message)

@@ -114,6 +114,9 @@ PROFILES = {
     ),
 }
 PROFILES["no-pre-vote"] = replace(PROFILES["membership"], pre_vote=0)
+PROFILES["slow-disks"] = replace(
+    PROFILES["chaos"], conditions=MILD, write_times=(0, 2, 10, 30, 30, 100, 300, 900), pause=400
+)
 PROFILES["slow-links"] = replace(
     PROFILES["snapshot"], conditions=replace(MILD, bandwidth=2, queue_bytes=150)
 )

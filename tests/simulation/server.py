@@ -92,7 +92,9 @@ class Server:
         self._inbox: list[tuple[int, AnyMessage]] = []
         self._proposals: list[Proposal] = []
         self._reads: list[int] = []
-        self._busy = False
+        self._is_stalled = False
+        self._is_storage_busy = False
+        self._when_resumed: list[Action] = []
         self._cycle_scheduled = False
         self._timer_at: int | None = None
         self._padding = bytes([node]) * (40 + 7 * node)
@@ -117,7 +119,8 @@ class Server:
         self._inbox = []
         self._proposals = []
         self._reads = []
-        self._busy = self._cycle_scheduled = False
+        self._is_stalled = self._is_storage_busy = self._cycle_scheduled = False
+        self._when_resumed = []
         self._timer_at = None
         self._environment.crashed(self, where)
 
@@ -137,7 +140,7 @@ class Server:
             self._wake()
 
     def change(self, change: Change) -> None:
-        if self.raft is not None and not self._busy:
+        if self.raft is not None and not self._is_stalled:
             self._environment.observe(self)
             try:
                 self.raft.propose_change(change)
@@ -146,35 +149,56 @@ class Server:
             self._wake()
 
     def transfer(self, target: int | None) -> None:
-        if self.raft is not None and not self._busy:
+        if self.raft is not None and not self._is_stalled:
             self.raft.transfer_leadership(target)
 
     def stall(self, time: int) -> None:
         """Pauses the process for `time`, like SIGSTOP. Its pending inputs then arrive together."""
-        if self.raft is not None and not self._busy:
-            self._busy = True
+        if self.raft is not None and not self._is_stalled:
+            self._is_stalled = True
             self._environment.after_for(self, time, self._resume)
 
     def _resume(self) -> None:
-        self._busy = False
+        self._is_stalled = False
+        if self._when_resumed:
+            self._when_resumed.pop()()
+        else:
+            self._run_cycle()
+
+    def _run_storage_job(self, time: int, finish: Action) -> None:
+        """Occupies the storage for `time`. Cycles go on meanwhile."""
+        assert not self._is_storage_busy, "storage jobs overlap"
+        self._is_storage_busy = True
+        self._environment.after_for(self, time, lambda: self._end_storage_job(finish))
+
+    def _end_storage_job(self, finish: Action) -> None:
+        if self._is_stalled:
+            self._when_resumed.append(lambda: self._end_storage_job(finish))
+            return
+        assert self.raft is not None
+        self._is_storage_busy = False
+        self.raft.tick(self.clock.local(self._environment.now))
+        try:
+            finish()
+        except Crashed:
+            return
         self._run_cycle()
 
     def take_snapshot(self, write_time: int) -> None:
-        """Copies the state now. The copy is durable after `write_time`, unless it is obsolete."""
-        if self.raft is None or self.machine.index <= self.raft.state.snapshot.index:
+        """Stores the state in `write_time`, if the storage is idle and has the applied entries."""
+        if self.raft is None or self._is_storage_busy:
+            return
+        state = self.raft.state
+        if not state.snapshot.index < self.machine.index <= state.log.durable_index:
             return
         chunks = self.machine.snapshot(self._padding, self._rng.randrange(12, 40))
         keep = self._rng.randrange(0, 6)
         snapshot = StoredSnapshot(self.machine.meta(), chunks)
-        self._environment.after_for(
-            self, write_time, lambda: self._snapshot_written(snapshot, keep)
-        )
+        self._run_storage_job(write_time, lambda: self._snapshot_written(snapshot, keep))
 
     def _snapshot_written(self, snapshot: StoredSnapshot, keep: int) -> None:
         assert self.raft is not None
         meta = snapshot.meta
-        if self._busy or meta.index <= self.raft.state.snapshot.index:
-            return
         assert self._snapshot_position_known(meta)
         self.disk.store(snapshot)
         self.raft.snapshot_taken(meta, keep)
@@ -188,7 +212,7 @@ class Server:
 
     def _wake(self) -> None:
         """Usually runs a Ready cycle immediately, but sometimes waits to batch more inputs."""
-        if self._cycle_scheduled or self._busy:
+        if self._cycle_scheduled or self._is_stalled:
             return
         if self._rng.random() < 0.8:
             self._run_cycle()
@@ -198,7 +222,7 @@ class Server:
 
     def _run_delayed_cycle(self) -> None:
         self._cycle_scheduled = False
-        if not self._busy:
+        if not self._is_stalled:
             self._run_cycle()
 
     def _run_cycle(self) -> None:
@@ -226,13 +250,12 @@ class Server:
         """Executes the core's Ready objects until the process crashes or waits for its disk."""
         assert self.raft is not None
         try:
-            for _ in process_ready(self.raft, self):
+            for _ in process_ready(self.raft, self, self._is_storage_busy):
                 pass
         except Crashed:
             return
-        if not self._busy:
-            self._environment.observe(self)
-            self._set_timer()
+        self._environment.observe(self)
+        self._set_timer()
 
     # The methods below implement the Ready handler of vard_http/replica/cycle/ready.py.
 
@@ -245,23 +268,15 @@ class Server:
         self._environment.before_persist(self, ready)
         time = self._environment.write_time(self)
         if time:
-            self._busy = True
-            self._environment.after_for(self, time, lambda: self._slowly_written(ready))
+            self._run_storage_job(time, lambda: self._slowly_written(ready))
             return False
         self._write(ready)
         return True
 
     def _slowly_written(self, ready: Ready) -> None:
         assert self.raft is not None
-        self._busy = False
-        try:
-            self._write(ready)
-            finish_ready(self.raft, ready, self)
-        except Crashed:
-            return
-        self._process_ready()
-        if self.raft is not None and not self._busy and (self._inbox or self._reads):
-            self._run_cycle()
+        self._write(ready)
+        finish_ready(self.raft, ready, self)
 
     def _write(self, ready: Ready) -> None:
         self._maybe_crash("before write")
@@ -284,6 +299,7 @@ class Server:
         self._environment.installed(self)
 
     def apply(self, entries: Sequence[Entry]) -> None:
+        self._environment.observe(self)
         for entry in entries:
             self.machine.apply(entry)
         self._environment.applied(self, entries)
@@ -317,7 +333,7 @@ class Server:
         self._timer_at = None
         raft = self.raft
         assert raft is not None
-        if self._busy:
+        if self._is_stalled:
             return
         if self.clock.local(self._environment.now) >= raft.deadline():
             self._run_cycle()

@@ -46,9 +46,9 @@ class ObservedRaft(Raft):
         super().tick(now)
         self.on_step(None)
 
-    def ready(self) -> Ready | None:
+    def ready(self, is_storage_busy: bool = False) -> Ready | None:
         self.on_step(None)
-        return super().ready()
+        return super().ready(is_storage_busy)
 
 
 class ObservedCluster(Cluster):

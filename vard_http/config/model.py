@@ -90,6 +90,8 @@ class Config:
     discovery_srv_name: str = _setting("discovery-srv-name")
     strict_reconfig_check: bool = _setting("strict-reconfig-check")
     pre_vote: bool = _setting("pre-vote")
+    leader_priority: int = _setting("leader-priority")
+    slow_leader_transfer: bool = _setting("slow-leader-transfer")
     enable_v2: bool = _setting("enable-v2")
     v2_data: str = _setting("v2-data")
     auto_compaction_mode: str = _setting("auto-compaction-mode")

@@ -65,6 +65,8 @@ class Settings(TypedDict, total=False):
     discovery_srv_name: str
     strict_reconfig_check: bool
     pre_vote: bool
+    leader_priority: int
+    slow_leader_transfer: bool
     enable_v2: bool
     v2_data: str
     auto_compaction_mode: str

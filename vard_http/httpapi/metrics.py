@@ -265,6 +265,7 @@ def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:
     yield family("vard_corrupt_alarm", {(format_id(id),): 1 for id in corrupt}, "member")
     yield family("vard_database_size_bytes", replica.storage.file_bytes)
     yield family("vard_disk_free_bytes", replica.quota.free_bytes())
+    yield family("vard_disk_stalled_seconds", replica.disk_stalled_seconds())
     causes = {
         ("disk",): replica.quota.alarm and not replica.quota.is_at_limit,
         ("v2-quota",): replica.quota.is_at_limit,

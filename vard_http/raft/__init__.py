@@ -26,6 +26,7 @@ from vard_http.raft.messages import AppendEntriesReply as AppendEntriesReply
 from vard_http.raft.messages import Chunk as Chunk
 from vard_http.raft.messages import Configuration as Configuration
 from vard_http.raft.messages import Entry as Entry
+from vard_http.raft.messages import FollowerStatus as FollowerStatus
 from vard_http.raft.messages import HardState as HardState
 from vard_http.raft.messages import InstallSnapshot as InstallSnapshot
 from vard_http.raft.messages import Proposal as Proposal

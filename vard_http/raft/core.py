@@ -4,8 +4,11 @@ The core performs no I/O and has no clock or random source of its own. The calle
 and receives the resulting work as `Ready` objects. One Ready cycle looks like this:
 
 1. Call `tick`, then `step`, `propose` and `read_index` any number of times.
-2. Call `ready`, persist what it returns, and call `persisted`. Feed no input in between.
+2. Call `ready`, persist what it returns, and call `persisted`.
 3. Repeat step 2 until `ready` returns None or a Ready whose `more` is false.
+
+Further cycles may run during the write of step 2. Their Readys have nothing to persist, because
+whatever needs the disk waits in the core for the next write. So writes never overlap.
 
 Raft.v is the formally verified Raft of the Verdi project.
 """
@@ -43,7 +46,7 @@ MAX_COMMIT_LAG_ENTRIES = 1000
 class Raft:
     """Runs the Raft algorithm for one server. Callers may read `state` but must not change it."""
 
-    __slots__ = ("_ready_outstanding", "state")
+    __slots__ = ("state",)
 
     def __init__(
         self,
@@ -60,7 +63,6 @@ class Raft:
         in milliseconds. Without an `archive`, only the entries in memory are sent to followers.
         """
         self.state = State(me, recovered, settings, chance, now, archive)
-        self._ready_outstanding = False
 
     @property
     def term(self) -> int:
@@ -149,8 +151,8 @@ class Raft:
             for batch in batches(proposals, state.settings.max_append_bytes):
                 # A server whose stored term is still its first has thus never proposed anything.
                 # The detection of lost data relies on that.
-                durable_term, _ = state.durable_term_vote
-                send = state.send_early if durable_term == state.current_term else state.send
+                may_send = state.has_written or state.is_term_durable
+                send = state.send_early if may_send else state.send
                 send(state.leader_id, Propose(tuple(batch)))
             return True
         for proposal in proposals:
@@ -190,6 +192,10 @@ class Raft:
         Returns the chosen server, or NOBODY if no server qualifies.
         """
         return begin_transfer(self.state, to)
+
+    def set_status(self, status: msg.FollowerStatus) -> None:
+        """Sets what this server reports to its leader, in the replies to heartbeats."""
+        self.state.status = status
 
     def is_in_sync(self, node: int) -> bool:
         """Returns whether `node` has 90% of this leader's log, as etcd requires of new voters."""
@@ -249,7 +255,6 @@ class Raft:
 
     def step(self, source: int, message: AnyMessage) -> None:
         """Handles a message from the server `source` (Raft.v `handleMessage`)."""
-        assert not self._ready_outstanding
         if type(message) is Propose:
             self.propose(message.proposals)
             if (progress := self.state.progress.get(source)) is not None:
@@ -258,46 +263,61 @@ class Raft:
         else:
             handle_message(self.state, source, message)
 
-    def ready(self) -> Ready | None:
-        """Returns the outstanding work, or None (Raft.v `doLeader`, `doGenericServer`)."""
-        assert not self._ready_outstanding
+    def ready(self, is_storage_busy: bool = False) -> Ready | None:
+        """Returns the outstanding work, or None (Raft.v `doLeader`, `doGenericServer`).
+
+        If the caller `is_storage_busy` with work of its own, the result is as during a write.
+        """
         state = self.state
-        if state.queued_chunks:
+        log = state.log
+        state.may_use_storage = not (is_storage_busy or state.is_writing)
+        if state.queued_chunks and state.may_use_storage and log.durable_index == log.last_index:
             receive_queued_chunk(state)
         step_down_if_removed(state)
-        term_is_durable = (state.current_term, state.voted_for) == state.durable_term_vote
-        appends: list[tuple[int, AnyMessage]] = []
-        if state.is_leader:
+        is_term_durable = state.is_term_durable
+        appends = do_leader(state) if state.is_leader else []
+        if appends and not is_term_durable:
             # A leader may send entries before they are durable, but never before its term is.
             # Otherwise a sole voter that was elected in this cycle could crash, restart, and lead
             # the same term again with different entries.
-            outbox = appends if term_is_durable else state.messages
-            outbox.extend(do_leader(state))
+            while appends:
+                state.send(*appends.pop(0))
         if state.early_messages:
             appends += state.early_messages
             state.early_messages = []
-        entries = state.log.unstable()
-        hard_state = None
-        if entries or not term_is_durable:
-            hard_state = self._hard_state(entries)
-        committed = self._newly_committed() if state.commit_index > state.last_delivered else []
-        messages = state.messages
-        read_states = state.read_states
-        chunk = state.chunk
-        if not (appends or chunk or hard_state or entries or messages or committed or read_states):
+        ready = Ready(appends, None, None, [], [], [], state.read_states, False)
+        is_changed = log.unstable_from <= log.last_index or not is_term_durable
+        if state.may_use_storage and (is_changed or state.chunk is not None):
+            self._begin_write(ready, is_changed)
+        elif state.messages and not (is_changed or state.is_writing):
+            ready.messages = state.messages
+            state.messages = []
+            ready.more = state.is_leader  # It may have another snapshot chunk.
+        # The entries after a snapshot must not be applied before it is installed.
+        if state.commit_index > state.last_delivered and not state.is_installing:
+            ready.committed = self._newly_committed()
+            ready.more |= state.commit_index > state.last_delivered
+        if not (ready.appends or ready.more or ready.committed or ready.messages or ready.reads):
             return None
-        # Persisting can create more work: it can advance the commit index, or make way for the next
-        # snapshot chunk.
-        more = bool(chunk or hard_state or (state.is_leader and (entries or messages)))
-        more = more or state.commit_index > state.last_delivered
-        ready = Ready(appends, chunk, hard_state, entries, messages, committed, read_states, more)
-        state.messages = []
         state.read_states = []
-        state.chunk = None
-        self._ready_outstanding = True
         return ready
 
-    def _hard_state(self, entries: Sequence[Entry]) -> msg.HardState | None:
+    def _begin_write(self, ready: Ready, is_changed: bool) -> None:
+        """Moves all that is not durable into `ready`, with the messages that wait for it."""
+        state = self.state
+        if is_changed:
+            ready.entries = state.log.unstable()
+            ready.hard_state = self._hard_state()
+        ready.chunk = state.chunk
+        ready.messages = state.messages
+        ready.more = True
+        state.chunk = None
+        state.messages = []
+        state.log.begin_write()
+        state.is_writing = True
+        state.write_started_at = state.now
+
+    def _hard_state(self) -> msg.HardState | None:
         """Returns the HardState to persist, or None if the stored one is still good enough.
 
         The term and the vote must be durable; the commit index is only written along with other
@@ -306,14 +326,9 @@ class Raft:
         """
         state = self.state
         commit = state.commit_index
-        if state.chunk is not None and state.chunk.last:
-            # Storage may install the snapshot before it appends the entries. In between, the log
-            # ends at the snapshot, and the commit index must not point beyond it.
-            commit = state.snapshot.index
-        term_is_durable = (state.current_term, state.voted_for) == state.durable_term_vote
         writes_configuration = state.log.configuration_index >= state.log.unstable_from
         allowed_lag = 0 if writes_configuration else MAX_COMMIT_LAG_ENTRIES
-        if term_is_durable and commit - state.durable_commit <= allowed_lag:
+        if state.is_term_durable and commit - state.durable_commit <= allowed_lag:
             return None
         return msg.HardState(state.current_term, state.voted_for, commit)
 
@@ -328,12 +343,20 @@ class Raft:
 
     def persisted(self, ready: Ready) -> None:
         """Records that the chunk, entries and hard state of `ready` are durable."""
-        self._ready_outstanding = False
+        if not ready.needs_write:
+            return
         state = self.state
+        state.is_writing = False
+        state.is_installing = False
+        state.log.end_write()
         if ready.hard_state is not None:
-            state.durable_term_vote = (ready.hard_state.term, ready.hard_state.vote)
+            term_vote = (ready.hard_state.term, ready.hard_state.vote)
+            if term_vote != state.durable_term_vote and state.leader_id == NOBODY:
+                state.allow_for_slow_votes()
+            state.durable_term_vote = term_vote
             state.durable_commit = ready.hard_state.commit
+            state.has_written = True
         if ready.entries:
-            state.log.unstable_from = ready.entries[-1].index + 1
+            state.has_written = True
             if state.is_leader:
                 advance_commit_index(state)

@@ -12,6 +12,7 @@ from vard_http.raft.election import (
     handle_request_vote_reply,
     handle_timeout_now,
 )
+from vard_http.raft.membership import continue_transfer
 from vard_http.raft.messages import NOBODY, HandledMessage
 from vard_http.raft.read_index import handle_read_index, handle_read_index_reply
 from vard_http.raft.replication import (
@@ -90,6 +91,8 @@ def _dispatch(state: State, source: int, message: HandledMessage) -> None:
             handle_append_entries_reply(state, source, message)
             if state.is_leader:
                 advance_commit_index(state)
+                if source == state.transferee:
+                    continue_transfer(state)
         case msg.CommitIndex():
             handle_commit_index(state, message)
         case msg.InstallSnapshot():

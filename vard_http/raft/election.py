@@ -15,8 +15,12 @@ def handle_timeout(state: State) -> None:
     """Starts a campaign when the election timer fires (Raft.v `handleTimeout` on a non-leader)."""
     if not state.promotable:
         state.reset_election_deadline()
-        return
-    campaign(state, pre_vote=state.settings.pre_vote)
+    elif not state.is_term_durable:
+        # A campaign could send nothing before that write ends, and would discard the previous one.
+        state.leader_id = NOBODY
+        state.reset_election_deadline()
+    else:
+        campaign(state, pre_vote=state.settings.pre_vote)
 
 
 def campaign(state: State, *, pre_vote: bool, transfer: bool = False) -> None:
@@ -27,6 +31,8 @@ def campaign(state: State, *, pre_vote: bool, transfer: bool = False) -> None:
     else:
         state.become_candidate()
         term = state.current_term
+    if transfer:
+        state.transfer_term = term
     log = state.log
     request = RequestVote(term, log.last_index, log.last_term, pre_vote, transfer)
     for node in state.configuration.voters:
@@ -38,6 +44,8 @@ def campaign(state: State, *, pre_vote: bool, transfer: bool = False) -> None:
 
 def handle_request_vote(state: State, candidate: int, m: RequestVote) -> None:
     """Grants or rejects a vote (Raft.v `handleRequestVote`). The caller has compared terms."""
+    if m.transfer:
+        state.transfer_term = m.term
     granted = (
         state.log.is_up_to_date(m.last_log_index, m.last_log_term)
         and m.term >= state.current_term

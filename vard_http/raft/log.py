@@ -18,6 +18,9 @@ Item = TypeVar("Item", Entry, Proposal)
 
 _MAX_ITEMS_TO_SUM = 1024
 
+_ENTRY_MEMORY_BYTES = 256
+"""The objects of an entry, and of its effect, take about this much memory."""
+
 
 def data_bytes(items: Sequence[Item]) -> int:
     """Returns the total size of the items' data."""
@@ -89,13 +92,17 @@ class Log:
             self.offset_term = entries[0].term
             entries = entries[1:]
         self.append(entries)
-        self.unstable_from = self.last_index + 1
+        self.begin_write()
+        self.end_write()
 
     def restore(self, snapshot: SnapshotMeta) -> None:
         """Discards all entries and restarts the log at `snapshot` (thesis 5.3)."""
         self.offset = self.last_index = snapshot.index
         self.offset_term = snapshot.term
         self.unstable_from = snapshot.index + 1
+        self._writing_to = snapshot.index
+        """The write in progress makes the log durable up to here."""
+        self._unstable_data_bytes = 0
         self._entries: list[Entry] = []
         self._configurations = [(snapshot.index, snapshot.configuration)]
 
@@ -107,6 +114,12 @@ class Log:
     def durable_index(self) -> int:
         """Returns the index of the last durable entry."""
         return self.unstable_from - 1
+
+    @property
+    def unstable_bytes(self) -> int:
+        """Estimates the memory that waits for the disk."""
+        count = self.last_index - self.unstable_from + 1
+        return self._unstable_data_bytes + count * _ENTRY_MEMORY_BYTES
 
     @property
     def configuration(self) -> Configuration:
@@ -149,6 +162,7 @@ class Log:
         self._entries.extend(entries)
         self.last_index += len(entries)
         for entry in entries:
+            self._unstable_data_bytes += len(entry.data)
             if entry.kind == CONFIGURATION and entry.index > self._configurations[-1][0]:
                 configuration = decode_data(entry.data).configuration
                 self._configurations.append((entry.index, configuration))
@@ -157,6 +171,7 @@ class Log:
         """Appends one new entry as leader. It must not be a CONFIGURATION entry."""
         self.last_index = index = self.last_index + 1
         self._entries.append(Entry(index, term, kind, data))
+        self._unstable_data_bytes += len(data)
 
     def merge(self, entries: Sequence[Entry]) -> None:
         """Adds a leader's entries and truncates the log only where it conflicts with them.
@@ -177,12 +192,25 @@ class Log:
         del self._entries[index - self.offset - 1 :]
         self.last_index = index - 1
         self.unstable_from = min(self.unstable_from, index)
+        # The write in progress stores the removed entries, and not those that take their indexes.
+        self._writing_to = min(self._writing_to, index - 1)
+        self._unstable_data_bytes = data_bytes(self.unstable())
         while self._configurations[-1][0] >= index:
             self._configurations.pop()
 
     def unstable(self) -> list[Entry]:
         """Returns the entries that are not durable yet."""
         return self._entries[self.unstable_from - self.offset - 1 :]
+
+    def begin_write(self) -> None:
+        """Records that the `unstable` entries are being written. Writes must not overlap."""
+        self._writing_to = self.last_index
+
+    def end_write(self) -> None:
+        """Records that those entries are durable, unless they have been replaced meanwhile."""
+        self.unstable_from = self._writing_to + 1
+        is_stable = self._writing_to == self.last_index
+        self._unstable_data_bytes = 0 if is_stable else data_bytes(self.unstable())
 
     def conflict_hint(self, index: int, term: int) -> tuple[int, int]:
         """Returns the last index up to `index` whose term is at most `term`, and that term.

@@ -39,7 +39,7 @@ def step_down_if_removed(state: State) -> None:
     voters = [node for node in state.progress if node in state.configuration.voters]
     if voters:
         successor = max(voters, key=lambda node: state.progress[node].match_index)
-        state.send(successor, TimeoutNow(state.current_term))
+        state.send_early(successor, TimeoutNow(state.current_term))
     state.become_follower(state.current_term, NOBODY)
 
 
@@ -55,17 +55,18 @@ def check_quorum(state: State) -> None:
 def begin_transfer(state: State, target: int | None) -> int:
     """Chooses the target of a leadership transfer and returns it, or NOBODY.
 
-    The target is a recently active voter: `target` if given, or else the most up-to-date one.
+    The target is a recently active voter: `target` if given, or else the most up-to-date one. One
+    that reports the priority 0 comes last.
     """
     candidates = [
-        (progress.match_index, node)
+        (progress.status is None or progress.status.priority > 0, progress.match_index, node)
         for node, progress in state.progress.items()
         if node in state.configuration.voters
         and target in (None, node)
         and state.now - progress.last_contact < state.settings.election_timeout
     ]
     if state.is_leader and candidates:
-        state.transferee = max(candidates)[1]
+        state.transferee = max(candidates)[-1]
         state.transfer_deadline = state.now + state.settings.election_timeout
     return state.transferee
 
@@ -78,7 +79,8 @@ def continue_transfer(state: State) -> None:
     if progress is None or state.now >= state.transfer_deadline:
         state.transferee = NOBODY
     elif progress.match_index == state.log.last_index:
-        state.send(state.transferee, TimeoutNow(state.current_term))
+        # The reason for the transfer may be that this disk hangs.
+        state.send_early(state.transferee, TimeoutNow(state.current_term))
         # Proposals are blocked during a transfer. A shorter deadline unblocks them sooner if the
         # message is lost.
         state.transfer_deadline = min(

@@ -111,12 +111,23 @@ class AppendEntries(Message, frozen=True, tag="A"):
     read_round: Number = 0
 
 
+class FollowerStatus(msgspec.Struct, array_like=True, frozen=True):
+    """Tells the leader how well a follower could lead. Safety does not depend on it."""
+
+    priority: Number
+    write_ms: Number
+    """Its disk has recently needed this long for a write."""
+
+
 class AppendEntriesReply(Message, frozen=True, tag="a"):
     """Accepts or rejects entries (Raft.v `AppendEntriesReply`, which echoes them instead).
 
     If `success` is true, the follower's log is durable and equal to the leader's up to `index`.
     Otherwise `index` is the rejected `prev_log_index`, and no entry after `hint_index` can match.
     `hint_term` is the follower's term at `hint_index` (thesis 3.5).
+
+    The log in memory matches up to `received`. A crash can undo that, so it serves only flow
+    control. Versions before 0.10.0 neither send nor read the last two fields.
     """
 
     term: Number
@@ -125,6 +136,8 @@ class AppendEntriesReply(Message, frozen=True, tag="a"):
     hint_index: Number = 0
     hint_term: Number = 0
     read_round: Number = 0
+    received: Number = 0
+    status: FollowerStatus | None = None
 
 
 class CommitIndex(Message, frozen=True, tag="C"):
@@ -231,15 +244,17 @@ class Chunk(msgspec.Struct, frozen=True):
 class Ready(msgspec.Struct):
     """Holds the outstanding work that the caller must perform, in this order.
 
-    1. Send `appends`. A leader may replicate before its own write is durable (thesis 10.2.1).
-       Forwarded proposals and the ReadIndex messages are among them, as they need no write either.
+    1. Send `appends`, which promise nothing that is not durable yet. A leader may thus replicate
+       before its own write (thesis 10.2.1).
     2. Persist `chunk`, and install the snapshot if it is the last one. Then persist `entries`
        together with `hard_state`. The entries replace the stored log from their first index on.
     3. Call `Raft.persisted`.
-    4. Send `messages`, which depend on step 2 being durable.
-    5. Apply `committed`. Those that precede `entries` are durable, and may be applied earlier.
+    4. Send `messages`, which depend on step 2 being durable. Snapshot chunks are the exception: a
+       caller that feeds input during step 2 must fill and send them before it.
 
-    Each of `reads` may be served as soon as its index is applied, even before the write.
+    A quorum has `committed` on disk, so it may be applied at any point. This server's disk may lack
+    it, and must not get the resulting state before the entries. Each of `reads` may be served as
+    soon as its index is applied.
     """
 
     appends: list[tuple[int, AnyMessage]]
@@ -251,3 +266,8 @@ class Ready(msgspec.Struct):
     reads: list[ReadState]
     more: bool
     """True if `Raft.ready` may return more work afterwards, even without new input."""
+
+    @property
+    def needs_write(self) -> bool:
+        """Returns whether steps 2 and 3 have anything to do."""
+        return bool(self.entries) or self.hard_state is not None or self.chunk is not None

@@ -9,7 +9,7 @@ from typing import Literal
 
 import msgspec
 
-from vard_http.raft.messages import SnapshotMeta
+from vard_http.raft.messages import FollowerStatus, SnapshotMeta
 
 Mode = Literal["probe", "replicate", "snapshot"]
 
@@ -51,6 +51,12 @@ class Progress:
     """The latest read round that the follower acknowledged."""
     read_sent: int = 0
     """The latest read round that was sent to the follower."""
+    status: FollowerStatus | None = None
+    """The follower's latest report, or None if it has sent none."""
+    needs_heartbeat: bool = False
+    """A heartbeat has to wait for the storage, which has the term of the preceding entry."""
+    hint_term: int | None = None
+    """The hint of the latest rejection, until it has been looked up in the archive."""
     snapshot: SnapshotMeta | None = None
     chunk: int = 0
     """The number of the first unacknowledged chunk."""
@@ -91,6 +97,11 @@ class Progress:
         if self.mode != "snapshot":
             self.release_inflight(index)
 
+    def record_received(self, index: int) -> None:
+        """Records that a pipelined follower has the entries up to `index`, if only in memory."""
+        self.next_index = max(self.next_index, index + 1)
+        self.release_inflight(index)
+
     def become_probe(self, next_index: int) -> None:
         """Switches to probing at `next_index`, but never at an entry that already matches."""
         self.mode = "probe"
@@ -102,6 +113,7 @@ class Progress:
     def become_replicate(self) -> None:
         """Switches to pipelining the entries after `match_index`."""
         self.mode = "replicate"
+        self.hint_term = None
         self.next_index = self.match_index + 1
         self.waiting = False
         self.clear_inflight()

@@ -15,6 +15,9 @@ and in a busy one the other followers write larger batches. If a follower of the
 responding, the cluster waits for one flush and forms the next quorum without it. Raft is safe with
 any delay.
 
+A follower acknowledges entries once they are durable. Meanwhile it replies to heartbeats and read
+rounds with what it has *received*, so the leader keeps sending to a follower whose disk is slow.
+
 Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
 on Raft.
 """
@@ -58,10 +61,50 @@ def handle_append_entries(state: State, leader: int, m: AppendEntries) -> None:
             return
         hint = log.conflict_hint(m.prev_log_index, m.prev_log_term)
         reply = AppendEntriesReply(state.current_term, False, m.prev_log_index, *hint, m.read_round)
-        state.send(leader, reply)
+        state.send_early(leader, reply)
         return
     state.commit_index = max(commit, min(m.leader_commit, index))
-    state.send(leader, AppendEntriesReply(state.current_term, True, index, 0, 0, m.read_round))
+    _acknowledge(state, leader, m, index)
+
+
+def _acknowledge(state: State, leader: int, m: AppendEntries, index: int) -> None:
+    """Replies that the log matches up to `index`, as soon as that is durable."""
+    ends_probe = not state.received_index
+    if index > state.received_index:
+        state.received_index = index
+    # Without the term on disk, a crash would let an earlier leader replace even durable entries.
+    is_term_durable = state.is_term_durable
+    durable = state.log.durable_index if is_term_durable and not state.is_installing else 0
+    if index <= durable and is_term_durable:
+        _reply_now(state, leader, m, index)
+        return
+    _reply_after_write(state, leader, index, m.read_round)
+    is_bare_heartbeat = not (m.entries or m.prev_log_index)
+    if is_bare_heartbeat or m.read_round > state.replied_round or (ends_probe and state.is_writing):
+        _reply_now(state, leader, m, min(index, durable))
+
+
+def _reply_now(state: State, leader: int, m: AppendEntries, durable: int) -> None:
+    state.replied_round = m.read_round
+    received = state.received_index
+    # Not reporting what has arrived leaves the leader's window full, which is the backpressure.
+    if received <= durable or state.is_backlogged:
+        received = 0
+    reply = AppendEntriesReply(
+        state.current_term, True, durable, 0, 0, m.read_round, received, state.status
+    )
+    state.send_early(leader, reply)
+
+
+def _reply_after_write(state: State, leader: int, index: int, read_round: int) -> None:
+    """Queues an acknowledgement, in place of the previous one if that is still waiting."""
+    term = state.current_term
+    if state.messages:
+        _, last = state.messages[-1]
+        if type(last) is AppendEntriesReply and last.success and last.term == term:
+            state.messages.pop()
+            index = max(index, last.index)
+    state.send(leader, AppendEntriesReply(term, True, index, 0, 0, read_round))
 
 
 def handle_append_entries_reply(state: State, follower: int, m: AppendEntriesReply) -> None:
@@ -70,15 +113,21 @@ def handle_append_entries_reply(state: State, follower: int, m: AppendEntriesRep
     Only replies for the leader's current term reach this function.
     """
     progress = state.progress.get(follower)
-    if progress is None or m.index > state.log.last_index or m.read_round > state.reads.round:
+    last_index = state.log.last_index
+    is_possible = m.index <= last_index >= m.received and m.read_round <= state.reads.round
+    if progress is None or not is_possible:
         # The sender is not our follower, or it acknowledges something that was never sent.
         return
     progress.last_contact = state.now
+    if m.status is not None:
+        progress.status = m.status
     if m.read_round > progress.read_round:
         progress.read_round = m.read_round
         confirm_reads(state)
     if m.success:
         handle_append_accepted(state, progress, m.index)
+        if m.received:
+            _handle_received(progress, m.received)
     else:
         handle_append_rejected(state, progress, m)
 
@@ -93,25 +142,23 @@ def handle_append_accepted(state: State, progress: Progress, index: int) -> None
         progress.become_replicate()
 
 
+def _handle_received(progress: Progress, index: int) -> None:
+    """Keeps entries flowing to a follower that has them up to `index`, but not on its disk yet."""
+    if progress.mode == "probe" and index >= progress.next_index - 1:
+        progress.become_replicate()
+    if progress.mode == "replicate":
+        progress.record_received(index)
+
+
 def handle_append_rejected(state: State, progress: Progress, m: AppendEntriesReply) -> None:
     """Moves the probe back to where the logs can match, unless the rejection is stale."""
     if progress.mode == "snapshot" or m.index <= progress.match_index:
         return
     if progress.mode == "probe" and m.index != progress.next_index - 1:
         return
-    index = _last_possible_match(state, m.hint_index, m.hint_term)
+    index, _ = state.log.conflict_hint(m.hint_index, m.hint_term)
     progress.become_probe(min(m.index, index + 1))
-
-
-def _last_possible_match(state: State, index: int, term: int) -> int:
-    """Returns the index of `Log.conflict_hint`, but continues the search in the archive."""
-    index, _ = state.log.conflict_hint(index, term)
-    archive = state.archive
-    if archive is None or not archive.first_index <= index < state.log.offset:
-        return index
-    archived = range(archive.first_index, index + 1)
-    count = bisect_right(archived, term, key=lambda each: archive.term_at(each) or 0)
-    return archived.start + count - 1
+    progress.hint_term = m.hint_term if index < state.log.offset else None
 
 
 def advance_commit_index(state: State) -> None:
@@ -164,19 +211,26 @@ def replicate(
 ) -> None:
     """Adds to `appends` everything that `node` should receive now (Raft.v `replicaMessage`)."""
     is_behind_memory = progress.mode != "snapshot" and progress.next_index <= state.log.offset
-    if is_behind_memory and not _is_archived(state, progress.next_index - 1):
-        # The entries that this follower needs have been compacted.
-        progress.become_snapshot(state.snapshot)
+    if is_behind_memory and state.may_use_storage:
+        _continue_from_storage(state, progress)
+    elif is_behind_memory:
+        progress.needs_heartbeat |= heartbeat
+        _keep_contact(state, node, progress, heartbeat, appends)
+        return
     if progress.mode == "snapshot":
         if (marker := next_marker(state, progress)) is not None:
             appends.append((node, marker))
-        chunk = next_chunk(state, progress)
-        if chunk is not None:
+        may_send = state.may_use_storage and state.is_term_durable
+        if may_send and (chunk := next_chunk(state, progress)) is not None:
             state.send(node, chunk)
-        if heartbeat or state.reads.awaits(progress.read_sent):
-            appends.append((node, build_bare_heartbeat(state, progress)))
+        _keep_contact(state, node, progress, heartbeat, appends)
         return
-    commit = min(state.commit_index, progress.match_index)
+    if progress.needs_heartbeat:
+        progress.needs_heartbeat = False
+        heartbeat = True
+    # A pipelined follower can apply all that it was sent, even before it has acknowledged it.
+    commit = progress.next_index - 1 if progress.mode == "replicate" else progress.match_index
+    commit = min(commit, state.commit_index)
     urgent = heartbeat or state.flush_due or progress.commit_sent < progress.awaited_index
     if not (urgent or progress.in_last_quorum or progress.mode == "probe"):
         # The leader does not need this follower for a quorum, so its messages can wait.
@@ -194,20 +248,44 @@ def replicate(
         is_silent = state.now - progress.last_contact > 2 * state.settings.heartbeat_interval
         if progress.inflight or is_silent:
             # The regular heartbeat queues behind entries, including those of a probe or those that
-            # will be rejected, but a bare one may overtake them.
+            # will be rejected, and its reply waits for their write. A bare one does neither.
             appends.append((node, build_bare_heartbeat(state, progress)))
     if heartbeat or state.reads.awaits(progress.read_sent):
         appends.append((node, build_append(state, progress, entries=False)))
     elif progress.commit_sent < commit and urgent:
-        progress.commit_sent = commit
-        appends.append((node, CommitIndex(state.current_term, commit)))
+        appends.append((node, _build_commit_notice(state, progress, commit)))
     elif progress.commit_sent < commit:
         schedule_flush(state)
 
 
-def _is_archived(state: State, index: int) -> bool:
-    """Returns whether the archive has the entries from `index` to those in memory."""
-    return state.archive is not None and state.archive.first_index <= index
+def _keep_contact(
+    state: State, node: int, progress: Progress, heartbeat: bool, appends: Appends
+) -> None:
+    """Sends the heartbeats and read rounds of a follower that gets no entries now."""
+    if heartbeat or state.reads.awaits(progress.read_sent):
+        appends.append((node, build_bare_heartbeat(state, progress)))
+
+
+def _continue_from_storage(state: State, progress: Progress) -> None:
+    """Finds a follower's next entry in the archive, or else switches to the snapshot."""
+    archive = state.archive
+    term = progress.hint_term
+    progress.hint_term = None
+    if archive is not None and term is not None and archive.first_index < progress.next_index:
+        # This continues the search of `Log.conflict_hint`.
+        archived = range(archive.first_index, progress.next_index)
+        count = bisect_right(archived, term, key=lambda each: archive.term_at(each) or 0)
+        progress.become_probe(archived.start + count)
+    if archive is None or archive.first_index >= progress.next_index:
+        progress.become_snapshot(state.snapshot)
+
+
+def _build_commit_notice(state: State, progress: Progress, commit: int) -> AnyMessage:
+    """A CommitIndex needs no reply, but only an AppendEntries checks that the logs match."""
+    if commit > progress.match_index:
+        return build_append(state, progress, entries=False)
+    progress.commit_sent = commit
+    return CommitIndex(state.current_term, commit)
 
 
 def schedule_flush(state: State) -> None:

@@ -62,14 +62,12 @@ def record_chunk_size(progress: Progress, size: int, last: bool) -> None:
 
 
 def handle_install_snapshot(state: State, leader: int, m: InstallSnapshot) -> None:
-    """Receives or queues a chunk. The caller has compared terms and recorded the leader.
+    """Queues a chunk, or drops it if the queue is full. The caller has recorded the leader.
 
-    Each Ready persists one chunk, so further chunks wait in order. A chunk is dropped if the queue
-    is full.
+    The last chunk replaces the log, so none is handled before the storage is idle and has all
+    entries. Each Ready then persists one.
     """
-    if state.chunk is None and not state.queued_chunks:
-        receive_chunk(state, leader, m)
-    elif len(state.queued_chunks) < MAX_INFLIGHT_MESSAGES:
+    if len(state.queued_chunks) <= MAX_INFLIGHT_MESSAGES:
         state.queued_chunks.append((leader, m))
 
 
@@ -117,7 +115,7 @@ def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
 
 
 def receive_queued_chunk(state: State) -> None:
-    """Processes the chunks that arrived while another one was being persisted."""
+    """Handles the queued chunks, up to the first that has to be persisted."""
     while state.queued_chunks and state.chunk is None:
         leader, m = state.queued_chunks.popleft()
         # A chunk is dropped if the leader or the term changed while it was queued.
@@ -128,6 +126,7 @@ def receive_queued_chunk(state: State) -> None:
 def install(state: State, meta: msg.SnapshotMeta) -> None:
     """Replaces the log with the snapshot. The entries that it covers count as delivered."""
     state.log.restore(meta)
+    state.is_installing = True
     state.snapshot = meta
     state.commit_index = meta.index
     state.last_delivered = meta.index
@@ -172,7 +171,7 @@ def _resume(state: State, progress: Progress, chunk: int) -> None:
 
 def snapshot_taken(state: State, meta: msg.SnapshotMeta, keep: int) -> None:
     """Records a durable local snapshot and compacts the log, except for `keep` entries."""
-    assert state.snapshot.index < meta.index <= state.last_delivered
+    assert state.snapshot.index < meta.index <= min(state.last_delivered, state.log.durable_index)
     state.snapshot = meta
     state.log.compact(meta.index - keep)
     for progress in state.progress.values():

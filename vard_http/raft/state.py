@@ -22,6 +22,13 @@ from vard_http.raft.read_queue import ReadQueue
 NEVER: Final = 1 << 62
 """This deadline is never reached."""
 
+MAX_WAITING_MESSAGES: Final = 4096
+"""Further messages are dropped while this many wait for a disk, which may never respond."""
+
+_MAX_VOTE_WAIT_TIMEOUTS: Final = 4
+_WRITES_PER_VOTE: Final = 3
+"""A voter may have to finish a write, and some maintenance, before it writes its vote."""
+
 
 class Role(Enum):
     """Lists the roles: Raft.v's `serverType`, plus the pre-candidate of thesis 9.6."""
@@ -44,6 +51,7 @@ class Settings(msgspec.Struct, frozen=True):
 
     `notice_delay` is the longest time for which a leader defers a message (see replication.py).
     `initial_election_advance` shortens the first election timeout after a start.
+    `max_unstable_bytes` bounds the log that waits for the disk; see `State.is_backlogged`.
     """
 
     heartbeat_interval: int = 100
@@ -53,6 +61,7 @@ class Settings(msgspec.Struct, frozen=True):
     initial_election_advance: bool = True
     max_append_bytes: int = 1 << 20
     max_inflight_bytes: int = 8 << 20
+    max_unstable_bytes: int = 16 << 20
 
 
 class Recovered(msgspec.Struct):
@@ -111,7 +120,22 @@ class State:
         self.transferee = NOBODY
         """The target of a leadership transfer in progress, or NOBODY."""
         self.transfer_deadline = 0
+        self.transfer_term = 0
+        """The latest term that is known to have begun with a leadership transfer."""
+        self.status: msg.FollowerStatus | None = None
+        self.received_index = 0
+        """A follower's log in memory matches its leader's up to here."""
+        self.replied_round = 0
+        """The latest read round of its leader that a follower has replied to without waiting."""
 
+        self.is_writing = False
+        """True from a Ready that needs a write until `Raft.persisted`."""
+        self.is_installing = False
+        """True while that write installs a snapshot, which has already replaced the log."""
+        self.write_started_at = now
+        self.has_written = False
+        self.may_use_storage = True
+        """`Raft.ready` sets it. If it is false, the leader reads neither archive nor snapshot."""
         # These are the values that storage holds, to decide when a new HardState is needed.
         self.durable_term_vote = (self.current_term, self.voted_for)
         self.durable_commit = self.commit_index
@@ -164,6 +188,16 @@ class State:
             and self.me in log.configuration_at(changed_at - 1).voters
         )
 
+    @property
+    def is_term_durable(self) -> bool:
+        """Returns whether the disk has the current term and vote."""
+        return (self.current_term, self.voted_for) == self.durable_term_vote
+
+    @property
+    def is_backlogged(self) -> bool:
+        """Returns whether the disk is so far behind that the log should stop growing."""
+        return self.log.unstable_bytes >= self.settings.max_unstable_bytes
+
     def accepts_leader_entry(self, index: int, term: int) -> bool:
         """Checks a leader's `term` at a committed `index` (Leader Completeness).
 
@@ -184,15 +218,15 @@ class State:
 
     def send(self, to: int, message: AnyMessage) -> None:
         """Queues a message to be sent once all earlier state changes are durable."""
-        self.messages.append((to, message))
+        if len(self.messages) < MAX_WAITING_MESSAGES:
+            self.messages.append((to, message))
 
-    def send_early(
-        self, to: int, message: msg.Propose | msg.ReadIndex | msg.ReadIndexReply
-    ) -> None:
-        """Queues a message that need not wait for a write, as it promises nothing about this disk.
+    def send_early(self, to: int, message: AnyMessage) -> None:
+        """Queues a message that need not wait for a write, as it promises nothing new of this disk.
 
         A proposal is only a request, and a read index is committed already. The term in a ReadIndex
-        says that this server has promised nothing in a later one, which no crash can make false.
+        or a reply says that this server has promised nothing in a later one, which no crash can
+        make false.
         """
         self.early_messages.append((to, message))
 
@@ -232,6 +266,15 @@ class State:
         timeout = self.settings.election_timeout
         self.election_deadline = self.now + self.rng.randrange(timeout // 4, timeout // 2 + 1)
 
+    def allow_for_slow_votes(self) -> None:
+        """Extends the election timer, in case the others write their votes as slowly as we did.
+
+        Otherwise a campaign on slow disks would always be given up before its votes arrive.
+        """
+        write_ms = self.now - self.write_started_at
+        limit = _MAX_VOTE_WAIT_TIMEOUTS * self.settings.election_timeout
+        self.election_deadline += min((1 + _WRITES_PER_VOTE) * write_ms, limit)
+
     def lease_holds(self) -> bool:
         """Returns whether this server has heard from a leader within the minimum election timeout.
 
@@ -266,6 +309,8 @@ class State:
             self.retry_election_soon()
         self._set_role(Role.FOLLOWER)
         self.leader_id = leader
+        self.received_index = 0
+        self.replied_round = 0
         self.votes_received = set()
         self.progress = {}
         self.transferee = NOBODY

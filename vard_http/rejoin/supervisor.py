@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Iterator
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -29,7 +28,6 @@ from vard_http.replica.cluster.join import SslContextFactory
 from vard_http.replica.cluster.logged import read_logged
 from vard_http.replica.cluster.succession import predecessors, rejoining
 from vard_http.statemachine import Member
-from vard_http.storage import StorageError
 from vard_http.util.logger import Logger
 from vard_http.web.request import CONTENT_JSON, Response, plain_error
 
@@ -47,12 +45,13 @@ CATCH_UP_ELECTION_TIMEOUTS: Final = 2
 
 async def start_from_snapshot(replica: ServerReplica, raft: Raft, member: int) -> None:
     """A replay of the log takes as long as its Txns took, and never catches up under load."""
-    with contextlib.suppress(TimeoutError, StorageError):  # The disk may have no space for one.
+    with contextlib.suppress(TimeoutError):  # The disk may have no space for one.
         async with asyncio.timeout(TIMEOUT_SECONDS):
             while not raft.snapshot_index:
                 replica.request_snapshot(replica.applied)
                 await asyncio.sleep(CHECK_INTERVAL_SECONDS)
-            await replica.run_storage_job(partial(raft.restart_snapshot_transfer, member))
+            raft.restart_snapshot_transfer(member)
+            replica.schedule()
 
 
 class _Duplicate(MembershipError):

@@ -60,10 +60,20 @@ class Leadership:
 
     @property
     def leader_reachable(self) -> bool:
-        """Returns whether proposals can reach a leader. Those sent to a dead leader are lost."""
+        """Returns whether a leader would take proposals now. Those sent to a dead one are lost."""
         raft = self._raft
         leader = raft.state.leader_id
-        return raft.accepts_proposals and (leader == self._me or self._transport.can_send(leader))
+        if not raft.accepts_proposals:
+            return False
+        return (
+            not raft.state.is_backlogged if leader == self._me else self._transport.can_send(leader)
+        )
+
+    @property
+    def was_transferred(self) -> bool:
+        """Returns whether the current term has begun with a transfer, as opposed to a failure."""
+        state = self._raft.state
+        return state.transfer_term == state.current_term
 
     def record_change(self) -> None:
         """Records that the Raft core has a different leader, or none, and notifies observers."""

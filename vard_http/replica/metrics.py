@@ -34,6 +34,7 @@ REQUEST_BUCKETS_SECONDS: Final = exponential_buckets(0.0005, 13)
 """These three sets of buckets are those of etcd's histograms."""
 
 MAX_BUSY_PERIODS: Final = 1000
+RECENT_APPENDS: Final = 16
 
 RATE_WINDOW_SAMPLES: Final = 200
 RATE_IDLE_SECONDS: Final = 1.0
@@ -144,7 +145,7 @@ class Metrics:
         self.log_bytes_written = 0
         self.wal_fsync = Histogram(DISK_BUCKETS_SECONDS)
         """Times each durable append to the Raft log."""
-        self.last_appends: deque[Append] = deque(maxlen=16)
+        self.last_appends: deque[Append] = deque(maxlen=RECENT_APPENDS)
         """The storage thread adds to it, so read a copy."""
         self.backend_commit = Histogram(DISK_BUCKETS_SECONDS)
         """Times each checkpoint that copies SQLite's write-ahead log into the database."""

@@ -98,7 +98,9 @@ class Replica(Generic[M]):
         disk = Disk(context, storage, writer, requests.proposals.pending.total_bytes)
         membership = Membership(context, requests, lambda: self.applied)
         self._writer = writer
-        self._handler = ReplicaReadyHandler(context, disk, requests, membership, applied)
+        self._handler = ReplicaReadyHandler(
+            context, disk, requests, membership, applied, self.applies_need_storage
+        )
         self._raft_loop = RaftLoop(context, disk, requests, membership, self._handler)
         transport.register_callbacks(
             on_reply=self._raft_loop.receive, on_removed=membership.presence.on_removed
@@ -124,6 +126,8 @@ class Replica(Generic[M]):
         self.read_barrier = requests.read_barrier
         self.confirm_quorum = requests.confirm_quorum
         self.when_free = writer.when_free
+        self.disk_stalled_seconds = writer.stalled_seconds
+        self.applying_paused = self._handler.paused
         self.read_rows = disk.read_rows
         self.offload_read = disk.offload
         self.submit_storage_job = disk.submit_job
@@ -133,6 +137,10 @@ class Replica(Generic[M]):
         self.connect_reverse = transport.connect_reverse
         self.receive = self._raft_loop.receive
         self.raft_time_ms = self._raft_loop.raft_time_ms
+
+    def applies_need_storage(self) -> bool:
+        """Returns whether the next entry may write to the storage itself when it is applied."""
+        return False
 
     # The client APIs use these methods.
 
@@ -249,13 +257,25 @@ class Replica(Generic[M]):
 
     @property
     def is_writing(self) -> bool:
-        """Returns whether the storage thread has a job, during which only it may change data."""
+        """Returns whether the storage thread has a job, and thus the storage for itself."""
         return self._writer.busy
 
     @property
     def is_storage_busy(self) -> bool:
         """Like `is_writing`, but false as soon as the job has ended, before its callback runs."""
         return self.storage.worker.is_busy_in_other_thread
+
+    @property
+    def is_disk_behind(self) -> bool:
+        """Returns whether so much waits for this member's disk that it takes no more entries."""
+        return self.raft.state.is_backlogged
+
+    def after_slice(self, callback: Callable[[None], None]) -> None:
+        """Calls `callback` once a long command has had the chance to continue."""
+        if self._handler.is_blocked:
+            self.when_free(callback)
+        else:
+            asyncio.get_running_loop().call_soon(callback, None)
 
     # The peer listener uses this method and `receive`.
 
@@ -298,7 +318,16 @@ class Replica(Generic[M]):
         """Transfers leadership if possible, then closes the transport and the storage."""
         if not self._raft_loop.stopped:
             await self.leadership.transfer()
+            await self._store_applied_entries()
         self._raft_loop.stop()
         await self.transport.close()
         if not self.storage.close():
             log.error("storage unresponsive; exiting")
+
+    async def _store_applied_entries(self) -> None:
+        """Gives the disk a moment to catch up, so that the directory has all that clients saw."""
+        applied = self.applied
+        deadline = self.clock.monotonic() + self.settings.election_timeout
+        raft_log = self.raft.state.log
+        while raft_log.durable_index < applied and self.clock.monotonic() < deadline:  # noqa: ASYNC110
+            await asyncio.sleep(CATCH_UP_POLL_SECONDS)

@@ -16,11 +16,7 @@ class Writer(Protocol):
 
 
 class CycleScheduler:
-    """Merges any number of requests for a Ready cycle into one event loop call.
-
-    No cycle starts while `writer` is busy. The Raft loop calls `start_if_idle` or `wake` when the
-    writer's job has ended.
-    """
+    """Merges any number of requests for a Ready cycle into one event loop call."""
 
     def __init__(self, writer: Writer) -> None:
         self._loop = asyncio.get_running_loop()
@@ -47,14 +43,11 @@ class CycleScheduler:
         self.schedule()
 
     def start_if_idle(self) -> None:
-        """Queues the requested cycle on the event loop, unless the writer is busy."""
-        if self.scheduled and not self._writer.busy:
+        """Queues the requested cycle on the event loop."""
+        if self.scheduled:
             self._loop.call_soon(self._run_cycle)
 
     def wake(self) -> None:
-        """Requests a cycle after a job of the writer has ended.
-
-        `schedule` is not enough here: it does nothing if a cycle was requested during the job.
-        """
+        """Works like `schedule`, even if `scheduled` was set to keep cycles from running."""
         self.scheduled = True
         self.start_if_idle()

@@ -10,6 +10,8 @@ from vard_http.config.claim import Claim, claim_of
 CATCH_UP_ENTRIES: Final = 5000
 """As in etcd, this many entries before a snapshot stay in the log for followers that lag."""
 
+DEFAULT_LEADER_PRIORITY: Final = 1
+
 _BASE_REQUEST_TIMEOUT_SECONDS: Final = 5.0
 
 
@@ -38,6 +40,8 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     memory_limit_bytes: int = 0
     """0 if the process has none."""
     has_local_backups: bool = False
+    leader_priority: int = DEFAULT_LEADER_PRIORITY
+    replaces_slow_leader: bool = True
 
     @property
     def claim(self) -> Claim:

@@ -101,6 +101,10 @@ class ServerReplica(Replica[ServerMachine]):
     def vard_clients(self) -> ClientCache:
         return self.machine.clients
 
+    def applies_need_storage(self) -> bool:
+        """A standby deletes its staged rows from the disk while it applies their discarding."""
+        return self.v3.store.revisions.staged > 0
+
     def request_history_flush(self) -> bool:
         """Returns whether all key history is on disk. If not, the next cycle writes it."""
         return self.storage.request_history_flush()
@@ -240,6 +244,8 @@ def _load_opened(
             starts_as_standby=bool(config.standby_of),
             recovers_from_quota=config.quota_mode == "recover",
             memory_limit_bytes=memory_limit,
+            leader_priority=config.leader_priority,
+            replaces_slow_leader=config.slow_leader_transfer,
             has_local_backups=bool(config.backup_dir) and "://" not in config.backup_dir,
         ),
         raft.Settings(
@@ -282,10 +288,12 @@ def _load_state(
     clock: Clock,
 ) -> Callable[[], ServerReplica]:
     v3 = V3Applier(storage.revisions, storage.history)
-    machine = ServerMachine((v3, HistoryApplier(storage.history)))
+    history = HistoryApplier(storage.history)
+    machine = ServerMachine((v3, history))
     snapshot = recovered.snapshot or EMPTY_SNAPSHOT
     if recovered.snapshot is not None:
         machine.restore(storage.read_snapshot(snapshot))
+    history.resume(machine.store.index)
     recovered = _extend_log(storage, recovered, v3.store.applied)
     if _is_unused(recovered, machine):
         machine.first_run = random_id()

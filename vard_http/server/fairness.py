@@ -38,7 +38,8 @@ MAX_ROUND_TRIP_SECONDS: Final = 0.5
 """A window of more work could cause an election."""
 
 _SYNCS_PER_WRITE: Final = 4
-"""The leader and then a follower each finish the sync in progress, and do one for the write."""
+"""A member finishes the sync in progress, and does one for the write. Before 0.10.0 the leader
+and a follower did so one after the other."""
 
 _WRITE_SECONDS_PER_BYTE: Final = 20e-9
 """For this long a disk counts as busy with an append's bytes. More work would not shorten that."""

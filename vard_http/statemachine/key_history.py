@@ -111,6 +111,14 @@ class HistoryApplier:
         elif node is not None and node.value is not None:
             changes.add(Change(V2, index, event.now, by, action, path.removeprefix(KEYS_PREFIX)))
 
+    def resume(self, v2_index: int) -> None:
+        """Prepares to record the changes after `v2_index`. It may write to the storage.
+
+        The first `record` would do so too, but a running member applies entries during writes.
+        """
+        if self.changes.is_enabled:
+            self._last_index = self.changes.resume(v2_index + 1)
+
     def freeze(self) -> Iterator[bytes]:
         """Returns a chunk with only the latest change, followed by all changes that are on disk.
 

@@ -28,6 +28,7 @@ class ServerRestoration:
         self._v2 = StoreSnapshotDecoder()
         self._v2_content: DecodedStoreSnapshot | None = None
         self._adopt_v2 = adopt_v2
+        self._histories = [each for each in components if isinstance(each, HistoryApplier)]
         self._sections = {
             next(iter(applier.kinds)): _section_of(applier, staging) for applier in components
         }
@@ -51,6 +52,8 @@ class ServerRestoration:
         self._adopt_v2(self._v2_content)
         for section in self._sections.values():
             section.adopt()
+        for history in self._histories:
+            history.resume(self._v2_content.index)
 
     def abandon(self) -> None:
         for section in self._sections.values():

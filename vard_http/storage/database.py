@@ -33,7 +33,7 @@ from vard_http.storage.legacy import auto_vacuum
 from vard_http.storage.mark import Mark
 from vard_http.storage.read_pool import ReadPool
 from vard_http.storage.sql import BUSY_TIMEOUT_MS, connect, connect_for_reading
-from vard_http.util import system
+from vard_http.util import clocks, system
 from vard_http.util.files import create_file, fsync_directory
 from vard_http.util.logger import Logger
 from vard_http.util.randomness import rng
@@ -143,6 +143,8 @@ class Database:
         self.path = path
         self.is_gone = False
         """True while checkpoints raise StorageGone."""
+        self.synced_at = 0.0
+        """A commit or a checkpoint last ended at this monotonic() time. Any thread may read it."""
         self._failure: StorageFailed | None = None
         self._undo: list[Callable[[], object]] = []
         self._after_commit: list[Callable[[], object]] = []
@@ -297,6 +299,7 @@ class Database:
         while self._after_commit:
             self._after_commit.pop()()
         self._commits += 1
+        self.synced_at = clocks.monotonic()
         self.count_written(size)
 
     def _prepare_write(self) -> None:
@@ -311,11 +314,13 @@ class Database:
             self._connection.execute("PRAGMA user_version=0")
         except sqlite3.Error as error:
             raise self._write_error(error) from error
+        self.synced_at = clocks.monotonic()
         try:
             self._mark.set()
         except OSError as error:
             raise self._fail(translate(error, self.path)) from error
         self._is_marked = True
+        self.synced_at = clocks.monotonic()
 
     def on_rollback(self, undo: Callable[[], object]) -> None:
         """Registers `undo` to run if the open transaction rolls back. The latest one runs first.
@@ -336,6 +341,7 @@ class Database:
         except sqlite3.Error as error:
             raise self._write_error(error) from error
         self._commits += 1
+        self.synced_at = clocks.monotonic()
         self.count_written(size)
 
     def count_written(self, size: int) -> None:
@@ -383,9 +389,10 @@ class Database:
 
     @property
     def checkpoint_due(self) -> bool:
-        if self._commits < MIN_COMMITS_PER_CHECKPOINT:
-            return self._wal_pages >= MAX_CHECKPOINT_PAGES
-        return self._wal_pages >= self._checkpoint_pages
+        if self._wal_pages >= MAX_CHECKPOINT_PAGES:
+            return True
+        has_enough_commits = self._commits >= MIN_COMMITS_PER_CHECKPOINT
+        return has_enough_commits and self._wal_pages >= self._checkpoint_pages
 
     def inspect_files(self) -> None:
         """Makes a checkpoint due if another program has changed the files, to deal with that."""
@@ -458,6 +465,7 @@ class Database:
             self._readers.drain()
             busy, frames, merged = rows[0]
             if not busy and frames == merged:
+                self.synced_at = clocks.monotonic()
                 return int(frames)
         message = f"{self.path}: only {merged} of {frames} pages were checkpointed"
         raise self._fail(StorageError(message))

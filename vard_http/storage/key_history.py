@@ -17,6 +17,8 @@ Changes of excluded keys (--history-exclude) and purged changes (`vardctl histor
 neither written nor returned. Those that are already in the tables stay there, unread, until `scrub`
 or the retention limits remove them.
 
+Like the v3 rows, a running member's changes are held until `release` (revisions.py).
+
 If a transaction rolls back, its changes to the state in memory are undone, so it can be retried.
 
 A backup calls `spans` and `read` while the storage thread writes. A batch only moves from memory to
@@ -138,6 +140,8 @@ class SqliteKeyHistory:
         """These batches are waiting to be written. The iterators encode large inputs lazily."""
         self._open_batch = Batch()
         """Holds the latest changes, which follow those in `_pending`."""
+        self._held: list[Change | Iterator[Change]] | None = None
+        """The arguments of `add` and `add_all` since `release`, or None before its first call."""
         self._uncommitted: dict[int, bytearray] = {}
         """The batches of the open transaction, by their last number."""
         self._has_leftover = False
@@ -259,10 +263,30 @@ class SqliteKeyHistory:
         return self._spans[-1].at if self._spans else 0
 
     def add(self, change: Change) -> None:
-        if not change.key.startswith(self.excluded) and self._open_batch.add(change):
+        if change.key.startswith(self.excluded):
+            return
+        if self._held is not None:
+            self._held.append(change)
+        elif self._open_batch.add(change):
             self._close_batch()
 
     def add_all(self, changes: Iterator[Change]) -> None:
+        if self._held is None:
+            self._buffer_all(changes)
+        else:
+            self._held.append(changes)
+
+    def release(self) -> None:
+        """Lets the changes so far be written, and holds all later ones until the next call."""
+        held = self._held or ()
+        self._held = []
+        for each in held:
+            if not isinstance(each, Change):
+                self._buffer_all(each)
+            elif self._open_batch.add(each):
+                self._close_batch()
+
+    def _buffer_all(self, changes: Iterator[Change]) -> None:
         changes = self._visible(changes)
         # `any` stops when the open batch is full. The rest is encoded later, as it is written.
         if any(map(self._open_batch.add, changes)):
@@ -420,6 +444,8 @@ class SqliteKeyHistory:
 
     def overwritten(self) -> None:
         self._pending.clear()
+        if self._held:
+            self._held.clear()
         self._open_batch = Batch()
         self._has_leftover = False
         self._load_spans()
@@ -429,6 +455,11 @@ class SqliteKeyHistory:
     @property
     def has_pending(self) -> bool:
         """Returns whether any change is waiting to be written."""
+        return bool(self._held) or self.has_released
+
+    @property
+    def has_released(self) -> bool:
+        """Works like `has_pending`, without the held changes."""
         return bool(self._pending or self._open_batch.count)
 
     @property

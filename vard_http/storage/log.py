@@ -5,6 +5,7 @@ Each row is a batch of entries, in the format of log_batches.py.
 
 import sqlite3
 from collections.abc import Sequence
+from functools import partial
 from itertools import groupby
 from operator import attrgetter
 
@@ -112,13 +113,17 @@ class LogTable:
             if entries and entries[0].index <= self.last_index:
                 self._truncate(connection, entries[0].index)
             append.write(connection)
+            # The entries may be applied already, and their rows then follow in this transaction.
+            append.offer_values()
+            if append.values:
+                first = entries[0].index
+                self._database.on_rollback(partial(self._values.withdraw, lambda i: i >= first))
             if hard_state is not None:
                 connection.execute(INSERT_HARD_STATE, hard_state_row(hard_state))
             if revisions_due:
                 self.revisions.write(connection)
         if revisions_due:
             self.revisions.written()
-        append.offer_values()
         return size + sum([batch.value_bytes for batch in append.batches])
 
     def _truncate(self, connection: sqlite3.Connection, index: int) -> None:

@@ -110,7 +110,7 @@ class Append:
         insert_rows(connection, "log", self.batches)
 
     def offer_values(self) -> None:
-        """Lets v3 rows refer to the values, once they are committed."""
+        """Lets v3 rows refer to the values. The offers must be withdrawn after a rollback."""
         self._large_values.offer(self._offers)
 
 

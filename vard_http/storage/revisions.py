@@ -13,8 +13,12 @@ Dropped rows are also deleted in slices, in the order in which they were dropped
 with the metadata. Every committed transaction therefore leaves a state onto which the log can be
 replayed: a key's deletion row is never removed before its older rows.
 
+A running member applies entries before its own log has them. From the first call of `release` on,
+changes are therefore *held*: readers see them, but no transaction writes them before the next call.
+
 Any thread may read at any time, also while the storage thread writes. A row leaves the buffer only
-after its transaction is committed, so a reader that looks in the buffer first always finds it. All
+after its transaction is committed, so a reader that looks in the buffer first always finds it. The
+event loop may also call `add` and `set_metadata` during a write, if their changes are held. All
 other methods need exclusive use of the storage.
 """
 
@@ -41,7 +45,7 @@ from vard_http.storage.sql import delete_rows, insert_rows
 from vard_http.storage.stored_index import segments_of
 from vard_http.storage.value_cache import ValueCache
 from vard_http.storage.values import LargeValues
-from vard_http.util import clocks
+from vard_http.util import clocks, threads
 
 # Pending rows are written with the next log append once they reach this count or size.
 FLUSH_THRESHOLD_ROWS: Final = 512
@@ -112,6 +116,9 @@ class SqliteRevisions:
         self._deleted_at = -math.inf
         self._truncating_from = _NO_END
         """While a full disk delays `truncate`, the rows on disk from this number on don't count."""
+        self._holds_changes = False
+        self._pending_lock = threads.Lock()
+        """Keeps `add` from extending a list that `written` is replacing."""
         self._reset()
 
     def create_sibling(self) -> "SqliteRevisions":
@@ -137,14 +144,19 @@ class SqliteRevisions:
 
         The list grows in place, but is replaced to remove rows, so a reader can hold on to it.
         """
-        self._pending_bytes = 0
+        self._released_rows = 0
+        """This many of the pending rows may be written."""
+        self._released_bytes = 0
+        self._held_bytes = 0
         self._slice: list[Row] = []
         """The pending rows that the open transaction writes."""
         self._dropped: dict[int, int] = {}
         """Maps each row that awaits deletion to its size, in the order of the deletions."""
+        self._released_drops = 0
         self.dropped_bytes = 0
         self._history_flush_requested = False
         self._pending_metadata: dict[str, MetadataValue] = {}
+        self._held_metadata: dict[str, MetadataValue] = {}
         self._cache = ValueCache(self._cache_bytes)
 
     # Reading rows. Each method raises StorageError if a row is damaged or unreadable.
@@ -242,9 +254,32 @@ class SqliteRevisions:
     # Changing rows and metadata.
 
     def add(self, rows: Sequence[Row]) -> None:
-        self._pending += rows
+        with self._pending_lock:
+            self._pending += rows
         for row in rows:
-            self._pending_bytes += len(row.kv)
+            self._held_bytes += len(row.kv)
+        if not self._holds_changes:
+            self._release_rows()
+
+    def release(self) -> None:
+        """Lets the changes so far be written, and holds all later ones until the next call.
+
+        The log must have their entries by the next transaction, or get them in it.
+        """
+        self._holds_changes = True
+        self._release_rows()
+        if self._held_metadata:
+            # A function would otherwise be called in the storage thread, on a later state.
+            for name, value in self._held_metadata.items():
+                self._pending_metadata[name] = _resolve(value)
+            self._held_metadata = {}
+        self._history.release()
+
+    def _release_rows(self) -> None:
+        self._released_rows = len(self._pending)
+        self._released_drops = len(self._dropped)
+        self._released_bytes += self._held_bytes
+        self._held_bytes = 0
 
     @property
     def pending_drops(self) -> int:
@@ -253,9 +288,14 @@ class SqliteRevisions:
     def drop(self, sizes: dict[int, int]) -> None:
         self._dropped.update(sizes)
         self.dropped_bytes += sum(sizes.values())
+        if not self._holds_changes:
+            self._release_rows()
 
     def set_metadata(self, name: str, value: MetadataValue) -> None:
-        self._pending_metadata[name] = value
+        if self._holds_changes:
+            self._held_metadata[name] = value
+        else:
+            self._pending_metadata[name] = value
 
     def metadata(self) -> dict[str, bytes]:
         """Returns the metadata on disk, with the pending updates applied."""
@@ -267,7 +307,7 @@ class SqliteRevisions:
                 raise damaged(self._database.path, f"the metadata {name!r} fails its checksum")
             if prefix <= name < names_end:
                 metadata[name.removeprefix(prefix)] = value
-        for name, pending in self._pending_metadata.items():
+        for name, pending in (self._pending_metadata | self._held_metadata).items():
             metadata.pop(name, None)
             value = _resolve(pending)
             if value is not None:
@@ -276,7 +316,10 @@ class SqliteRevisions:
 
     def truncate(self, number: int) -> None:
         kept = bisect_left(self._pending, number, key=_number_of)
-        self._pending_bytes -= sum([len(row.kv) for row in self._pending[kept:]])
+        released = self._released_rows
+        self._released_bytes -= _bytes_of(self._pending[kept:released])
+        self._held_bytes -= _bytes_of(self._pending[max(kept, released) :])
+        self._released_rows = min(kept, released)
         self._pending = self._pending[:kept]
         self._truncating_from = min(number, self._truncating_from)
         # A store has to load even on a full disk. Its new rows then stay in memory.
@@ -310,8 +353,8 @@ class SqliteRevisions:
 
     def flush_bulk(self) -> None:
         """Works like `flush_due` in larger transactions, for rows that nobody reads yet."""
-        pending_count = len(self._pending) + len(self._pending_metadata)
-        if 2 * pending_count >= SLICE_ROWS or 2 * self._pending_bytes >= SLICE_BYTES:
+        pending_count = self._released_rows + len(self._pending_metadata)
+        if 2 * pending_count >= SLICE_ROWS or 2 * self._released_bytes >= SLICE_BYTES:
             self.flush_due()
 
     def flush_due(self) -> None:
@@ -338,8 +381,8 @@ class SqliteRevisions:
         """Returns whether enough is pending to be written with the next log append."""
         if self._is_truncating():
             return False
-        pending_count = len(self._pending) + len(self._pending_metadata)
-        if pending_count >= FLUSH_THRESHOLD_ROWS or self._pending_bytes >= FLUSH_THRESHOLD_BYTES:
+        pending_count = self._released_rows + len(self._pending_metadata)
+        if pending_count >= FLUSH_THRESHOLD_ROWS or self._released_bytes >= FLUSH_THRESHOLD_BYTES:
             return True
         return self._history.due
 
@@ -352,13 +395,13 @@ class SqliteRevisions:
         return (
             self._truncating_from != _NO_END  # Every cycle asks, and a property costs a call.
             or self._exceeds_slice()
-            or self._history_flush_requested
+            or (self._history_flush_requested and self._history.has_released)
             or self._history.needs_own_write
             or self._history.should_unpack
         )
 
     def _exceeds_slice(self) -> bool:
-        return len(self._pending) > SLICE_ROWS or self._pending_bytes > SLICE_BYTES
+        return self._released_rows > SLICE_ROWS or self._released_bytes > SLICE_BYTES
 
     def request_history_flush(self) -> bool:
         """Requests that the key history is written soon. Returns whether all of it is on disk."""
@@ -366,15 +409,18 @@ class SqliteRevisions:
         return not self._history_flush_requested
 
     def write(self, connection: sqlite3.Connection) -> bool:
-        """Writes the pending data, or a slice of it, in the caller's transaction.
+        """Writes the released data, or a slice of it, in the caller's transaction.
 
         Returns whether that was all of it. Everything stays pending until `written`, so a write
         that was rolled back can be retried.
         """
-        self._slice = list(self._next_slice()) if self._exceeds_slice() else self._pending.copy()
+        released = self._released_rows
+        self._slice = (
+            list(self._next_slice()) if self._exceeds_slice() else self._pending[:released]
+        )
         self._table.insert(connection, self._slice)
         self._history.write(connection)
-        if len(self._slice) < len(self._pending):
+        if len(self._slice) < released:
             # The metadata assumes that all rows are on disk, so it goes with the last slice.
             return False
         deleted = []
@@ -391,11 +437,11 @@ class SqliteRevisions:
         return True
 
     def _next_slice(self) -> Iterator[Row]:
-        """Yields the leading pending rows that fit into one slice, and at least one."""
-        max_rows = max(SLICE_ROWS, len(self._pending) // _BACKLOG_ROWS_DIVISOR)
-        max_bytes = max(SLICE_BYTES, self._pending_bytes // _BACKLOG_BYTES_DIVISOR)
+        """Yields the leading released rows that fit into one slice, and at least one."""
+        max_rows = max(SLICE_ROWS, self._released_rows // _BACKLOG_ROWS_DIVISOR)
+        max_bytes = max(SLICE_BYTES, self._released_bytes // _BACKLOG_BYTES_DIVISOR)
         size = 0
-        for row in islice(self._pending, max_rows):
+        for row in islice(self._pending, min(max_rows, self._released_rows)):
             if size and size + len(row.kv) > max_bytes:
                 return
             size += len(row.kv)
@@ -410,10 +456,12 @@ class SqliteRevisions:
             self._table.committed()
         if written:
             self._written_end = written[-1].number + 1
-        self._pending = self._pending[len(written) :]
-        self._pending_bytes -= sum([len(row.kv) for row in written])
+        with self._pending_lock:
+            self._pending = self._pending[len(written) :]
+        self._released_rows -= len(written)
+        self._released_bytes -= _bytes_of(written)
         # The metadata was written only if this was the last slice.
-        if not self._pending:
+        if not self._released_rows:
             self._pending_metadata = {}
 
     # Background work.
@@ -439,6 +487,7 @@ class SqliteRevisions:
             # Like the metadata, deletions have to wait until all rows are on disk.
             deleted = self._delete(connection, is_urgent) if self.write(connection) else []
         self.written()
+        self._released_drops -= len(deleted)
         for number in deleted:
             self.dropped_bytes -= self._dropped.pop(number)
 
@@ -470,7 +519,8 @@ class SqliteRevisions:
 
     def _delete(self, connection: sqlite3.Connection, is_urgent: bool) -> list[int]:
         """Deletes a slice of the dropped rows, and returns their numbers."""
-        numbers = list(islice(self._dropped, DELETE_STEP_ROWS * DELETE_SLICE_STEPS))
+        limit = min(self._released_drops, DELETE_STEP_ROWS * DELETE_SLICE_STEPS)
+        numbers = list(islice(self._dropped, limit))
         started_at = clocks.monotonic()
         fraction = min(1.0, (started_at - self._deleted_at) / _FULL_SLICE_PAUSE_SECONDS)
         step_rows = len(numbers) if is_urgent else DELETE_STEP_ROWS
@@ -484,6 +534,10 @@ class SqliteRevisions:
             if self._deleted_at - started_at >= fraction * DELETE_SLICE_SECONDS:
                 break
         return numbers[:count]
+
+
+def _bytes_of(rows: Sequence[Row]) -> int:
+    return sum([len(row.kv) for row in rows])
 
 
 def _resolve(value: MetadataValue) -> bytes | None:

@@ -82,7 +82,8 @@ class SnapshotWriter:
 class Storage:
     """Gives access to an open data directory. Any thread may use it, but never two at a time.
 
-    The exception is reading v3 rows, which any thread may do at any time (revisions.py).
+    The exceptions are reading v3 rows, which any thread may do at any time, and the changes that
+    are held until `release_changes` (revisions.py).
 
     A method that writes raises StorageFull if the disk is full, and may then be retried. It raises
     StorageFailed for any other failure, after which the process must stop. A method that reads
@@ -271,6 +272,13 @@ class Storage:
 
     # The v3 rows and the key history.
 
+    def release_changes(self) -> None:
+        """Lets the applied changes be written, and holds all later ones until the next call.
+
+        The log must have their entries, or get them with the next transaction.
+        """
+        self._revisions.release()
+
     def stage_state(self) -> StagedState:
         """Makes room for a second store beside the current one."""
         return StagedState(self._revisions, self.history)
@@ -326,6 +334,11 @@ class Storage:
         return self._revisions.request_history_flush()
 
     # The database file.
+
+    @property
+    def synced_at(self) -> float:
+        """Returns the monotonic() time at which the disk last completed a write."""
+        return self._database.synced_at
 
     @property
     def checkpoint_due(self) -> bool:

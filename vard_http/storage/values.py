@@ -9,7 +9,7 @@ A value thus has one or two owners: an entry, a row, or both. The table `shared_
 with two. Every change of ownership is part of the transaction that writes or deletes the owner, so
 no crash can lose a value or leak one.
 
-The log *offers* each value of a committed append, a row *claims* an offer with equal bytes, and the
+The log *offers* each value of an append, a row *claims* an offer with equal bytes, and the
 log *withdraws* the remaining offers before it deletes their entries.
 """
 
@@ -124,7 +124,7 @@ class LargeValues:
         self._database.count_rows_written([len(data) for _, _, data in values])
 
     def offer(self, offers: Iterable[Offer]) -> None:
-        """Lets rows claim values of log entries whose append is committed."""
+        """Lets rows claim values of log entries that are stored, or in the open transaction."""
         for offer in offers:
             self._offers.setdefault(_sample(offer.data, offer.start, offer.end), []).append(offer)
 

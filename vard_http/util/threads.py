@@ -10,12 +10,13 @@ import time
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
 from queue import SimpleQueue
-from threading import Condition, Event, Thread, current_thread
+from threading import Condition, Event, Lock, Thread, current_thread
 from typing import Any, ParamSpec, TypeVar
 
 __all__ = [
     "Condition",
     "Event",
+    "Lock",
     "SimpleQueue",
     "Thread",
     "ThreadPoolExecutor",

@@ -3,9 +3,8 @@
 Snapshots, backups, hashes and history queries use it. A scan sees the state at its start, or fails.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from typing import Final, TypeVar
 
@@ -13,13 +12,12 @@ from vard_http.replica import ServerReplica, await_callback
 from vard_http.statemachine.mvcc.errors import UNAVAILABLE, Status
 from vard_http.statemachine.mvcc.keys.readers import Offload, Pause
 from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http.storage import StorageFull
 
 T = TypeVar("T")
 R = TypeVar("R")
 
 REPLACED: Final = Status(UNAVAILABLE, "the leader has replaced this member's data")
-
-_FLUSH_POLL_SECONDS: Final = 0.001
 
 DOWNLOAD_BYTES_PER_SECOND: Final = 1 << 20
 
@@ -89,14 +87,10 @@ def timed(
 
 async def flush_history(replica: ServerReplica) -> None:
     """Waits until all recorded key history is on disk, unless nothing can be written."""
-    while not (
-        replica.quota.disk_full or replica.are_files_gone or replica.request_history_flush()
-    ):
-        replica.schedule()
-        if not replica.is_storage_busy:
-            # The write may have been postponed for lack of disk space.
-            await asyncio.sleep(_FLUSH_POLL_SECONDS)
-        await await_callback(replica.when_free)
+    # Entries are applied during writes, so under load there would always be more.
+    with replica.applying_paused(), suppress(StorageFull):
+        while replica.key_history.has_pending and not replica.are_files_gone:
+            await replica.run_storage_job(replica.storage.write_slice)
 
 
 async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) -> T:

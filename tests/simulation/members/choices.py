@@ -99,6 +99,8 @@ VARIANTS = {
     "fragment_bytes": (0, 100, 3000),
     "retained_revisions": (0, 0, 0, 0, 0, 30),
     "old_directories": (0,),
+    "priorities": (0, 0, 0, 1),
+    "unstable_bytes": (16 << 20, 16 << 20, 3000, 50_000),
 }
 """These are like NUMBERS, but a profile that does not name one has its first value."""
 
@@ -132,12 +134,14 @@ class Choices:
         self.releases = (CURRENT, last_release()) if self.mixed_releases else (CURRENT,)
         if self.calm or self.mixed_releases or (self.standby_size and not words):
             self.quota_bytes = 0
+        self.priorities &= not self.mixed_releases
         if self.small_buffers and self.standby_size:
             self.value_bytes = min(self.value_bytes, 300)
         if self.calm:
             self.small_buffers = self.standby_delay = 0
             self.skew_percent = self.slice_ms = self.budget_percent = 0
             self.append_bytes = 1 << 20
+            self.unstable_bytes = 16 << 20
             self.catch_up_entries = 5000
         self.skew = self.skew_percent / 100
         self.turn_times = rng.choice(((20, 100), (20, 100, 2000)))

@@ -41,11 +41,13 @@ async def copy_drill(world, host, rng):
 
 async def check_copy(world, host, make, rng):
     intervals = [Interval(order, host) for order in world.orders]
+    replica = host.replica
+    is_on_disk = not replica or replica.applied <= replica.raft.state.log.durable_index
     content = await make(world, host, rng)
     steps = check_content(world, content)
     if make is copies.etcd_snapshot:
         require_all(steps, [None, intervals[1].own])
-    elif make in copies.COMPLETE:
+    elif make in copies.COMPLETE and (is_on_disk or make is copies.online_backup):
         require_all(
             steps, [each.first if make is copies.online_backup else each.own for each in intervals]
         )

@@ -133,6 +133,13 @@ _HAND_BACKS = Focus(
     fault_shares=(0, 0, 0.15),
     action_shares=(0,),
 )
+_SLOW_DISKS = Focus(
+    _ALONE
+    | {"size": (3, 3, 3, 5), "snapshot_count": (10, 30), "fault_ms": (700, 1500)}
+    | {"burst": (4, 8), "request_ms": (40, 80), "routine_ms": (300,), "duration_percent": (70,)},
+    "v3_keys v2_keys v3_watches compactions hang_disk hang_leader_disk slow_disk",
+    client_shares=(0.15,),
+)
 _CALM = Focus(
     {"calm": (1,), "size": (1, 3, 3), "duration_percent": (40,)},
     "v3_keys v3_watches",
@@ -150,4 +157,5 @@ TURNS = (
     *(_V3, _FOLLOWING, _V2, _BACKUPS, _SNAPSHOTS, _FORKS, _PERMISSIONS, _TAKEOVERS),
     *(_LEASES, _LOST_SOURCES, _SALVAGES, _HAND_BACKS, _V3, _FOLLOWING, _CALM, _BACKUPS),
     *(_REPAIRS, _TAKEOVERS, _LOST_SOURCES, _UPGRADES, _BACKUPS, _FORKS, _LONE_FORKS, ANYTHING),
+    _SLOW_DISKS,
 )

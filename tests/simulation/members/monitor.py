@@ -22,6 +22,9 @@ from vard_http.storage.revisions import SqliteRevisions
 _FORMAT_VERSIONS = slice(18, 20)
 _ROLLBACK_JOURNAL = b"\1\1"  # In these bytes of the header. A database in memory has no WAL.
 
+_INDEX_BYTES = 8
+"""The metadata entry "state" begins with the applied index."""
+
 DIGEST_INTERVAL = 16
 """A difference lasts, so it is enough to compare all of v2 at every so many indexes."""
 
@@ -124,15 +127,21 @@ class _Probe:
         self._applied = replica.applied
         self._has_failed = False
         self._position = None
+        state_name = replica.storage._revisions.generation.prefix + "state"
+        self._given_rows = {state_name: replica.mvcc.applied}
 
     def install(self):
         replica = self._replica
+        write = replica._writer.write
         append = replica.storage.append
         persist_chunk = replica._writer.receiver.persist
         send = replica.transport.send
 
+        def observed_write(ready, written):
+            self._before_append(ready.entries)
+            return write(ready, written)
+
         def observed_append(entries, hard_state):
-            self._before_append(entries)
             try:
                 append(entries, hard_state)
             except StorageFailed:
@@ -149,11 +158,33 @@ class _Probe:
             self._before_send(messages)
             return send(messages)
 
+        self._guard_the_writing_connection()
+        replica._writer.write = observed_write
         replica.storage.append = observed_append
         replica._writer.receiver.persist = observed_persist_chunk
         replica.transport.send = observed_send
         self._host.process.after_callback = self._after_callback
-        self._host.process.after_transaction = self._check_stored_rows
+        self._host.process.after_transaction = self._after_transaction
+
+    def _guard_the_writing_connection(self):
+        """Cycles run during the storage thread's jobs, and must leave its connection alone."""
+        storage = self._replica.storage
+        database = storage._database
+
+        def guarded(method):
+            def call(*arguments):
+                if storage.worker.is_busy_in_other_thread:
+                    self._used_storage_during_job(method.__name__)
+                return method(*arguments)
+
+            return call
+
+        database.query = guarded(database.query)
+        database._prepare_write = guarded(database._prepare_write)
+
+    @_check
+    def _used_storage_during_job(self, name):
+        require(False, "storage_is_exclusive", f"{self._host.name} calls {name}")
 
     def _after_callback(self):
         """Most callbacks change nothing that the checker looks at."""
@@ -204,11 +235,27 @@ class _Probe:
                 self.monitor.theorems.sending(self._replica.raft, target, message)
 
     @_check
-    def _check_stored_rows(self, connection):
+    def _after_transaction(self, connection):
         """A restart could follow any transaction."""
-        is_own_database = connection is self._replica.storage._database._connection
-        if not (is_own_database and self.monitor.samples_commit(self._replica)):
-            return
+        if connection is self._replica.storage._database._connection:
+            self._check_rows_follow_log(connection)
+            if self.monitor.samples_commit(self._replica):
+                self._check_stored_rows(connection)
+
+    def _check_rows_follow_log(self, connection):
+        """Only the rows that a member has started on, or got in a snapshot, may be ahead."""
+        name = self._replica.storage._revisions.generation.prefix + "state"
+        row = connection.execute("SELECT value FROM fact WHERE name = ?", (name,)).fetchone()
+        applied = int.from_bytes(row[0][:_INDEX_BYTES]) if row else 0
+        (last,) = connection.execute("SELECT ifnull(max(last), 0) FROM log").fetchone()
+        given = self._given_rows.setdefault(name, applied)
+        require(
+            applied <= max(last, given, self._replica.raft.snapshot_index),
+            "rows_follow_the_log",
+            f"{self._host.name} stores the state at {applied}, and the log up to {last}",
+        )
+
+    def _check_stored_rows(self, connection):
         image = bytearray(connection.serialize())
         image[_FORMAT_VERSIONS] = _ROLLBACK_JOURNAL
         store = MvccStore(SqliteRevisions(MemoryDatabase(image), 0))

@@ -65,6 +65,16 @@ async def hang_leader_disk(world, host, rng):
             await asyncio.sleep(0.3)
 
 
+async def hang_disk(world, host, rng):
+    """The member applies what its disk lacks, and may then lose it."""
+    seconds = rng.uniform(0.5, 3)
+    with _setting(host, "write_times", (int(seconds * SECOND),)):
+        await asyncio.sleep(0.3)
+    if rng.random() < 0.5:
+        await asyncio.sleep(rng.uniform(0, 2 * seconds))
+        host.kill()
+
+
 async def wall_clock_jump(world, host, rng):
     host.clock.date += rng.randrange(-10 * SECOND, 10 * SECOND) * 1000
 
@@ -216,4 +226,5 @@ FAULTS = (
     isolate_leader,
     one_way,
     reset_connections,
+    hang_disk,
 )

@@ -6,7 +6,6 @@ import re
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.host import REMOVED
-from tests.simulation.members.operator import UNUSED_ADDRESS
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
@@ -53,8 +52,10 @@ async def _tidy_up(world, site, replica):
     if replica.mvcc.alarms.has(pb.AlarmType.NOSPACE):
         await site.disarm(pb.AlarmType.NOSPACE)
         world.count("remedy: disarm")
+    machines = {host.peer_url for host in site.hosts}
     for member in replica.cluster.members.values():
-        if UNUSED_ADDRESS in member.peer_urls[0]:
+        # A wrong address leaves such a learner, as does a stray copy of a removed member.
+        if member.learner and member.peer_urls[0] not in machines:
             await site.call("Cluster/MemberRemove", admin.MemberRemoveRequest(member.id))
     if replica.me in replica.learners:
         await site.call("Cluster/MemberPromote", admin.MemberPromoteRequest(replica.me))

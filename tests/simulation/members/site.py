@@ -38,6 +38,8 @@ class Site:
             self._world, self, f"{self._name}{number}", f"{self._subnet}.{number}", self._flags
         )
         host.release = self._rng.choice(self._world.choices.releases)
+        if self._world.choices.priorities:
+            host.flags["leader-priority"] = self._rng.randrange(3)
         return host
 
     @property

@@ -32,6 +32,8 @@ VALUE = b"v" * 50_000
 IN_FLIGHT = 60
 CONNECTIONS = 6
 MICROSECONDS_PER_BYTE = 0.03
+MAX_SLOWDOWN = 12
+"""A put through a follower may wait twice for a full window of the flood to cross a link."""
 
 
 def put(api, host):
@@ -122,14 +124,14 @@ def simulate(send, route=("leader", "leader")):
 )
 def test_a_flood_waits_and_is_named_while_a_modest_client_is_served(send, route):
     outcome = simulate(send, route)
-    assert outcome.slowdown < 10
+    assert outcome.slowdown < MAX_SLOWDOWN
     assert [row["client"]["address"] for row in outcome.held_back] == [FLOODER]
     assert f'vard_held_back_requests{{address="{FLOODER}"}}' in outcome.metrics
 
 
 def test_the_same_flood_does_harm_without_the_limits(monkeypatch):
     monkeypatch.setattr(scheduler, "QUEUE_SECONDS", inf)
-    assert simulate(put).slowdown > 10
+    assert simulate(put).slowdown > MAX_SLOWDOWN
 
 
 async def window_over_slow_links(world):

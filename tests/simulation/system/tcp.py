@@ -21,6 +21,8 @@ class Network:
     def __init__(self, system):
         self.system = system
         self.delays = (100, 300)
+        self.distances = {}
+        """The further delay of all traffic from and to an address."""
         self.byte_time = 0
         """Limits the bandwidth of each connection."""
         self.blocked = set()
@@ -182,6 +184,8 @@ class Connection(asyncio.Transport):
     def _send(self, item):
         if not self._in_flight:
             delay = self.process.choose(self._network.delays)
+            if distances := self._network.distances:
+                delay += sum(distances.get(address, 0) for address in self._route)
             delay += max(0, self._busy_until - self._scheduler.now)
             self._scheduler.after(delay, self._arrive, self._scheduler.now + GIVE_UP_TIME)
         self._in_flight.append(item)

@@ -34,6 +34,7 @@ def test_a_follower_stops_exactly_if_a_message_contradicts_a_committed_entry(is_
 def test_after_a_conflicting_snapshot_it_neither_follows_nor_votes_nor_campaigns():
     raft = server(term=1, log=entries(1, 1, 1), commit=3)
     raft.step(2, InstallSnapshot(2, SnapshotMeta(2, 2, THREE), 0, b"", True))
+    assert sent_messages(raft) == []
     raft.step(2, AppendEntries(2, 0, 0, (), 0))
     raft.step(3, RequestVote(3, 9, 2, transfer=True))
     time_out(raft)

@@ -48,7 +48,7 @@ def test_a_follower_forwards_no_proposal_before_its_term_is_durable() -> None:
     raft.step(2, AppendEntries(2, 0, 0, (), 0))
     propose(raft, b"a")
     (ready,) = drain_ready(raft)
-    assert ready.appends == []
+    assert [type(message) for _, message in ready.appends] == [AppendEntriesReply]
     assert [type(message) for _, message in ready.messages] == [AppendEntriesReply, Propose]
 
 

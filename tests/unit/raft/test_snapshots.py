@@ -120,17 +120,9 @@ def test_a_snapshot_replaces_a_conflicting_log() -> None:
     log = [*entries(1, 1, 1, 1), change_entry(5, 1, FOUR), *entries(1, start=6)]
     raft = server(term=3, log=log)
     raft.step(2, chunk(0, last=True))
+    drain_ready(raft)
     assert (raft.state.log.last_index, raft.state.log.last_term) == (5, 2)
     assert raft.configuration == THREE
-
-
-def test_entries_may_follow_in_the_same_ready_cycle() -> None:
-    raft = server(term=3)
-    raft.step(2, chunk(0, last=True))
-    raft.step(2, AppendEntries(3, 5, 2, tuple(entries(3, start=6)), 6))
-    (ready,) = drain_ready(raft)
-    assert ready.chunk is not None
-    assert ready.entries == ready.committed == entries(3, start=6)
 
 
 def test_the_stored_commit_index_fits_the_snapshot_before_the_entries_are_there() -> None:

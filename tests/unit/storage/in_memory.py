@@ -90,7 +90,7 @@ def discard_unwritten_rows_immediately(monkeypatch):
     def drop(stored, sizes):
         unwritten = {row.number for row in stored._pending} & sizes.keys()
         stored._pending = [row for row in stored._pending if row.number not in unwritten]
-        stored._pending_bytes -= sum(sizes[number] for number in unwritten)
+        stored._released_bytes -= sum(sizes[number] for number in unwritten)
         original(stored, {number: sizes[number] for number in sizes if number not in unwritten})
 
     monkeypatch.setattr(revisions.SqliteRevisions, "drop", drop)

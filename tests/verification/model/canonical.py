@@ -22,6 +22,7 @@ from vard_http.raft import (
     Configuration,
     Entry,
     Propose,
+    Ready,
     SnapshotMeta,
     decode_change,
     decode_data,
@@ -46,11 +47,12 @@ CLOCK = {
     "leader_contact",
     "randomized_timeout",
     "last_flush",
+    "write_started_at",
 }
 """These attributes of `State` determine only when something happens."""
 
-CONSTANT = {"settings", "rng", "archive"}
-TRANSIENT = {"flush_due"}
+CONSTANT = {"settings", "rng", "archive", "status"}
+TRANSIENT = {"flush_due", "may_use_storage"}
 """These attributes are set before each use."""
 
 packed = msgspec.msgpack.Encoder().encode
@@ -107,6 +109,7 @@ def log(raft_log: Log, names: Names) -> Form:
         raft_log.offset,
         raft_log.offset_term,
         raft_log.unstable_from,
+        raft_log._writing_to,
         entries(raft_log._entries, names),
         tuple((index, configuration(c, names)) for index, c in raft_log._configurations),
     )
@@ -132,6 +135,8 @@ def progress(p: Progress, names: Names, now: int, timeout: int) -> Form:
         p.chunk_end,
         p.last_chunk_sent,
         p.chunks_sent,
+        p.needs_heartbeat,
+        p.hint_term,
     )
 
 
@@ -175,6 +180,23 @@ def state(s: State, names: Names) -> Form:
         s.chunk and (meta(s.chunk.meta, names), s.chunk.number, s.chunk.data, s.chunk.last),
         tuple((names[leader], message(m, names)) for leader, m in s.queued_chunks),
         s.flush_deadline != NEVER,
+        s.transfer_term == s.current_term,
+        s.received_index,
+        s.replied_round,
+        s.is_writing,
+        s.is_installing,
+        s.has_written,
+    )
+
+
+def write(r: Ready, names: Names) -> Form:
+    """Returns what remains of a Ready whose write is in progress."""
+    hard = r.hard_state
+    return (
+        r.chunk and (meta(r.chunk.meta, names), r.chunk.number, r.chunk.data, r.chunk.last),
+        hard and (hard.term, names[hard.vote], hard.commit),
+        entries(r.entries, names),
+        tuple((names[to], message(m, names)) for to, m in r.messages),
     )
 
 
@@ -198,6 +220,7 @@ def server(s: Server, names: Names) -> Form:
         entries(s.machine, names),
         s.held,
         (s.sent_vote[0], names[s.sent_vote[1]]),
+        s.writing and write(s.writing, names),
     )
 
 

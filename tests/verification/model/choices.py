@@ -18,6 +18,7 @@ HEARTBEAT = Event("heartbeat")
 SILENCE = Event("silence")
 OVERDUE = Event("transfer overdue")
 FINISH_CYCLE = Event("ready")
+WRITTEN = Event("written")
 CRASH = Event("crash")
 SNAPSHOT = Event("snapshot")
 
@@ -38,12 +39,19 @@ def choices(space: StateSpace, scope: Scope, world: World) -> Iterator[Choice]:
     timers, which can also happen to a running server. Crashes are tried before each write, when the
     messages that may precede it have been sent, and after the cycle. A crash between a write and
     the messages after it is equivalent to a crash after the cycle that loses those messages.
+
+    The first write of a cycle may also stay in progress, for any number of further events.
     """
     for choice in _events_and_holds(space, scope, world):
         yield choice
         node, event, taken, budget = choice
-        if budget.crashes and not event.hold and event.kind != "crash":
-            readies = space.outcome(world.servers[node - 1], event).readies
+        if event.hold or event.kind == "crash" or not (budget.crashes or budget.slow_writes):
+            continue
+        readies = space.outcome(world.servers[node - 1], event).readies
+        if readies and budget.slow_writes:
+            spent = budget._replace(slow_writes=budget.slow_writes - 1)
+            yield Choice(node, replace(event, slow=True), taken, spent)
+        if budget.crashes:
             spent = budget._replace(crashes=budget.crashes - 1)
             for ready in range(1, readies + 1):
                 yield Choice(node, replace(event, crash_at=ready), taken, spent)
@@ -76,8 +84,11 @@ def _local(scope: Scope, world: World, server: Server) -> Iterator[tuple[Event, 
     budget = world.budget
     if server.held:
         yield FINISH_CYCLE, None
+    if server.writing is not None:
+        yield WRITTEN, None
     yield CRASH, "crashes"
-    if raft.last_delivered > raft.state.snapshot.index:
+    is_stored = server.writing is None and raft.last_delivered <= raft.state.log.durable_index
+    if is_stored and raft.last_delivered > raft.state.snapshot.index:
         yield SNAPSHOT, "snapshots"
     if raft.leader_id != NOBODY:
         yield Event("read", number=len(world.floors) + 1), "reads"

@@ -52,6 +52,7 @@ def describe_event(node: int, event: Event) -> str:
         "silence": f"{node} has received no reply for an election timeout",
         "transfer overdue": f"{node} aborts its leadership transfer",
         "ready": f"{node} runs its Ready cycle",
+        "written": f"{node} ends its write",
         "crash": f"{node} crashes and restarts",
         "propose": f"a client gives {node} the entry {event.data.decode()!r}",
         "read": f"a client sends {node} read {event.number}",
@@ -63,6 +64,8 @@ def describe_event(node: int, event: Event) -> str:
         text += ", after its leader's lease expired"
     if event.hold:
         text += "; its Ready cycle is delayed"
+    if event.slow:
+        text += "; its write stays in progress"
     if event.crash_at:
         text += f"; it crashes before write {event.crash_at} of this cycle and restarts"
     return text

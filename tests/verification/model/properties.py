@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from tests.simulation.durability import promises_nothing
 from tests.verification.model.disk import Disk
 from vard_http.raft import AnyMessage, Configuration, Entry, Raft
 from vard_http.raft.configuration import is_quorum
@@ -17,6 +18,7 @@ from vard_http.raft.log import Log
 from vard_http.raft.messages import (
     NOBODY,
     AppendEntriesReply,
+    ReadIndex,
     RequestVote,
     RequestVoteReply,
 )
@@ -81,7 +83,8 @@ History = tuple[tuple[Entry, int], ...]
 def check_durable(node: int, raft: Raft, disk: Disk) -> None:
     """Checks a server at the end of a Ready cycle.
 
-    durability: The disk holds exactly what the core considers durable.
+    durability: The disk holds exactly what the core considers durable, or during a write at
+    least that.
     commit_index_in_log: Applied entries are committed, and committed entries are in the log.
     """
     state = raft.state
@@ -92,6 +95,13 @@ def check_durable(node: int, raft: Raft, disk: Disk) -> None:
             f"{node} has applied {state.last_delivered} and committed {state.commit_index},"
             f" but its log ends at {log.last_index}",
         )
+    start = max(log.offset, disk.base) + 1
+    on_disk = tuple(entry for entry in disk.entries if entry.index >= start)
+    durable = tuple(log.slice(start, log.durable_index + 1))
+    if state.is_writing:
+        if not state.is_installing and on_disk[: len(durable)] != durable:
+            raise Violation("durability", f"{node} takes entries for durable that its disk lacks")
+        return
     term_vote = (disk.hard_state.term, disk.hard_state.vote)
     if (state.current_term, state.voted_for) != term_vote:
         raise Violation(
@@ -99,17 +109,17 @@ def check_durable(node: int, raft: Raft, disk: Disk) -> None:
             f"{node} is in term {state.current_term} with a vote for {state.voted_for or 'nobody'},"
             f" but {disk.hard_state} is durable",
         )
-    start = max(log.offset, disk.base) + 1
-    on_disk = tuple(entry for entry in disk.entries if entry.index >= start)
-    if tuple(log.slice(start, log.durable_index + 1)) != on_disk or log.unstable():
+    if durable != on_disk or log.unstable():
         raise Violation("durability", f"{node} has a log that is not that on its disk")
 
 
 def check_sent(node: int, disk: Disk, raft: Raft, target: int, m: AnyMessage) -> None:
     """Checks that everything that a message implies is on disk (durability)."""
+    if promises_nothing(m):
+        return
     durable = disk.hard_state
     is_pre_vote = isinstance(m, RequestVote | RequestVoteReply) and m.pre_vote
-    term: int = getattr(m, "term", 0)
+    term: int = 0 if isinstance(m, ReadIndex) else getattr(m, "term", 0)
     if not is_pre_vote and term > durable.term:
         raise Violation("durability", f"{node} sends term {term} with {durable} on disk")
     if is_pre_vote or term < durable.term:

@@ -42,7 +42,7 @@ from vard_http.raft import (
     SnapshotMeta,
 )
 from vard_http.raft.messages import NORMAL, RequestVote, RequestVoteReply
-from vard_http.replica.cycle.ready import process_ready
+from vard_http.replica.cycle.ready import finish_ready, process_ready
 
 Kind = Literal[
     "deliver",
@@ -51,6 +51,7 @@ Kind = Literal[
     "silence",
     "transfer overdue",
     "ready",
+    "written",
     "crash",
     "propose",
     "read",
@@ -68,13 +69,15 @@ class Event(msgspec.Struct, frozen=True):
     - silence: A leader's clock advances by more than an election timeout.
     - transfer overdue: A leadership transfer times out.
     - ready: The Ready cycle that `hold` delayed runs.
+    - written: The write that `slow` left in progress ends.
     - crash: The server loses its volatile state and restarts.
     - propose, read: A client writes `data`, or starts the read `number`.
     - change, transfer: An operator requests `change`, or a transfer to `source`.
     - snapshot: The server takes a snapshot.
 
     With `hold`, nothing is written or sent until more events have arrived. If `crash_at` is n > 0,
-    the server crashes before it writes the n-th Ready.
+    the server crashes before it writes the n-th Ready. With `slow`, the first write stays in
+    progress while further events happen; a crash then loses it.
     """
 
     kind: Kind
@@ -86,13 +89,15 @@ class Event(msgspec.Struct, frozen=True):
     change: Change | None = None
     hold: bool = False
     crash_at: int = 0
+    slow: bool = False
 
 
 class Server(msgspec.Struct, frozen=True, eq=False):
     """Holds one server's state.
 
     `machine` lists its applied entries, and `held` is true while its Ready cycle is delayed.
-    `sent_vote` is the latest (term, candidate) vote that it sent.
+    `sent_vote` is the latest (term, candidate) vote that it sent, and `writing` the Ready whose
+    write is in progress.
     """
 
     node: int
@@ -101,6 +106,7 @@ class Server(msgspec.Struct, frozen=True, eq=False):
     machine: tuple[Entry, ...] = ()
     held: bool = False
     sent_vote: tuple[int, int] = (0, NOBODY)
+    writing: Ready | None = None
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -192,6 +198,8 @@ class _Step:
         self.machine = server.machine
         self.sent_vote = server.sent_vote
         self.held = False
+        self.writing = server.writing
+        self._is_slow = False
         self.sent: list[tuple[int, AnyMessage]] = []
         self.observations: list[Observation] = []
         self.readies = 0
@@ -201,12 +209,15 @@ class _Step:
         self._led = server.raft.term if server.raft.is_leader else 0
 
     def done(self) -> Server:
-        return Server(self.node, self.raft, self.disk, self.machine, self.held, self.sent_vote)
+        return Server(
+            self.node, self.raft, self.disk, self.machine, self.held, self.sent_vote, self.writing
+        )
 
     def take(self, event: Event) -> None:
         if event.kind == "crash":
             self._restart()
             return
+        self._is_slow = event.slow
         self._apply_event(event)
         self._observe()
         if event.hold:
@@ -219,6 +230,7 @@ class _Step:
         check_durable(self.node, self.raft, self.disk)
 
     def _restart(self) -> None:
+        self.writing = None
         self._model.restarted(self)
         self._commit = self.raft.commit_index
         self._led = 0
@@ -248,6 +260,15 @@ class _Step:
                 raft.tick(state.now)
             case "snapshot":
                 self._snapshot()
+            case "written":
+                self._end_write()
+
+    def _end_write(self) -> None:
+        ready = self.writing
+        assert ready is not None
+        self.writing = None
+        self._write(ready)
+        finish_ready(self.raft, ready, self)
 
     def _time(self, kind: Kind) -> int:
         state = self.raft.state
@@ -309,6 +330,11 @@ class _Step:
         self._observe()
         if self.readies == self._crash_at:
             raise _Crashed
+        if self.writing is not None:
+            raise Violation("durability", f"{self.node} starts a write during another")
+        if self._is_slow:
+            self.writing = ready
+            return False
         self._write(ready)
         return True
 

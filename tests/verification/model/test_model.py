@@ -119,23 +119,24 @@ def test_a_copy_shares_nothing_that_changes() -> None:
 @pytest.mark.parametrize(
     ("kind", "seen"),
     [
-        (State, 23 + len(canonical.CLOCK | canonical.CONSTANT | canonical.TRANSIENT) + 1),
-        (Log, 5 + 1),
-        (Progress, 17 + 1),
+        (State, 29 + len(canonical.CLOCK | canonical.CONSTANT | canonical.TRANSIENT) + 1),
+        (Log, 6 + 2),
+        (Progress, 19 + 2),
     ],
     ids=["State", "Log", "Progress"],
 )
 def test_the_canonical_form_covers_every_attribute(kind: type, seen: int) -> None:
     """A new attribute of the core must be added to the canonical form, or to its exclusions.
 
-    `State.is_leader` and `Log.last_index` are derived from other attributes.
+    `State.is_leader`, `Log.last_index` and the size of the unstable entries are derived from other
+    attributes. No server of the model reports a status.
     """
     script = Script(SCOPES["replication"])
     elect_first(script)
     state = script.space.server(script.world, 1).raft.state
     held: object = {State: state, Log: state.log, Progress: state.progress[2]}[kind]
     assert len(attributes(held)) == seen
-    assert set(Raft.__slots__) == {"_ready_outstanding", "state"}
+    assert set(Raft.__slots__) == {"state"}
 
 
 def test_bounds_are_given_by_name() -> None:

@@ -60,6 +60,7 @@ class Budget(NamedTuple):
     transfers: int = 0
     reads: int = 0
     changes: int = 0
+    slow_writes: int = 0
 
 
 class World(NamedTuple):

@@ -98,6 +98,19 @@ DURABILITY = (
         core("membership", "state_machine_safety"),
         model("crash", "applied_entries_monotonic"),
     ),
+    caught(
+        durability.count_received_entries,
+        model("slow-write", "committed_by_quorum"),
+        core("slow-disks", "committed_by_quorum"),
+    ),
+    caught(durability.take_replaced_entries_for_written, model("replaced-write", "durability")),
+    caught(
+        durability.send_during_a_write,
+        model("slow-vote", "durability"),
+        core("slow-disks", "durability_order"),
+    ),
+    caught(durability.acknowledge_during_an_installation, model("slow-snapshot", "durability")),
+    caught(durability.acknowledge_before_the_term, model("slow-read", "durability")),
 )
 
 REPLICATION = (
@@ -109,7 +122,7 @@ REPLICATION = (
     ),
     caught(
         replication.count_itself_before_the_write,
-        core("membership", "committed_by_quorum"),
+        core("membership", "committed_by_quorum", "durability_order"),
     ),
     caught(
         replication.count_what_was_sent,
@@ -248,7 +261,7 @@ SNAPSHOTS = (
     caught(snapshots.install_what_is_old, core("snapshot", "commit_index_monotonic")),
     caught(
         snapshots.forget_more_than_the_snapshot_holds,
-        core("snapshot", "applied_entries_monotonic", "liveness"),
+        core("snapshot", "applied_entries_monotonic", "durability_order", "liveness"),
     ),
     caught(snapshots.append_after_the_compaction, core("snapshot", "liveness")),
 )

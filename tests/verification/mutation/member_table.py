@@ -123,7 +123,11 @@ NODE = (
     ),
     caught(
         node.apply_what_is_only_written,
-        members("isolate_leader,v2_keys", "state_machine_safety", "liveness"),
+        members("isolate_leader,v2_keys", "committed_by_quorum"),
+    ),
+    caught(
+        node.write_rows_ahead_of_the_log,
+        members("snapshot_count=10,slow_disk,v3_keys", "rows_follow_the_log"),
     ),
     caught(
         node.report_a_rejected_command_as_success,

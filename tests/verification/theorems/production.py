@@ -115,6 +115,8 @@ def not_durable(packet: Packet, server: Server) -> Violations:
     durable = server.stored
     if isinstance(m, RequestVote | RequestVoteReply) and m.pre_vote:
         return
+    if isinstance(m, AppendEntriesReply) and not (m.success and m.index):
+        return  # It acknowledges nothing, so it need not wait for its term to be durable.
     sent_term_too_early = m.term > durable.term
     campaigned_too_early = isinstance(m, RequestVote) and durable.voted_for != server.node
     acknowledged = m.index if isinstance(m, AppendEntriesReply) and m.success else 0

@@ -32,8 +32,9 @@ log = Logger("node")
 class Admission:
     """Admits only commands that every member can apply, and membership changes that are not stale.
 
-    Proposals that peers forward during an election are held for up to `hold_seconds`. After that
-    they are dropped, and the member that forwarded them times them out.
+    Proposals that peers forward during an election, or while the leader's disk is far behind, are
+    held for up to `hold_seconds`. After that they are dropped, and the member that forwarded them
+    times them out.
     """
 
     def __init__(
@@ -68,7 +69,8 @@ class Admission:
         if len(proposals) < len(message.proposals):
             log.warning("dropped an invalid proposal from a peer", peer=f"{source:x}")
         message = Propose(tuple(proposals))
-        if self._raft.accepts_proposals:
+        raft = self._raft
+        if raft.accepts_proposals and not (raft.state.is_leader and raft.state.is_backlogged):
             self._step(source, message)
         else:
             self.forwarded.append((now, message))

@@ -96,7 +96,7 @@ class FullDiskHandler:
         handler = self._handler
         if handler.unapplied:
             handler.apply_pending()
-        if handler.unapplied:
+        if handler.unapplied and not handler.is_blocked:
             self._wake()  # A long command has more slices.
         self._admission.changes.clear()
         self._requests.fail_proposals(math.inf, self._rejection)
@@ -188,12 +188,8 @@ class FullDiskHandler:
         state = self._raft.state
         if suspension.leads_alone(state):
             # After a restart, the tail of the log is not yet known to be committed, but reads
-            # must see it. The entries are taken from the Ready so that they are applied once.
-            committed = []
-            if self._ready is not None:
-                committed = self._ready.committed
-                self._ready.committed = []
-            self._handler.apply([*committed, *suspension.commit_alone(state)])
+            # must see it.
+            self._handler.apply(suspension.commit_alone(state))
         else:
             self._transport.send(suspension.withdraw(state))
         if state.leader_id != self._leadership.leader:

@@ -8,16 +8,15 @@ current one runs.
 | --- | --- | --- |
 | idle | no work is left | input or the timer schedules a cycle |
 | scheduled | a cycle is requested | input accumulates until the event loop starts the cycle |
-| running | `_run_cycle`, `_on_written` | the steps of `ready`; client callbacks may propose |
-| writing | the storage thread has a job | input accumulates, reads are served, requests time out |
+| running | `_run_cycle`, or a storage job ends | the steps of `ready`; callbacks may propose |
 | disk full | a write raises StorageFull | `full_disk` responds to clients and retries the write |
 | stopped | `stop`, or an error in a cycle | nothing: no response, no message and no write |
 
-The core is not stepped during a write. So a leader whose disk hangs sends no heartbeats, and the
-others replace it.
+The storage thread runs one job at a time, beside these states: the write of a Ready, or a slice of
+maintenance. If both are due, they take turns.
 
-Two rules must hold. No cycle runs during a write or after an error. And untrusted input never
-raises inside a cycle, because `admission` rejects it first.
+Two rules must hold. No cycle runs after an error. And untrusted input never raises inside a cycle,
+because `admission` rejects it first.
 """
 
 from typing import Final
@@ -32,6 +31,7 @@ from vard_http.raft import (
 )
 from vard_http.replica.cluster.components import Membership
 from vard_http.replica.context import ReplicaContext
+from vard_http.replica.cycle._leader_placement import LeaderPlacement
 from vard_http.replica.cycle.full_disk import FullDiskHandler
 from vard_http.replica.cycle.periodic import PeriodicWork
 from vard_http.replica.cycle.ready import finish_ready, process_ready
@@ -74,6 +74,7 @@ class RaftLoop:
         self._full_disk = FullDiskHandler(context, disk, requests, membership.admission, handler)
         self._snapshotter = disk.snapshotter
         self._periodic = PeriodicWork(context, disk, requests.proposals)
+        self._placement = LeaderPlacement(context, disk.writer)
         self._requests = requests
         self._transport = context.transport
         self._traffic = context.traffic
@@ -87,7 +88,7 @@ class RaftLoop:
 
         self.stopped = False
         self._inbox: list[tuple[int, AnyMessage]] = []
-        self._timer = DeadlineTimer(context.clock, self._on_timer)
+        self._timer = DeadlineTimer(context.clock, context.scheduler.schedule)
         self._cycle_started = context.clock.monotonic()
         self._late_heartbeat_seconds = 2 * context.raft.state.settings.heartbeat_interval / 1000
         self._stalled_seconds = 0.0
@@ -118,35 +119,44 @@ class RaftLoop:
     # The stages of a cycle, in order.
 
     def _run_cycle(self) -> None:
-        scheduler = self._scheduler
         # The state may have changed since this call was queued on the event loop.
-        if self.stopped or self._writer.busy or not scheduler.scheduled:
+        if self._scheduler.scheduled:
+            self._cycle(None)
+
+    def _cycle(self, written: Ready | None) -> None:
+        """Runs a cycle. It begins with the last steps of `written`, which has become durable."""
+        if self.stopped:
             return
-        scheduler.scheduled = False
+        self._scheduler.scheduled = False
         previous_start = self._cycle_started
-        self._cycle_started = self._clock.monotonic()
+        self._cycle_started = now = self._clock.monotonic()
         # A leader runs a cycle for each heartbeat, so a long gap means that one is late.
-        if (
-            self._cycle_started - previous_start > self._late_heartbeat_seconds
-            and self._raft.is_leader
-        ):
+        if now - previous_start > self._late_heartbeat_seconds and self._raft.is_leader:
             self._metrics.late_heartbeats += len(self._machine.cluster.members) - 1
         try:
             if self._full_disk.active:
-                self._run_full_disk_cycle(self._cycle_started)
-            else:
-                self._step_inputs(self._cycle_started)
-                self._process_ready()
+                self._run_full_disk_cycle(now)
+                return
+            self._raft.tick(self.raft_time_ms())
+            if written is not None:
+                finish_ready(self._raft, written, self._handler)
+            self._step_inputs(now)
+            if written is not None:
+                log = self._raft.state.log
+                # Under load another write is always due, and would keep maintenance from running.
+                if log.unstable_from <= log.last_index or self._raft.state.queued_chunks:
+                    self._start_maintenance()
+            self._process_ready()
+            self._end_cycle()
         except Exception as error:
             self._fail(error)
 
     def _step_inputs(self, now: float) -> None:
-        """Steps the Raft core with the time, and with all queued messages, proposals and reads."""
+        """Steps the Raft core with all queued messages, proposals and reads."""
         if now >= self._requests.next_timeout_check:
             self._requests.expire(now)
         raft = self._raft
         admission = self._admission
-        raft.tick(self.raft_time_ms())
         inbox = self._inbox
         self._inbox = []
         for source, message in inbox:
@@ -164,8 +174,10 @@ class RaftLoop:
         self._proposals.flush()
         if admission.forwarded or admission.changes:
             admission.flush(now)
-        if now >= self._periodic.next_housekeeping:
+        if now >= self._periodic.next_housekeeping and not self._writer.busy:
             self._periodic.run_housekeeping(now)
+        if now >= self._placement.next_check:
+            self._placement.check(now)
         if self._reads.are_waiting():
             for context in self._reads.contexts_to_request(now, now - READ_RETRY_SECONDS):
                 raft.read_index(context)
@@ -175,38 +187,13 @@ class RaftLoop:
         started = self._clock.monotonic()
         if self._handler.unapplied:
             self._handler.apply_pending()
-        for _ in process_ready(self._raft, self._handler):
+            if not self._handler.is_inside_command:
+                # In a queue of long commands, the storage may never be idle between two.
+                self._snapshotter.freeze_if_due()
+        for _ in process_ready(self._raft, self._handler, self._writer.busy):
             if self._clock.monotonic() - started > CYCLE_BUDGET_SECONDS:
                 self._scheduler.schedule()
                 break
-        if self._writer.busy:
-            if self._reads.are_waiting():
-                self._requests.serve_reads(self._handler.applied)
-            # Requests must time out even if the write hangs.
-            self._timer.set_if_idle(TIMEOUT_CHECK_INTERVAL_SECONDS)
-        else:
-            self._end_cycle()
-
-    def _on_written(self, ready: Ready, error: BaseException | None) -> None:
-        """Resumes the cycle after the storage thread has persisted `ready`, or has failed to."""
-        if self.stopped:
-            return
-        if isinstance(error, StorageFull):
-            self._full_disk.recover(ready, self._on_disk_recovered)
-            return
-        if error is not None:
-            self._fail(error)
-            return
-        try:
-            finish_ready(self._raft, ready, self._handler)
-            # Queued messages have already scheduled a cycle, which will process the rest.
-            if ready.more and not self._inbox:
-                self._process_ready()
-            else:
-                self._end_cycle()
-        except Exception as failure:
-            self._fail(failure)
-        self._scheduler.start_if_idle()
 
     def _end_cycle(self) -> None:
         """Serves reads, records a leader change, starts background work and sets the timer."""
@@ -231,41 +218,53 @@ class RaftLoop:
             scheduler.schedule()
         if self._machine.sweep():
             scheduler.schedule()
-        if self._handler.unapplied:
+        if self._handler.unapplied and not self._handler.is_blocked:
             scheduler.schedule()
-        if not self._handler.is_inside_command and self._snapshotter.due:
-            self._writer.run(self._snapshotter.run_slice, self._on_maintenance_done)
+        if not self._writer.busy:
+            self._start_maintenance()
         duration = self._clock.monotonic() - self._cycle_started
         if duration > STALL_THRESHOLD_SECONDS:
             self._stalled_seconds += duration - STALL_THRESHOLD_SECONDS
         self._timer.set(self._raft.deadline() / 1000 + self._stalled_seconds)
 
-    # Between cycles.
+    def _start_maintenance(self) -> None:
+        """Gives the idle storage thread a slice of the snapshotter's work, if there is any."""
+        snapshotter = self._snapshotter
+        if snapshotter.begin_slice(self._handler.is_inside_command):
+            self._writer.run(snapshotter.run_slice, self._on_maintenance_done)
 
-    def _on_timer(self) -> None:
-        """Schedules a cycle. During a write, when no cycle can run, it only times out requests."""
-        if not self._writer.busy:
-            self._scheduler.schedule()
-        elif not self.stopped:
-            self._requests.expire(self._clock.monotonic())
-            self._timer.set_if_idle(TIMEOUT_CHECK_INTERVAL_SECONDS)
+    # When the storage thread has ended a job.
+
+    def _on_written(self, ready: Ready, error: BaseException | None) -> None:
+        if error is None:
+            self._cycle(ready)
+        else:
+            self._on_storage_error(ready, error)
 
     def _on_maintenance_done(self, error: BaseException | None) -> None:
-        """Resumes the loop after the storage thread has run a slice of the snapshotter's work."""
         try:
             self._snapshotter.finish_slice()
         except Exception as failure:
             error = failure
-        if isinstance(error, StorageFull):
-            if not self.stopped:
-                self._full_disk.recover(None, self._on_disk_recovered)
-        elif error is not None:
-            self._fail(error)
-        self._scheduler.wake()
+        if error is None:
+            self._cycle(None)
+        else:
+            self._on_storage_error(None, error)
 
     # Failures.
 
+    def _on_storage_error(self, ready: Ready | None, error: BaseException) -> None:
+        if not isinstance(error, StorageFull):
+            self._fail(error)
+        elif not self.stopped:
+            self._full_disk.recover(ready, self._on_disk_recovered)
+
     def _run_full_disk_cycle(self, now: float) -> None:
+        if self._writer.busy:
+            # The retry in progress may succeed, or hang. Its end schedules a cycle.
+            self._requests.expire(now)
+            self._timer.set_if_idle(TIMEOUT_CHECK_INTERVAL_SECONDS)
+            return
         if any(type(message) in (AppendEntries, InstallSnapshot) for _, message in self._inbox):
             self._full_disk.on_leader_contact(now)
         self._inbox.clear()
@@ -280,11 +279,10 @@ class RaftLoop:
         # Messages were dropped while the disk was full. Their absence must not start an election.
         self._stalled_seconds += seconds
         self._cycle_started = self._clock.monotonic()
-        if ready is not None:
-            self._on_written(ready, error)
-        elif error is not None:
+        if error is None:
+            self._cycle(ready)
+        else:
             self._fail(error)
-        self._scheduler.wake()
 
     def _fail(self, error: BaseException) -> None:
         """Stops the loop, so that nothing more is acknowledged.

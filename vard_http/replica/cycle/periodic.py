@@ -1,7 +1,6 @@
 """Work that is due by the clock rather than by input.
 
-It has no timer of its own, but runs in the next cycle: there the storage thread is idle, and
-heartbeats ensure that one comes.
+It has no timer of its own, but runs in the next cycle: heartbeats ensure that one comes.
 """
 
 from typing import Final
@@ -25,7 +24,10 @@ class PeriodicWork:
         self._proposals = proposals
 
     def run_housekeeping(self, now: float) -> None:
-        """Measures round trips and free disk space, and lets storage maintenance become due."""
+        """Measures round trips and free disk space, and lets storage maintenance become due.
+
+        The storage thread must be idle.
+        """
         self.next_housekeeping = now + HOUSEKEEPING_INTERVAL_SECONDS
         self._context.metrics.record_round_trips(self._context.transport.peers)
         self._disk.storage.inspect_files()

@@ -4,8 +4,9 @@ It sends messages through the peer transport, persists through the storage write
 entries to the state machine, and passes each outcome to the client that is waiting for it.
 """
 
+import contextlib
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from vard_http.raft import CONFIGURATION, NORMAL, Ready, decode_data
@@ -40,14 +41,19 @@ class ReplicaReadyHandler:
         requests: WaitingRequests,
         membership: Membership,
         applied: int,
+        needs_storage: Callable[[], bool] = lambda: False,
     ) -> None:
+        """While `needs_storage`, only durable entries are applied, and only between two jobs."""
         self.applied = applied
         """The index of the last entry that the state machine has applied."""
         self.unapplied: deque[Entry] = deque()
-        """Committed entries wait here while a long command is applied in slices."""
+        """Committed entries wait here while a long command is applied, or while `is_blocked`."""
         self.is_inside_command = False
         """True while only some slices of the first unapplied entry are applied."""
         disk.snapshotter.register_applied(lambda: self.applied)
+        self._needs_storage = needs_storage
+        self._pauses = 0
+        self._schedule = context.scheduler.schedule
         self._clock = context.clock
         self._raft = context.raft
         self._machine = context.machine
@@ -64,8 +70,6 @@ class ReplicaReadyHandler:
         self._reads = requests.reads
         self._presence = membership.presence
         self._reconfiguration = membership.reconfiguration
-        self._new_entries: Sequence[Entry] = ()
-        """The entries of the current Ready."""
         self._on_written: WrittenCallback = lambda ready, error: None
 
     @property
@@ -78,6 +82,26 @@ class ReplicaReadyHandler:
             and not self.unapplied
         )
 
+    @property
+    def is_blocked(self) -> bool:
+        """Returns whether the first of the `unapplied` entries has to wait for the storage."""
+        if self._pauses and not self._writer.is_stalled:
+            return True
+        return self._needs_storage() and (
+            self._writer.busy or self.applied >= self._raft.state.log.durable_index
+        )
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Applies no entry within the block, so that the disk can catch up, unless it stalls."""
+        self._pauses += 1
+        try:
+            yield
+        finally:
+            self._pauses -= 1
+            if self.unapplied:
+                self._schedule()
+
     def register_written_callback(self, on_written: WrittenCallback) -> None:
         """Sets the function that resumes a cycle after a write. The Raft loop registers it."""
         self._on_written = on_written
@@ -86,7 +110,12 @@ class ReplicaReadyHandler:
         self._traffic.send(self._transport, appends, self._clock.monotonic())
 
     def write(self, ready: Ready) -> bool:
-        self._new_entries = ready.entries
+        if ready.chunk is not None and ready.chunk.last:
+            # The snapshot covers these entries, and the write replaces what they would change.
+            self.unapplied.clear()
+        if self.applied > self._snapshotter.released_index or self.is_inside_command:
+            # A Ready has all entries that are not durable, and so all that have been applied.
+            self._snapshotter.release_changes(self.applied)
         return self._writer.write(ready, self._on_written)
 
     def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> None:
@@ -109,7 +138,7 @@ class ReplicaReadyHandler:
         ):
             return  # The core repeats the chunk, as if it had been lost.
         sender = self._snapshotter.sender
-        remaining = SNAPSHOT_BYTES_PER_LOG_BYTE * data_bytes(self._new_entries)
+        remaining = SNAPSHOT_BYTES_PER_LOG_BYTE * data_bytes(self._raft.state.log.unstable())
         message: InstallSnapshot | None = first
         while message is not None:
             chunk = sender.chunk(to, message.meta, message.chunk, self._clock.monotonic())
@@ -122,11 +151,11 @@ class ReplicaReadyHandler:
             message = self._raft.next_snapshot_chunk(to) if remaining > 0 else None
 
     def install(self, meta: SnapshotMeta) -> None:
-        self.unapplied.clear()  # The snapshot covers these entries.
         self.is_inside_command = False
         self._snapshotter.abandon()
         self._receiver.adopt()
         self.applied = meta.index
+        self._snapshotter.release_changes(meta.index)  # From here on, the new store holds them too.
         self._presence.update_peers()
         self._reconfiguration.on_snapshot_installed()
 
@@ -147,7 +176,10 @@ class ReplicaReadyHandler:
         pending = self._proposals.pending
         decode = machine.decode
         monotonic = self._clock.monotonic
+        needs_storage = self._needs_storage
         while committed:
+            if (self._pauses or needs_storage()) and self.is_blocked:
+                break
             entry = committed[0]
             if entry.kind == NORMAL:
                 data = entry.data

@@ -53,7 +53,7 @@ class Disk:
         self.storage.reader.run(read, partial(self._call_in_loop, lambda _: then()))
 
     def submit_job(self, job: Callable[[], object], done: Callable[[object], None]) -> None:
-        """Runs `job` in the storage thread between two cycles.
+        """Runs `job` in the storage thread, between two writes of the log.
 
         `done` receives its result or its StorageError, in the event loop.
         """

@@ -1,15 +1,18 @@
-"""Checkpoints the database, takes snapshots and compacts the log between Ready cycles.
+"""Checkpoints the database, takes snapshots and compacts the log, in turn with the log's writes.
 
 The work runs in the storage thread in small slices, so that it never delays a write for long. What
 is due is derived from the current state, after every cycle and once a second. So the work also gets
 done after a restart and on an idle member.
+
+The event loop steps the Raft core and applies entries during a slice. What a slice needs of these
+is therefore read before it, by `freeze_if_due` and `begin_slice`.
 """
 
 import math
 from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import count
-from typing import Final
+from typing import Final, NamedTuple
 
 from vard_http.raft import SnapshotMeta
 from vard_http.raft.log import data_bytes
@@ -58,7 +61,7 @@ With a single slice per cycle, large writes would fill the log faster than it is
 """
 
 MAX_PAUSE_FRACTION: Final = 0.25
-"""Extra slices stop after this fraction of the election timeout, as they delay heartbeats."""
+"""Extra slices stop after this fraction of the election timeout, as they delay the log's writes."""
 
 RENEWAL_WAIT_SECONDS: Final = 5.0
 MIN_RENEWAL_LOG_BYTES: Final = 64 << 10
@@ -67,6 +70,14 @@ MIN_RENEWAL_LOG_BYTES: Final = 64 << 10
 Job = Callable[[], object]
 JobCallback = Callable[[object], object]
 """A JobCallback receives the result of a job, or the StorageError that the job raised."""
+
+
+class _Frozen(NamedTuple):
+    """The state at `meta`, and the value of `Storage.appended_bytes` when it was frozen."""
+
+    meta: SnapshotMeta
+    chunks: Iterator[bytes]
+    appended_bytes: int
 
 
 class Snapshotter:
@@ -107,6 +118,14 @@ class Snapshotter:
         self._jobs: deque[tuple[Job, JobCallback]] = deque()
         self._work: Iterator[None] | None = None
         """The snapshot or cleanup in progress. Each `next` runs one slice of it."""
+        self._frozen: _Frozen | None = None
+        """The next snapshot waits here until the log on disk has reached it."""
+        self.released_index = -1
+        """The storage may write the changes of the entries up to here. The first job sets it."""
+        self._in_use = context.raft.snapshots_in_use()
+        self._needed_entries = 0
+        """These two are the core's and the sender's values at the start of the slice."""
+        self._has_begun_slice = False
         self._writer: SnapshotWriter | None = None
         self._taken: tuple[SnapshotMeta, int] | None = None
         """A stored snapshot that the core does not know yet, and the entries to keep before it."""
@@ -159,7 +178,7 @@ class Snapshotter:
         """Finds the work that no write triggers. Call it about once a second."""
         self._now = now
         self.sender.expire_idle(self._raft, now, self._transport.transferring())
-        if self._holds_extra_log and self._work is None and not self._entries_needed():
+        if self._holds_extra_log and self._work is None and not self._count_needed_entries():
             self._cleaned_for = None
         self._storage.history.check_idle()
         if self._postponed_until is not None and now >= self._postponed_until:
@@ -169,13 +188,28 @@ class Snapshotter:
 
     @property
     def due(self) -> bool:
-        """Returns whether `run_slice` has work. Neither may be used inside a long command."""
+        """Returns whether `run_slice` has work, for a caller that runs all steps in one thread."""
+        return self._has_slice() or (self._postponed_until is None and self._snapshot_due())
+
+    def _has_slice(self) -> bool:
         storage = self._storage
         if self._jobs or storage.checkpoint_due:
             return True
         if self._postponed_until is not None:
             return False
-        return self._work is not None or storage.has_backlog or self._snapshot_due()
+        return self._work is not None or storage.has_backlog
+
+    def release_changes(self, applied: int) -> None:
+        """Calls `Storage.release_changes`, whose condition must hold for the `applied` entries."""
+        self.released_index = applied
+        self._storage.release_changes()
+
+    def freeze_if_due(self) -> None:
+        """Starts a snapshot. It may be called during a write, but not inside a long command."""
+        is_free = self._work is None and self._frozen is None and self._postponed_until is None
+        if is_free and self._snapshot_due() and not self._raft.state.is_installing:
+            meta = self._raft.position_at(self._get_applied())
+            self._frozen = _Frozen(meta, self._machine.freeze(), self._storage.appended_bytes)
 
     def _snapshot_due(self) -> bool:
         state = self._raft.state
@@ -187,23 +221,45 @@ class Snapshotter:
             return True
         if state.snapshot.index < self.requested_index <= applied:
             return True
-        appended = self._storage.appended_bytes
-        if appended - self._disk_checked_at_bytes >= DISK_CHECK_INTERVAL_BYTES:
-            self._disk_checked_at_bytes = appended
-            self._quota.refresh()
-        log_bytes = appended - self._covered_bytes
+        log_bytes = self._storage.appended_bytes - self._covered_bytes
         if self._quota.low_on_space:
             return log_bytes + self._retained_bytes >= 2 * LOW_SPACE_LOG_BYTES
         excess = log_bytes - RETAINED_LOG_BYTES // 2
         # The first test saves computing the snapshot's size in most cycles.
         return excess >= 0 and excess >= self._machine.own_snapshot_bytes
 
+    def begin_slice(self, is_inside_command: bool = False) -> bool:
+        """Returns whether `run_slice` has work, and prepares it. The storage must be idle."""
+        applied = self._get_applied()
+        if applied + is_inside_command < self._raft.state.log.unstable_from:
+            self.release_changes(applied)
+        appended = self._storage.appended_bytes
+        if appended - self._disk_checked_at_bytes >= DISK_CHECK_INTERVAL_BYTES:
+            self._disk_checked_at_bytes = appended
+            self._quota.refresh()
+        if not is_inside_command:
+            self.freeze_if_due()
+        frozen = self._frozen
+        if frozen is not None and self._work is None and frozen.meta.index <= self.released_index:
+            self._work = self._snapshot(frozen)
+            self._frozen = None
+            self._paced_bytes = appended
+        if not self._has_slice():
+            return False
+        self._has_begun_slice = True
+        self._in_use = self._raft.snapshots_in_use()
+        self._needed_entries = self._count_needed_entries()
+        return True
+
     def run_slice(self) -> None:
         """Runs one slice of work, or several after a large write.
 
         After StorageFull, the work is postponed and later restarted.
         """
-        self.finish_slice()  # For a caller that runs all slices in one thread.
+        if not self._has_begun_slice:  # The caller runs all steps in one thread.
+            self.finish_slice()
+            self.begin_slice()
+        self._has_begun_slice = False
         appended = self._storage.appended_bytes - self._paced_bytes
         self._paced_bytes += appended
         # The bytes may be those of many cycles, unless work was in progress.
@@ -260,9 +316,7 @@ class Snapshotter:
             self._storage.write_slice()
         # Continue even if there is a backlog in every cycle, or the log would never be compacted.
         if self._work is None:
-            if not self._snapshot_due():
-                return
-            self._work = self._snapshot()
+            return
         try:
             next(self._work)
         except StopIteration:
@@ -276,6 +330,7 @@ class Snapshotter:
         """Cancels the snapshot in progress, because a newer one has arrived from the leader."""
         self._duplicates_rows = False
         self._covered_bytes = self._storage.appended_bytes
+        self._frozen = None
         self._cancel_work()
 
     def _cancel_work(self) -> None:
@@ -287,8 +342,8 @@ class Snapshotter:
             self._writer.abort()
             self._writer = None
 
-    def _snapshot(self) -> Iterator[None]:
-        """Takes a snapshot and compacts the log, yielding after each slice."""
+    def _snapshot(self, frozen: _Frozen) -> Iterator[None]:
+        """Stores a snapshot and compacts the log, yielding after each slice."""
         # A crash during an earlier snapshot may have left entries and chunks behind. Delete them
         # first, so that their pages are reused and the file does not grow.
         while self._quota.low_on_space and self._storage.compact(self._raft.state.snapshot.index):
@@ -304,9 +359,7 @@ class Snapshotter:
             return
         self._warned = False
         started = clocks.perf_counter()
-        meta = self._raft.position_at(self._get_applied())
-        appended = self._storage.appended_bytes
-        chunks = self._machine.freeze()
+        meta, chunks, appended = frozen
         self._writer = self._storage.begin_snapshot(meta)
         for chunk in chunks:
             self._writer.write(chunk)
@@ -346,7 +399,7 @@ class Snapshotter:
             yield from self._drop_log(keep)
         yield from self._release()
 
-    def _entries_needed(self) -> int:
+    def _count_needed_entries(self) -> int:
         """Returns how many entries before the snapshot the disk has to retain for a follower."""
         if self._quota.low_on_space:
             return 0
@@ -356,8 +409,8 @@ class Snapshotter:
         """Deletes the log before the snapshot, except for at least `keep` entries."""
         index = self._raft.state.snapshot.index
         for slices in count(1):
-            # A transfer may start between two slices.
-            needed = self._entries_needed()
+            # A transfer may start between two slices, though not during one.
+            needed = self._needed_entries
             self._holds_extra_log = needed > keep
             if not self._storage.compact(index - max(keep, needed)):
                 return
@@ -369,6 +422,6 @@ class Snapshotter:
 
     def _release(self) -> Iterator[None]:
         """Deletes the stored snapshots that are no longer in use."""
-        while self._storage.release_snapshots(in_use := self._raft.snapshots_in_use()):
+        while self._storage.release_snapshots(self._in_use):
             yield
-        self._cleaned_for = in_use
+        self._cleaned_for = self._in_use

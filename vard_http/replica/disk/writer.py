@@ -1,11 +1,13 @@
 """Runs storage writes in the storage thread, so that fsync never blocks the event loop.
 
-It persists each Ready (step 2 in ready.py), and also runs snapshots and other maintenance.
+It persists each Ready (step 3 in ready.py), and also runs snapshots and other maintenance.
 """
 
 import asyncio
 import functools
 from collections.abc import Callable
+from statistics import median
+from typing import Final
 
 from vard_http.raft import Ready
 from vard_http.raft.log import data_bytes
@@ -14,6 +16,9 @@ from vard_http.replica.disk.snapshot_receiver import SnapshotReceiver
 from vard_http.replica.metrics import Append, Metrics
 from vard_http.storage import Storage, StorageFull
 from vard_http.util import clocks
+
+_MIN_STALL_SECONDS: Final = 0.2
+_STALL_FACTOR: Final = 4
 
 WrittenCallback = Callable[[Ready, BaseException | None], None]
 """A WrittenCallback receives a Ready, and None if it is durable or else the error of the write."""
@@ -25,9 +30,9 @@ JobDoneCallback = Callable[[BaseException | None], None]
 class StorageWriter:
     """Runs jobs on the storage, one at a time, in the storage thread.
 
-    While it is `busy`, only the job may change the storage and no Ready cycle may run. The event
-    loop still queues input, serves reads and times out requests. Work that needs the storage for
-    itself registers with `when_free`. It runs before the next write, so writes cannot starve it.
+    While it is `busy`, only the job may use the storage, although Ready cycles go on. Work that
+    needs the storage registers with `when_free`. It runs before the next job, so writes cannot
+    starve it.
     """
 
     def __init__(self, storage: Storage, metrics: Metrics, receiver: SnapshotReceiver) -> None:
@@ -43,7 +48,7 @@ class StorageWriter:
 
         Returns True, and never calls `written`, if `ready` has nothing to persist.
         """
-        if not (ready.entries or ready.hard_state is not None or ready.chunk is not None):
+        if not ready.needs_write:
             return True
         self.run(functools.partial(self.persist, ready), functools.partial(written, ready))
         return False
@@ -74,6 +79,19 @@ class StorageWriter:
             for reader in readers:
                 run_callback(reader, None)
         on_done(error)
+
+    def stalled_seconds(self) -> float:
+        """Returns for how long the current job has not completed a write, or 0 without a job."""
+        started_at = self._metrics.writing.busy_since
+        if started_at is None:
+            return 0.0
+        return clocks.monotonic() - max(started_at, self._storage.synced_at)
+
+    @property
+    def is_stalled(self) -> bool:
+        """Returns whether the current write takes far longer than this disk usually needs."""
+        usual = median([append.seconds for append in self._metrics.last_appends.copy()] or [0.0])
+        return self.stalled_seconds() > max(_MIN_STALL_SECONDS, _STALL_FACTOR * usual)
 
     def when_free(self, callback: Callable[[None], None]) -> None:
         """Calls `callback` as soon as the storage can be read, or never if the storage fails."""

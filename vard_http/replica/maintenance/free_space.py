@@ -1,6 +1,6 @@
 """Returns the database's free pages to the file system, while the member keeps serving.
 
-Each step moves a few pages and runs between two Ready cycles, like any other write. So nothing here
+Each step moves a few pages and runs between two writes of the log. So nothing here
 takes a member out of service, and no second copy of the file is made.
 """
 

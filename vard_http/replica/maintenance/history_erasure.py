@@ -83,7 +83,7 @@ class HistoryEraser:
         if self._rows_deleted_index != index:
             await self._delete_rows()
             self._rows_deleted_index = index
-        # Check the space first: this is retried forever, and each attempt would cost an election.
+        # Check the space first: this is retried forever, and each attempt may change the leader.
         await replica.run_storage_job(storage.require_space_for_copy)
         await self._stagger_rewrite()
         await replica.run_storage_job(storage.rewrite)
@@ -124,15 +124,15 @@ class HistoryEraser:
             index = min(index, state.log.last_index)
             self._replica.request_snapshot(index)
             # During a write, the core's snapshot may be ahead of the stored one. So read it in a
-            # storage job, which runs between cycles.
+            # storage job, which runs between two writes.
             if await self._replica.run_storage_job(lambda: state.snapshot.index) >= index:
                 return index
             await asyncio.sleep(POLL_SECONDS)
 
     async def _stagger_rewrite(self) -> None:
-        """Waits so that members copy their files one at a time, since each leaves Raft meanwhile.
+        """Waits so that members copy their files one at a time, as none acknowledges meanwhile.
 
-        A leader also transfers its leadership if the pause could cause an election.
+        A leader also transfers its leadership if the copy would take long.
         """
         replica = self._replica
         seconds = replica.storage.file_bytes / REWRITE_BYTES_PER_SECOND

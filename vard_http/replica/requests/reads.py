@@ -4,6 +4,7 @@ All reads of a batch share one ReadIndex request. Once the leader has confirmed 
 batch and this member has applied that index, the reads may be served.
 """
 
+import math
 from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Final
@@ -93,6 +94,12 @@ class LinearizableReads:
         for read in chain(self._new, *(batch.reads for batch in self._batches.values())):
             read.has_failed = read.fail_on_leader_change
 
+    def request_again(self) -> None:
+        """Makes `contexts_to_request` repeat all unconfirmed requests without further delay."""
+        self._batch_until = 0.0
+        for batch in self._batches.values():
+            batch.requested_at = -math.inf
+
     def due(self, now: float) -> bool:
         """Returns whether new reads are waiting and their ReadIndex request should be sent now."""
         return bool(self._new) and now >= self._batch_until
@@ -152,7 +159,7 @@ class LinearizableReads:
                 if not batch.reads:
                     del self._batches[context]
                 yield from expired
-        # Reads stay unbatched while a write hangs, because no cycle runs.
+        # Reads stay unbatched while the disk is full, because the core is not stepped.
         if self._new and self._new[0].started <= before:
             yield from (read for read in self._new if read.started <= before)
             self._new = [read for read in self._new if read.started > before]

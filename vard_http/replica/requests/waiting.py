@@ -34,7 +34,7 @@ class WaitingRequests:
         """Calls `done` with None once a read of the machine is linearizable, or with an error.
 
         A read is safe across an election. `fail_on_leader_change` exists because etcd fails v3
-        reads then.
+        reads then. It does not apply to a transfer of leadership, which clients should not notice.
         """
         if self.reads.add(done, self._clock.monotonic(), True, fail_on_leader_change):
             self._schedule()
@@ -77,5 +77,11 @@ class WaitingRequests:
             run_callback(read.done, error_for(read.started))
 
     def _on_leader_change(self) -> None:
-        if self._leadership.leader != NOBODY:
+        if self._leadership.leader == NOBODY:
+            return
+        if not self._leadership.was_transferred:
             self.reads.record_new_leader()
+        if self.reads.are_waiting():
+            # The previous leader has dropped the requests that it had not confirmed.
+            self.reads.request_again()
+            self._schedule()

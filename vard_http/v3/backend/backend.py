@@ -83,13 +83,14 @@ class V3Backend:
         # These are bound methods rather than wrappers, which saves a call for each request.
         self.propose = self._quota.propose
         self.when_free = replica.when_free
+        self.after_slice = replica.after_slice
         self.has_space = self._quota.has_space
         self.confirm_space = self._quota.confirm_space
         self.fit = self._quota.fit
         self.catch_up = WatcherSyncer(
             self.applier,
             self.slices,
-            replica.when_free,
+            replica.after_slice,
             lambda: replica.log_end[0] > replica.applied,
         ).wake
 

@@ -111,7 +111,7 @@ class LeaseService(RpcService):
         store = self._backend.store
         if error is None and store.revisions.is_writing and not call.closed:
             # A large deletion is half applied, so the lease's set of keys is inconsistent.
-            self._backend.when_free(partial(self._finish_time_to_live, call, request, seconds))
+            self._backend.after_slice(partial(self._finish_time_to_live, call, request, seconds))
             return
         if error is None:
             # The lease may have keys now that it did not have when the call was authorized.

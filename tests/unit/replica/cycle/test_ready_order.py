@@ -1,4 +1,4 @@
-"""Which entries a follower applies before its write, and which after it."""
+"""What a follower does before its write, and what after it."""
 
 from __future__ import annotations
 
@@ -33,20 +33,13 @@ def steps_of(raft):
     return handler.steps
 
 
-def test_only_durable_entries_are_applied_before_the_write():
+def test_committed_entries_are_applied_before_their_write():
     raft = server(term=1, log=entries(1, 1))
     raft.step(2, AppendEntries(1, 2, 1, tuple(entries(1, 1, start=3)), 3))
-    assert steps_of(raft) == [("apply", [1, 2]), ("write", [3, 4]), ("apply", [3])]
+    assert steps_of(raft) == [("apply", [1, 2, 3]), ("write", [3, 4])]
 
 
-def test_an_entry_that_replaces_a_durable_one_is_written_first():
-    raft = server(term=2, log=entries(1, 1, 1))
-    raft.step(2, AppendEntries(2, 1, 1, tuple(entries(2, start=2)), 2))
-    assert steps_of(raft) == [("apply", [1]), ("write", [2]), ("apply", [2])]
-
-
-def test_entries_after_a_received_snapshot_wait_for_its_installation():
+def test_a_snapshot_is_installed_after_its_write():
     raft = server(term=1)
     raft.step(2, InstallSnapshot(1, SnapshotMeta(5, 1, THREE), 0, b"state", True))
-    raft.step(2, AppendEntries(1, 5, 1, tuple(entries(1, start=6)), 6))
-    assert steps_of(raft) == [("write", [6]), ("install", 5), ("apply", [6])]
+    assert steps_of(raft) == [("write", []), ("install", 5)]

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 import pytest
 
 from vard_http.raft import (
     NOBODY,
     AnyMessage,
     Configuration,
-    Entry,
     HardState,
     Raft,
     core,
@@ -57,8 +54,8 @@ def forget_vote(patch: pytest.MonkeyPatch) -> None:
     """The vote is not stored."""
     original = Raft._hard_state
 
-    def hard_state(raft: Raft, entries: Sequence[Entry]) -> HardState | None:
-        state_to_store = original(raft, entries)
+    def hard_state(raft: Raft) -> HardState | None:
+        state_to_store = original(raft)
         return (
             None
             if state_to_store is None
@@ -72,8 +69,10 @@ def forget_term(patch: pytest.MonkeyPatch) -> None:
     """Term and vote are stored only when entries are."""
     original = Raft._hard_state
 
-    def hard_state(raft: Raft, entries: Sequence[Entry]) -> HardState | None:
-        return original(raft, entries) if entries else None
+    def hard_state(raft: Raft) -> HardState | None:
+        if raft.state.log.unstable():
+            return original(raft)
+        return HardState(*raft.state.durable_term_vote, raft.state.durable_commit)
 
     patch.setattr(Raft, "_hard_state", hard_state)
 

@@ -44,8 +44,8 @@ def read_without_confirmation(patch: pytest.MonkeyPatch) -> None:
 def snapshot_later_than_its_index(patch: pytest.MonkeyPatch) -> None:
     """Entries are applied between choosing a snapshot's index and freezing its state."""
 
-    def snapshot(self: Snapshotter) -> Iterator[None]:
-        meta = self._raft.position_at(self._get_applied())
+    def snapshot(self: Snapshotter, frozen: Any) -> Iterator[None]:
+        meta = frozen.meta
         writer = self._storage.begin_snapshot(meta)
         yield
         yield

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from vard_http.raft import Change, InstallSnapshot, Proposal, Raft, Ready
-from vard_http.replica.cycle import ready as ready_cycle
 from vard_http.replica.cycle.loop import RaftLoop
 from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
+from vard_http.replica.disk.snapshotter import Snapshotter
 from vard_http.replica.disk.writer import StorageWriter, WrittenCallback
 from vard_http.replica.requests.proposals import PendingProposal, PendingProposals, Proposals
 from vard_http.replica.requests.reads import LinearizableReads, PendingRead
@@ -34,8 +34,8 @@ def send_before_the_write(patch: pytest.MonkeyPatch) -> None:
     """Messages that depend on the write are sent before it."""
     original = Raft.ready
 
-    def ready(raft: Raft) -> Ready | None:
-        result = original(raft)
+    def ready(raft: Raft, is_storage_busy: bool = False) -> Ready | None:
+        result = original(raft, is_storage_busy)
         if result is not None:
             early = [(to, m) for to, m in result.messages if not isinstance(m, InstallSnapshot)]
             result.messages = [sent for sent in result.messages if sent not in early]
@@ -60,14 +60,24 @@ def ignore_storage_errors(patch: pytest.MonkeyPatch) -> None:
 
 def apply_what_is_only_written(patch: pytest.MonkeyPatch) -> None:
     """Entries are applied as soon as this member has persisted them, before they commit."""
-    original = ready_cycle.finish_ready
+    original = Raft.persisted
 
-    def finish(raft: Raft, ready: Ready, handler: ready_cycle.ReadyHandler) -> None:
-        assert isinstance(handler, ReplicaReadyHandler)
-        ready.committed = [entry for entry in ready.entries if entry.index > handler.applied]
-        original(raft, ready, handler)
+    def persisted(raft: Raft, ready: Ready) -> None:
+        original(raft, ready)
+        raft.state.commit_index = max(raft.commit_index, raft.state.log.durable_index)
 
-    patch.setattr(ready_cycle, "finish_ready", finish)
+    patch.setattr(Raft, "persisted", persisted)
+
+
+def write_rows_ahead_of_the_log(patch: pytest.MonkeyPatch) -> None:
+    """Maintenance writes what is applied, whether or not the log on disk has its entries."""
+    original = Snapshotter.begin_slice
+
+    def begin_slice(snapshotter: Snapshotter, is_inside_command: bool = False) -> bool:
+        snapshotter._storage.release_changes()
+        return original(snapshotter, is_inside_command)
+
+    patch.setattr(Snapshotter, "begin_slice", begin_slice)
 
 
 def report_a_rejected_command_as_success(patch: pytest.MonkeyPatch) -> None:

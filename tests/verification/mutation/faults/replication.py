@@ -65,18 +65,12 @@ def count_rejected_entries(patch: pytest.MonkeyPatch) -> None:
 
 def acknowledge_all_that_is_there(patch: pytest.MonkeyPatch) -> None:
     """A follower acknowledges its whole log, including entries that it has not compared."""
-    original = replication.handle_append_entries
+    original = replication._acknowledge
 
-    def handle_append_entries(state: State, leader: int, m: AppendEntries) -> None:
-        original(state, leader, m)
-        to, reply = state.messages[-1]
-        if isinstance(reply, AppendEntriesReply) and reply.success:
-            longer = AppendEntriesReply(
-                reply.term, True, state.log.last_index, 0, 0, reply.read_round
-            )
-            state.messages[-1] = (to, longer)
+    def acknowledge(state: State, leader: int, m: AppendEntries, index: int) -> None:
+        original(state, leader, m, state.log.last_index)
 
-    patch.setattr(dispatch, "handle_append_entries", handle_append_entries)
+    patch.setattr(replication, "_acknowledge", acknowledge)
 
 
 def truncate_always(patch: pytest.MonkeyPatch) -> None:

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.raft import InstallSnapshot, Raft, SnapshotMeta, core, dispatch, snapshots
+from vard_http.raft import InstallSnapshot, Raft, SnapshotMeta, core, snapshots
 from vard_http.raft.progress import Progress
 from vard_http.raft.state import State
 
 
 def take_chunks_in_any_order(patch: pytest.MonkeyPatch) -> None:
     """A follower stores chunks in the order in which they arrive."""
-    original = snapshots.handle_install_snapshot
+    original = snapshots.receive_chunk
 
-    def handle_install_snapshot(state: State, leader: int, m: InstallSnapshot) -> None:
+    def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
         if state.receiving is not None:
             state.receiving = state.receiving._replace(next_chunk=m.chunk)
         original(state, leader, m)
 
-    patch.setattr(dispatch, "handle_install_snapshot", handle_install_snapshot)
+    patch.setattr(snapshots, "receive_chunk", receive_chunk)
 
 
 def snapshot_with_the_wrong_term(patch: pytest.MonkeyPatch) -> None:
@@ -57,7 +57,7 @@ def install_without_truncating(patch: pytest.MonkeyPatch) -> None:
 def install_what_is_old(patch: pytest.MonkeyPatch) -> None:
     """A snapshot is installed even though it is older than the local commit index."""
 
-    def handle_install_snapshot(state: State, leader: int, m: InstallSnapshot) -> None:
+    def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
         if state.commit_index < m.meta.index:
             original(state, leader, m)
             return
@@ -66,8 +66,8 @@ def install_what_is_old(patch: pytest.MonkeyPatch) -> None:
         original(state, leader, m)
         state.commit_index = state.commit_index or commit
 
-    original = snapshots.handle_install_snapshot
-    patch.setattr(dispatch, "handle_install_snapshot", handle_install_snapshot)
+    original = snapshots.receive_chunk
+    patch.setattr(snapshots, "receive_chunk", receive_chunk)
 
 
 def forget_more_than_the_snapshot_holds(patch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,283 @@
+"""Clients of complete members must not notice a disk that a quorum can do without."""
+
+import asyncio
+from base64 import b64encode
+from dataclasses import dataclass, field
+
+import pytest
+
+from tests.simulation.members.api import Failed
+from tests.simulation.members.run import simulated_world
+from tests.simulation.schedule import Schedule
+from tests.simulation.system.clock import SECOND
+from tests.simulation.system.releases import CURRENT, last_release
+from vard_http.pb.administration import MoveLeaderRequest
+from vard_http.pb.messages import PutRequest, RangeRequest
+
+PROFILE = (
+    "members:size=3,budget_percent=0,append_bytes=1048576,skew_percent=0,slice_ms=0,pre_vote=1,"
+    "election_ms=1000,snapshot_count=100,catch_up_entries=5000,history_bytes=67108864,slow_disk"
+)
+VALUE = b"v" * 1000
+FAST_SECONDS = 0.0002
+MAX_STEPS = 500_000
+
+REQUESTS = {
+    "v3": (
+        lambda api, host: api.call(host, "KV/Put", PutRequest(b"k", VALUE)),
+        lambda api, host: api.call(host, "KV/Range", RangeRequest(b"k")),
+    ),
+    "v2": (
+        lambda api, host: api.request(host, "PUT", "/v2/keys/k", f"value={VALUE.decode()}"),
+        lambda api, host: api.request(host, "GET", "/v2/keys/k?quorum=true", allow=[404]),
+    ),
+}
+
+
+@dataclass
+class Latencies:
+    puts: list = field(default_factory=list)
+    gets: list = field(default_factory=list)
+    errors: list = field(default_factory=list)
+
+
+def p90(seconds):
+    return sorted(seconds)[len(seconds) * 9 // 10]
+
+
+def set_sync(host, seconds):
+    host.write_times = (int(seconds * SECOND / 2),)  # It passes before and after a commit.
+
+
+async def hang(host, seconds):
+    """Lets a write take this long. There must be one within the next half second."""
+    set_sync(host, 2 * seconds)
+    await asyncio.sleep(0.5)
+    assert host.replica.is_writing
+    set_sync(host, FAST_SECONDS)
+    await asyncio.sleep(seconds)
+
+
+async def load(world, seconds, api="v3", rate=50, hosts=None):
+    """Sends puts and gets at random times, each `rate` times a second."""
+    now = asyncio.get_running_loop().time
+    rng = world.system.stream(f"load at {now()}")
+    latencies = Latencies()
+
+    async def send(request, host, results):
+        started = now()
+        try:
+            await request(world.api, host)
+        except Failed as error:
+            latencies.errors.append(str(error))
+        results.append(now() - started)
+
+    kinds = [*zip(REQUESTS[api], (latencies.puts, latencies.gets), strict=True)]
+    end = now() + seconds
+    async with asyncio.TaskGroup() as tasks:
+        while now() < end:
+            await asyncio.sleep(rng.expovariate(2 * rate))
+            request, results = rng.choice(kinds)
+            tasks.create_task(send(request, rng.choice(hosts or world.hosts), results))
+    return latencies
+
+
+async def start(world, priorities=()):
+    for host, priority in zip(world.hosts, priorities, strict=False):
+        host.flags["leader-priority"] = priority
+    for host in world.hosts:
+        set_sync(host, FAST_SECONDS)
+        host.turn_times = (20, 100)
+    world.site.start()
+    await world.site.until_serving()
+    return leader_of(world)
+
+
+def leader_of(world):
+    (leader,) = world.site.leaders
+    return leader
+
+
+def follower_of(world):
+    return next(host for host in world.hosts if host is not leader_of(world))
+
+
+def simulate(scenario, profile=PROFILE, seed=0):
+    with simulated_world(profile, seed, Schedule()) as (world, run):
+        world.system.max_steps = MAX_STEPS
+        return run(scenario(world))
+
+
+@pytest.mark.parametrize("api", REQUESTS)
+@pytest.mark.parametrize("role", [leader_of, follower_of])
+def test_one_slow_disk_at_most_doubles_the_latencies(role, api):
+    async def scenario(world):
+        leader = await start(world)
+        fast = await load(world, 2, api)
+        slow_host = role(world)
+        set_sync(slow_host, 0.2)
+        slow = await load(world, 6, api)
+        assert not slow.errors
+        assert p90(slow.puts) <= 2 * p90(fast.puts)
+        assert p90(slow.gets) <= 2 * p90(fast.gets)
+        assert leader_of(world) is not slow_host
+        assert leader_of(world) is leader or leader is slow_host
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("api", REQUESTS)
+def test_a_put_waits_for_two_syncs_and_a_get_for_none(api):
+    async def scenario(world):
+        await start(world)
+        fast = await load(world, 2, api, rate=100)
+        for host in world.hosts:
+            set_sync(host, 0.02)
+        slow = await load(world, 2, api, rate=100)
+        assert not slow.errors
+        assert p90(slow.gets) < p90(fast.gets) + 0.002
+        assert p90(slow.puts) <= p90(fast.puts) + 2 * 0.02
+
+    simulate(scenario, PROFILE.replace("snapshot_count=100", "snapshot_count=100000"))
+
+
+@pytest.mark.parametrize("sync_seconds", [0.2, 0.6])
+def test_leadership_stays_if_all_disks_are_slow(sync_seconds):
+    async def scenario(world):
+        leader = await start(world)
+        term = leader.replica.term
+        for host in world.hosts:
+            set_sync(host, sync_seconds)
+        await load(world, 20, rate=10)
+        assert leader.replica.term == term
+
+    simulate(scenario)
+
+
+def test_slow_disks_elect_a_leader():
+    async def scenario(world):
+        leader = await start(world)
+        for host in world.hosts:
+            set_sync(host, 0.8)
+        leader.stop()
+        await asyncio.sleep(15)
+        assert leader_of(world).replica.is_current_leader
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("api", REQUESTS)
+def test_no_request_fails_while_each_disk_hangs_in_turn(api):
+    async def scenario(world):
+        await start(world)
+        for _ in range(2):
+            for role in (leader_of, follower_of):
+                host = role(world)
+                latencies, _ = await asyncio.gather(load(world, 9, api, rate=10), hang(host, 8))
+                assert not latencies.errors
+                assert max(latencies.puts + latencies.gets) < 0.5
+                assert leader_of(world) is not host
+
+    simulate(scenario)
+
+
+def test_a_query_of_the_key_history_waits_for_a_hung_disk_but_other_clients_do_not():
+    async def scenario(world):
+        await start(world)
+        host = follower_of(world)
+
+        async def query():
+            await asyncio.sleep(1)
+            body = {"api": 2, "key": b64encode(b"/k").decode(), "whole": True}
+            return await world.api.request(host, "POST", "/vard/history", body)
+
+        latencies, _, changes = await asyncio.gather(
+            load(world, 6, "v2", rate=10, hosts=[host]), hang(host, 4), query()
+        )
+        assert not latencies.errors
+        assert max(latencies.puts + latencies.gets) < 0.5
+        assert b"revision" in changes
+
+    simulate(scenario)
+
+
+def test_a_leader_whose_disk_hangs_hands_over_to_the_last_release():
+    async def scenario(world):
+        world.hosts[0].release = CURRENT
+        for host in world.hosts[1:]:
+            host.release = last_release()
+        leader = await start(world)
+        request = MoveLeaderRequest(world.hosts[0].replica.me)
+        await world.api.call(leader, "Maintenance/MoveLeader", request)
+        await asyncio.sleep(1)
+        assert leader_of(world) is world.hosts[0]
+        others = world.hosts[1:]
+        latencies, _ = await asyncio.gather(
+            load(world, 5, "v2", rate=10, hosts=others), hang(world.hosts[0], 4)
+        )
+        assert not latencies.errors
+        assert leader_of(world) in others
+
+    simulate(scenario, f"{PROFILE},mixed_releases=1")
+
+
+def test_beyond_its_memory_limit_a_member_is_not_ready_until_its_disk_returns():
+    async def scenario(world):
+        await start(world)
+        host = follower_of(world)
+        others = [each for each in world.hosts if each is not host]
+        hanging = asyncio.create_task(hang(host, 8))
+        latencies = await load(world, 6, rate=100, hosts=others)
+        assert not latencies.errors
+        assert host.replica.commit_index < leader_of(world).replica.commit_index
+        body = await world.api.request(host, "GET", "/readyz", allow=[503])
+        assert b"the disk does not respond" in body
+        await world.api.request(host, "GET", "/livez")
+        await hanging
+        await asyncio.sleep(1)
+        await world.api.request(host, "GET", "/readyz")
+
+    simulate(scenario, f"{PROFILE},unstable_bytes=50000")
+
+
+def test_the_highest_priority_leads_unless_its_disk_is_or_was_slow():
+    async def scenario(world):
+        preferred = world.hosts[2]
+        await start(world, (1, 1, 2))
+        assert not (await load(world, 7, rate=10)).errors
+        assert leader_of(world) is preferred
+        set_sync(preferred, 0.2)
+        await load(world, 5, rate=10)
+        successor = leader_of(world)
+        term = successor.replica.term
+        assert successor is not preferred
+        for seconds in (FAST_SECONDS, 0.2, FAST_SECONDS):
+            set_sync(preferred, seconds)
+            await load(world, 8, rate=5)
+        assert successor.replica.term == term
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_two_sites_and_a_distant_slow_third_member(seed):
+    async def scenario(world):
+        *sites, third = world.hosts
+        await start(world, (1, 1, 0))
+        await asyncio.sleep(1)
+        fast = await load(world, 2, hosts=sites)
+        world.system.network.distances[third.address] = SECOND // 20
+        set_sync(third, 0.05)
+        distant = await load(world, 2, hosts=sites)
+        assert p90(distant.puts) <= 2 * p90(fast.puts)
+        for _ in sites:
+            lost = leader_of(world)
+            (survivor,) = (host for host in sites if host is not lost)
+            lost.stop()
+            await asyncio.sleep(5)
+            assert leader_of(world) is survivor
+            assert not (await load(world, 1, hosts=[survivor])).errors
+            lost.start()
+            await world.site.until_serving()
+
+    simulate(scenario, seed=seed)
