@@ -105,6 +105,14 @@ groups:
           runbook: docs/troubleshooting.md#a-slow-disk
           summary: "The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
+      - alert: VardDiskHangs
+        expr: vard_disk_stalled_seconds{job="vard-http"} > 2
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          runbook: docs/troubleshooting.md#a-slow-disk
+          summary: "The disk of {{ $labels.instance }} has not completed a write for {{ $value | humanizeDuration }}."
+
       - alert: VardSlowCheckpoints
         expr: >
           histogram_quantile(0.99,

@@ -5,9 +5,11 @@ import json
 import re
 import shutil
 import socket
+import threading
 import time
 import tomllib
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -122,6 +124,29 @@ def test_a_disk_fills(api, tmp_path, monkeypatch):
         drill.finds("space.ok")
         with drill.phase(silent=alerts):
             assert write(server, api, size=100_000)
+    drill.check_alerts()
+
+
+def test_a_disk_hangs(tmp_path):
+    append = LogTable.append
+    repaired = threading.Event()
+
+    def hanging_append(*arguments):
+        repaired.wait()
+        return append(*arguments)
+
+    with Server() as server, ThreadPoolExecutor(1) as client:
+        drill = Drill([server], tmp_path)
+        with mock.patch.object(LogTable, "append", hanging_append):
+            try:
+                client.submit(write, server, "v3")
+                drill.finds("disk.hangs")
+                drill.expect(firing=["VardDiskHangs"])
+            finally:
+                repaired.set()
+        assert write(server, "v3")
+        assert "disk.hangs" not in drill.findings()
+        drill.expect(silent=["VardDiskHangs"])
     drill.check_alerts()
 
 

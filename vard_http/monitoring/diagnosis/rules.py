@@ -77,6 +77,9 @@ therefore off by the skew between their clocks."""
 FSYNC_THRESHOLDS_SECONDS: Final = Thresholds(warn=0.010, fail=0.100)
 """etcd recommends a p99 fsync latency below 10 ms, and 100 ms is a whole heartbeat interval."""
 
+HUNG_DISK_SECONDS: Final = 2.0
+"""A write that never ends is in no histogram, so its age is judged."""
+
 SLOW_REQUESTS_SECONDS: Final = 1.0
 """Kubernetes aims to serve 99% of its requests within this time, which etcd alone must not take."""
 
@@ -487,10 +490,17 @@ def check_clocks(observation: Observation) -> Iterator[Finding]:
 
 def check_disk(observation: Observation) -> Iterator[Finding]:
     """Checks each member's recent p99 fsync latency. An idle member has none."""
+    hung = {
+        id: stalled
+        for id, sample in observation.after.samples().items()
+        if (stalled := sample.metrics.disk_stalled_seconds or 0.0) > HUNG_DISK_SECONDS
+    }
+    for id, stalled in hung.items():
+        yield make_finding("disk", "hangs", observation.after.name(id), age=format_seconds(stalled))
     latencies = sorted(
         (seconds, observation.after.name(id))
         for id in observation.after.samples()
-        if (seconds := _recent_fsync_seconds(observation, id)) is not None
+        if id not in hung and (seconds := _recent_fsync_seconds(observation, id)) is not None
     )
     if not latencies:
         return
@@ -498,7 +508,7 @@ def check_disk(observation: Observation) -> Iterator[Finding]:
         if level := FSYNC_THRESHOLDS_SECONDS.level(p99):
             yield make_finding("disk", "slow", name, level=level, latency=format_seconds(p99))
     p99, name = latencies[-1]
-    if FSYNC_THRESHOLDS_SECONDS.level(p99) is Level.OK:
+    if FSYNC_THRESHOLDS_SECONDS.level(p99) is Level.OK and not hung:
         yield make_finding("disk", "ok", latency=format_seconds(p99), name=name)
 
 
