@@ -72,6 +72,7 @@ nav:
       - Sizing: sizing.md
       - Security: security.md
       - Networking: networking.md
+      - Slow disks: slow-disks.md
       - Compatibility with etcd: compatibility.md
       - The APIs: api.md
       - HTTP servers and aiohttp: http-servers.md
