@@ -126,6 +126,7 @@ class Replica(Generic[M]):
         self.read_barrier = requests.read_barrier
         self.confirm_quorum = requests.confirm_quorum
         self.when_free = writer.when_free
+        self.is_disk_stalled = writer.is_stalled
         self.disk_stalled_seconds = writer.stalled_seconds
         self.applying_paused = self._handler.paused
         self.read_rows = disk.read_rows

@@ -16,6 +16,7 @@ from tests.simulation.members.standby import check_standby
 from tests.simulation.members.takeover import take_over
 from tests.simulation.run import play
 from tests.simulation.schedule import Schedule
+from tests.simulation.system.clock import SECOND
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 from vard_http.raft import Raft
@@ -276,20 +277,48 @@ def test_writes_through_all_members_at_once_take_nothing_of_the_reserve(limit, s
     simulate_runaway(scenario, limit, size)
 
 
-def test_a_small_write_does_not_wait_for_all_large_ones_before_it():
+@pytest.mark.parametrize("share", [0.025, 0.003])
+def test_a_small_write_does_not_wait_for_all_larger_ones_before_it(share):
     async def scenario(world):
         (host,) = world.site.hosts
         host.write_times = (20_000,)
         revisions = host.replica.mvcc.revisions
-        burst = asyncio.create_task(Runaway(world, "quota", 0.025).burst([host], 20))
+        burst = asyncio.create_task(Runaway(world, "quota", share).burst([host], int(0.5 / share)))
         await asyncio.sleep(0.1)
         before = revisions.revision
         assert await put(world, b"small", 1)
-        assert revisions.get_live(b"small").created - before <= 3
+        assert revisions.get_live(b"small").created - before <= 0.08 / share
         await burst
-        assert revisions.revision - before > 10
+        assert revisions.revision - before > 0.25 / share
 
     simulate(scenario, "size=1")
+
+
+@pytest.mark.parametrize(
+    ("flags", "size"),
+    [({}, 10_000), ({"memory_limit_bytes": 250_000}, 1), ({"quota_mode": "alarm"}, 10_000)],
+    ids=["quota", "memory", "alarm"],
+)
+def test_compactions_make_room_on_a_member_whose_disk_hangs(flags, size):
+    async def scenario(world):
+        (leader,) = world.site.leaders
+        hung = next(host for host in world.hosts if host is not leader)
+        fast = hung.write_times
+        hung.write_times = (30 * SECOND,)
+        for number in range(1, 400):
+            await asyncio.sleep(0.02)
+            await world.api.call(leader, "KV/Put", pb.PutRequest(b"hot", bytes(size)))
+            if number % 20 == 0:
+                written = await world.api.call(
+                    hung, "KV/Put", pb.PutRequest(b"lease", b"v"), pb.PutResponse
+                )
+                hung.write_times = fast
+                if "quota_mode" in flags:
+                    request = pb.CompactionRequest(written.header.revision)
+                    await world.api.call(leader, "KV/Compact", request)
+        assert hung.replica.is_writing
+
+    simulate(scenario, **flags)
 
 
 def test_a_large_write_that_is_lost_does_not_hold_up_the_next_until_its_timeout():

@@ -85,7 +85,7 @@ class ReplicaReadyHandler:
     @property
     def is_blocked(self) -> bool:
         """Returns whether the first of the `unapplied` entries has to wait for the storage."""
-        if self._pauses and not self._writer.is_stalled:
+        if self._pauses and not self._writer.is_stalled():
             return True
         return self._needs_storage() and (
             self._writer.busy or self.applied >= self._raft.state.log.durable_index

@@ -87,7 +87,6 @@ class StorageWriter:
             return 0.0
         return clocks.monotonic() - max(started_at, self._storage.synced_at)
 
-    @property
     def is_stalled(self) -> bool:
         """Returns whether the current write takes far longer than this disk usually needs."""
         usual = median([append.seconds for append in self._metrics.last_appends.copy()] or [0.0])

@@ -51,6 +51,7 @@ class Compactor:
         self._applier = applier
         self._loop = asyncio.get_running_loop()
         self._scheduled = False
+        self._is_subtracting = False
         self._closed = False
         self._next_warning_at = 0.0
         self._next_row = 0
@@ -76,6 +77,8 @@ class Compactor:
             log.warning("the disk is nearly full: dropping deleted keys from the history early")
         history.deleted_bytes_that_fit = max(0, kept + spare) if spare < 0 else None
         self.wake()
+        if self._replica.is_writing and not self._is_subtracting:
+            self._subtract()
 
     def when_done(self, done: Callable[[], None]) -> None:
         """Calls `done` once the rows freed by all compactions so far have been swept."""
@@ -84,6 +87,13 @@ class Compactor:
 
     def close(self) -> None:
         self._closed = True
+
+    def _subtract(self) -> None:
+        """The sweep waits for the disk. The quota must not, or a hung disk would stop writes."""
+        revisions = self._applier.store.revisions
+        self._is_subtracting = not self._closed and revisions.release_compacted(SWEEP_SLICE_ROWS)
+        if self._is_subtracting:
+            self._loop.call_later(REST_SECONDS, self._subtract)
 
     def _work(self) -> None:
         """Starts a slice. Its search of the disk, if one is due, runs in the reader thread."""

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 from vard_http.pb.messages import AlarmAction, AlarmRequest, AlarmType
 from vard_http.pb.protobuf import Message, encode
-from vard_http.replica import ReplicaError, ServerReplica, await_callback
+from vard_http.replica import ReplicaError, ServerReplica
 from vard_http.replica.callbacks import run_callback
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc._bulk_writes import BulkWrite, Fit
@@ -253,16 +253,9 @@ class SpaceQuota:
             await replica.read_barrier()
         except ReplicaError as error:
             return error.with_traceback(None)
-
-        # The next write may begin before a task resumes, so a slice runs in the callback itself.
-        def subtract_slice(done: Callable[[None], None], _: None) -> None:
-            if not replica.is_writing:
-                replica.mvcc.revisions.release_compacted(SWEEP_SLICE_ROWS)
-            done(None)
-
         # The compactor would subtract these rows too, but it may be busy deleting others.
-        while replica.mvcc.revisions.size_includes_compacted:
-            await await_callback(lambda done: replica.when_free(partial(subtract_slice, done)))
+        while replica.mvcc.revisions.release_compacted(SWEEP_SLICE_ROWS):  # noqa: ASYNC110
+            await asyncio.sleep(0)
         return None
 
     def disarm_if_possible(self) -> None:

@@ -50,6 +50,11 @@ class Forecast(NamedTuple):
     seconds_left: float
 
 
+def is_sweep_blocked(replica: ServerReplica) -> bool:
+    """The sweep runs between the jobs of the storage thread, so a hung disk blocks it too."""
+    return replica.v3.is_sweep_blocked or replica.is_disk_stalled()
+
+
 class ResourceMonitor:
     """Is the one source of what the policy, the log and the metrics know about a resource."""
 
@@ -102,7 +107,7 @@ class ResourceMonitor:
     def _update_deferred(self) -> None:
         """It only falls while the sweep runs, so that writes which outrun the sweep still wait."""
         unswept = self.usage().unswept
-        if self._replica.v3.is_sweep_blocked or unswept < self._deferred:
+        if is_sweep_blocked(self._replica) or unswept < self._deferred:
             self._deferred = unswept
 
     def tick(self) -> None:

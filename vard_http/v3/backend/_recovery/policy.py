@@ -57,6 +57,7 @@ _IN_FLIGHT_FACTOR: Final = 4
 """Near a limit, a member leaves this many times its own writes in flight for the others'."""
 
 _SMALL_WRITE_FRACTION: Final = 1 / 256
+_OVERTAKING_FRACTION: Final = 1 / 16
 
 # What the key index takes for a key besides its name, for an old revision, and for a lease.
 KEY_MEMORY_BYTES: Final = 250
@@ -258,6 +259,11 @@ def _needed(usage: Usage, added: int) -> float:
 def is_small(usage: Usage, added: int) -> bool:
     """Such a write fits into what a large one leaves, so it need not queue behind that."""
     return added <= usage.room * _SMALL_WRITE_FRACTION
+
+
+def may_overtake(usage: Usage, added: int) -> bool:
+    """A few writes that fill the window would keep a lease's renewal waiting for many rounds."""
+    return is_small(usage, added) and added <= usage.window * _OVERTAKING_FRACTION
 
 
 def excess(usage: Usage, waiting: int, *, is_leader: bool) -> float:

@@ -23,7 +23,7 @@ from vard_http.statemachine.mvcc.log.commands import Outcome
 from vard_http.util._memory_limit import index_capacity
 from vard_http.util.logger import Logger
 from vard_http.v3.backend._recovery import measuring, policy
-from vard_http.v3.backend._recovery.monitor import ResourceMonitor
+from vard_http.v3.backend._recovery.monitor import ResourceMonitor, is_sweep_blocked
 from vard_http.v3.backend._recovery.policy import Demand, Resource, Usage, Verdict
 from vard_http.v3.backend.proposals import Proposer, ResponseCallback
 from vard_http.v3.backend.quota import IN_FLIGHT_DIVISOR, DecisionCallback, SpaceQuota
@@ -77,8 +77,9 @@ class RecoveringQuota(SpaceQuota):
         self._settled = self._proposed
         """The totals up to the last write that was applied. The rest is in flight.
 
-        The proposals of earlier cycles are then applied too, or lost. A timeout settles nothing:
-        the others may have applied that write while this member lags.
+        The proposals of earlier cycles are then applied too, or lost. Those of its own cycle may
+        still follow, which admits one further window once. A timeout settles nothing: the others
+        may have applied that write while this member lags.
         """
         self._allowance = 0
         self._caught_up_at = -math.inf
@@ -187,7 +188,7 @@ class RecoveringQuota(SpaceQuota):
         """Returns the queue that it has joined."""
         _, memory = measuring.max_added(write.request, self._max_value_bytes)
         sizes = zip(self.monitors, (self._current_growth(write.request), memory), strict=False)
-        is_small = all(policy.is_small(monitor.usage(), size) for monitor, size in sizes)
+        is_small = all(policy.may_overtake(monitor.usage(), size) for monitor, size in sizes)
         queue = self._small if is_small else self._large
         queue.append(write)
         return queue
@@ -268,7 +269,7 @@ class RecoveringQuota(SpaceQuota):
         decide = partial(
             policy.decide,
             can_compact=self._may_compact and revisions.obsolete.has_readable(revisions.revision),
-            can_sweep=not replica.v3.is_sweep_blocked,
+            can_sweep=not is_sweep_blocked(replica),
             is_recent=age < max(_RECENT_SECONDS, replica.settings.election_timeout),
         )
         in_flight = self._in_flight()
