@@ -6,6 +6,7 @@ cluster has never had fails the run.
 
 import asyncio
 from contextlib import contextmanager
+from pathlib import Path
 
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
@@ -28,6 +29,13 @@ def _read_backup(world, data):
     return read_backup(path)
 
 
+def image_of(host):
+    image = read_image(host.directory)
+    if Path("vard.db") not in image:
+        raise Failed("the files have been deleted under the member")
+    return image
+
+
 def _from_image(world, image, command):
     directory = new_path(world).parent
     path = new_path(world)
@@ -41,11 +49,11 @@ async def online_backup(world, host, rng):
 
 
 async def offline_backup(world, host, rng):
-    return _from_image(world, read_image(host.directory), "backup")
+    return _from_image(world, image_of(host), "backup")
 
 
 async def salvage(world, host, rng):
-    return _from_image(world, read_image(host.directory), "salvage")
+    return _from_image(world, image_of(host), "salvage")
 
 
 async def etcd_snapshot(world, host, rng):
@@ -82,7 +90,7 @@ async def damaged_backup(world, host, rng):
 
 async def damaged_directory(world, host, rng):
     """If it can be read, it has a state that the member has had, possibly an earlier one."""
-    image = read_image(host.directory)
+    image = image_of(host)
     name = rng.choice(sorted(each for each in image if each.name in ("vard.db", "vard.db-wal")))
     image[name] = flip_a_bit(image[name], rng)
     with _may_notice_damage(world):

@@ -6,8 +6,9 @@ from pathlib import Path
 
 from tests.simulation.members.clients.driver import rarely
 from tests.simulation.members.commands import new_path, save
+from tests.simulation.members.copies import image_of
 from tests.simulation.members.drills import check_content, require_all
-from tests.simulation.system.disk import flip_a_bit, read_image, write_image
+from tests.simulation.system.disk import flip_a_bit, write_image
 from vard_http.backup.archive import read_backup
 from vard_http.backup.errors import TransferError
 from vard_http.backup.salvage import salvage_member
@@ -20,7 +21,7 @@ _PAGE_BYTES = 4096
 @rarely
 async def salvage_drill(world, host, rng):
     """Without consent to gaps, or without a note of one, it has a state that the member has had."""
-    image = _checkpointed(world, read_image(host.directory))
+    image = _checkpointed(world, image_of(host))
     intact = check_content(world, _salvage(world, image, allow_gaps=False))
     for _ in range(3):
         damaged = {_DATABASE: _damage(image[_DATABASE], rng)}
