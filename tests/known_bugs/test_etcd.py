@@ -196,12 +196,11 @@ async def test_etcd_a_leader_with_a_stuck_disk_keeps_leading(
     await propose(stuck_leader)
     await propose(stuck_leader)
     disk.go.clear()
-    lost = propose(stuck_leader, put(b"stuck"))
+    assert isinstance(await propose(stuck_leader, put(b"stuck")), Event)
     await until(lambda: any(node.is_leader for node in others))
     assert isinstance(await propose(others[0], put(b"on")), Event)
-    assert not lost.done()
-    disk.go.set()
     await until(lambda: not stuck_leader.is_leader)
+    disk.go.set()
     await until(lambda: len({digest(node.store) for node in trio}) == 1)
 
 

@@ -209,7 +209,7 @@ def replicate(source: Raft, follower: Raft, me: int) -> tuple[int, int]:
                 largest = max(largest, sum(len(entry.data) for entry in message.entries))
             follower.step(source.state.me, message)
         for ready in drain_ready(follower):
-            for to, reply in ready.messages:
+            for to, reply in ready.appends + ready.messages:
                 if to == source.state.me:
                     source.step(me, reply)
 
