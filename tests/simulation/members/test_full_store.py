@@ -462,9 +462,12 @@ def test_a_standby_that_has_outgrown_its_memory_limit_stops_nobody_after_a_takeo
 
 def test_the_flag_that_the_alarm_names_ends_the_outage():
     async def scenario(world):
+        for host in world.hosts:
+            host.write_times = (20_000,)
         while await put(world, b"hot", 100_000):
             pass
-        await asyncio.sleep(1)
+        listed = await world.site.call("Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse)
+        assert listed.alarms
         assert not await put(world, b"small", 1)
         assert any("--quota-mode=recover" in line for line in world.system.lines)
         await restart(world, **{"quota-mode": "recover"})

@@ -81,6 +81,8 @@ class SpaceQuota:
         self._admitted: Message | None = None
         """`has_space` accepts this request while its callback runs, although others wait."""
         self._alarm_in_flight = False
+        self._rejected_before_alarm: list[DecisionCallback] = []
+        """These wait for the alarm's entry, so that a client which is rejected finds the alarm."""
         self._last_size = replica.mvcc.size
         self._has_grown = False
         """True from when the store grows beyond the quota until that has been checked."""
@@ -207,6 +209,10 @@ class SpaceQuota:
     def _conclude(
         self, request: Message, done: DecisionCallback, rejection: StatusError | None
     ) -> None:
+        is_raising = self._alarm_in_flight and not self._replica.mvcc.alarms.has(AlarmType.NOSPACE)
+        if rejection is not None and rejection.status == errors.NO_SPACE and is_raising:
+            self._rejected_before_alarm.append(done)
+            return
         self._admitted = request
         run_callback(done, rejection)
         self._admitted = None
@@ -296,6 +302,8 @@ class SpaceQuota:
 
         def done(_: object) -> None:
             self._alarm_in_flight = False
+            while self._rejected_before_alarm:
+                run_callback(self._rejected_before_alarm.pop(0), errors.NO_SPACE.error())
 
         request = AlarmRequest(action=action, memberID=member, alarm=AlarmType.NOSPACE)
         with contextlib.suppress(StatusError):  # An older member may not support alarms.
