@@ -17,6 +17,8 @@ SLICED_CHANGES = (
     "members:size=1,budget_percent=100,slice_ms=4,request_ms=20,action_ms=300,"
     "add_absent_learners,bulk_writes"
 )
+REJOINS = "members:size=3,auto_rejoin=1,action_ms=500,request_ms=100,wipe_disk,v3_keys"
+UPGRADES = "members:size=3,mixed_releases=1,action_ms=500,request_ms=100,v3_keys"
 
 
 @pytest.mark.smoke
@@ -31,6 +33,7 @@ def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
     runs = [play(NAME, seed, STEPS) for seed in range(rare_states.BATCH_SEEDS)]
     # Few seeds choose all that puts a change of the members behind a sliced entry.
     runs += [play(SLICED_CHANGES, seed, SHORT_STEPS) for seed in range(3)]
+    runs += [play(profile, 0, STEPS) for profile in (REJOINS, UPGRADES)]
     runs.append(play(ALL_FAULTS, 0, STEPS))  # Most seeds have few kinds.
     assert sum(run.acknowledged for run in runs) > 4 * len(runs)
     assert rare_states.unreached(runs) == []

@@ -311,7 +311,11 @@ MEMBER = (
     ),
     caught(
         member.snapshot_later_than_its_index,
-        members(f"{_SNAPSHOTS},slow_disk,kill,v2_keys", "state_machine_safety"),
+        members(
+            f"{_SNAPSHOTS},slow_disk,kill,v2_keys",
+            "state_machine_safety",
+            "writes_apply_at_most_once",
+        ),
     ),
     caught(
         member.skip_v2_watchers_after_a_snapshot,
