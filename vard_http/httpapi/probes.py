@@ -23,8 +23,6 @@ Check = Callable[[ServerReplica], Awaitable[str | None]]
 
 _STARTING: Final = "the member is loading its data, waiting for a quorum or catching up"
 
-_DISK_HANGS: Final = "the disk does not respond, and the member has no memory for further entries"
-
 _SMALLEST_KEY: Final = b"\0"
 """As in etcd, the read checks look up this key. It does not have to exist."""
 
@@ -39,11 +37,8 @@ async def _linearizable_read(replica: ServerReplica) -> str | None:
     if replica.leader == NOBODY:
         # The read would wait for the request timeout, which is longer than most probers do.
         return NO_LEADER.text
-    if (
-        replica.is_disk_behind
-        and replica.disk_stalled_seconds() > replica.settings.election_timeout
-    ):
-        return _DISK_HANGS
+    if reason := replica.disk_failure:
+        return reason
     try:
         await replica.read_barrier()
     except ReplicaError as error:

@@ -104,7 +104,7 @@ def _reply_after_write(state: State, leader: int, index: int, read_round: int) -
         if type(last) is AppendEntriesReply and last.success and last.term == term:
             state.messages.pop()
             index = max(index, last.index)
-    state.send(leader, AppendEntriesReply(term, True, index, 0, 0, read_round))
+    state.send(leader, AppendEntriesReply(term, True, index, 0, 0, read_round, 0, state.status))
 
 
 def handle_append_entries_reply(state: State, follower: int, m: AppendEntriesReply) -> None:

@@ -4,7 +4,7 @@
 | --- | --- | --- |
 | hang | has completed no write for an election timeout | has stored what the leader has not |
 | slow disk | has needed 100 ms for each recent write | writes five times as fast |
-| priority | has led for 5 s, or has the priority 0 | has a higher priority, and is not slow |
+| priority | has led for 5 s, or was elected with 0 | has a higher priority, and is not slow |
 
 Every cause compares two members, so leadership stays where it is if all disks are slow. No two
 causes can undo each other: a member that is too slow to keep the leadership is too slow to get it.
@@ -43,6 +43,8 @@ class Leader(NamedTuple):
     """The job in progress has not completed a write for this long."""
     sustained_write_seconds: float
     """See `sustained`."""
+    was_transferred: bool = False
+    """The previous leader has chosen it, perhaps in order to stop or to be removed."""
 
 
 class Candidate(NamedTuple):
@@ -112,7 +114,8 @@ def _is_far_faster(leader: Leader, candidate: Candidate) -> bool:
 def _is_preferred(leader: Leader, candidate: Candidate) -> bool:
     if candidate.priority <= leader.priority or not candidate.is_caught_up:
         return False
-    if leader.priority and min(leader.led_seconds, candidate.connected_seconds) < SETTLE_SECONDS:
+    is_settled = min(leader.led_seconds, candidate.connected_seconds) >= SETTLE_SECONDS
+    if not is_settled and (leader.priority or leader.was_transferred):
         return False
     limit = max(SLOW_WRITE_SECONDS, FIT_FACTOR * leader.sustained_write_seconds)
     return (candidate.write_seconds or 0.0) < limit

@@ -36,6 +36,8 @@ class Leadership:
         """This member learned of the latest leader at this monotonic() time."""
         self.elected_at_ns = clock.time_ns()
         """The same moment in nanoseconds since 1970."""
+        self.cannot_commit = False
+        """It leads, and an entry has waited a request timeout for a quorum of disks."""
         self._me = raft.state.me
         self._clock = clock
         self._raft = raft
@@ -65,9 +67,12 @@ class Leadership:
         leader = raft.state.leader_id
         if not raft.accepts_proposals:
             return False
-        return (
-            not raft.state.is_backlogged if leader == self._me else self._transport.can_send(leader)
-        )
+        return not self.is_log_full if leader == self._me else self._transport.can_send(leader)
+
+    @property
+    def is_log_full(self) -> bool:
+        """Returns whether a leader should append nothing more until the disks have caught up."""
+        return self.cannot_commit or self._raft.state.is_backlogged
 
     @property
     def was_transferred(self) -> bool:

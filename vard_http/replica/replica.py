@@ -267,9 +267,19 @@ class Replica(Generic[M]):
         return self.storage.worker.is_busy_in_other_thread
 
     @property
-    def is_disk_behind(self) -> bool:
-        """Returns whether so much waits for this member's disk that it takes no more entries."""
-        return self.raft.state.is_backlogged
+    def disk_failure(self) -> str | None:
+        """Returns why the probes fail although reads may succeed.
+
+        A member whose disk hangs counts toward no quorum, so a rolling restart must not go on.
+        """
+        settings = self.settings
+        is_behind = self.raft.state.is_backlogged
+        limit = settings.election_timeout if is_behind else settings.request_timeout
+        if self.disk_stalled_seconds() > limit:
+            return "the disk does not respond"
+        if self.leadership.cannot_commit:
+            return "the disks of a quorum do not respond"
+        return None
 
     def after_slice(self, callback: Callable[[None], None]) -> None:
         """Calls `callback` once a long command has had the chance to continue."""

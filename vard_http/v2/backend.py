@@ -194,7 +194,7 @@ class MemberBackend:
                 return FILES_GONE
             if replica.leader == NOBODY:
                 return "RAFT NO LEADER"
-            if reason := await read_failure(replica.read_barrier):
+            if reason := replica.disk_failure or await read_failure(replica.read_barrier):
                 return reason
         self.store.get(b"/", now=0)
         return ""

@@ -240,6 +240,63 @@ def test_beyond_its_memory_limit_a_member_is_not_ready_until_its_disk_returns():
     simulate(scenario, f"{PROFILE},unstable_bytes=50000")
 
 
+@pytest.mark.parametrize("hung", [1, 2, 3])
+def test_the_probes_show_hung_disks_and_a_leader_that_cannot_commit(hung):
+    async def scenario(world):
+        leader = await start(world)
+        hosts = sorted(world.hosts, key=lambda host: host is leader)
+        hanging = asyncio.gather(*(hang(host, 14) for host in hosts[:hung]))
+        await asyncio.gather(load(world, 1, rate=20), asyncio.sleep(9))
+        for host in hosts:
+            is_well = hung == 1 and host is not hosts[0]
+            for path in ("/readyz", "/health"):
+                body = await world.api.request(host, "GET", path, allow=[503])
+                assert (b"disk" not in body) == is_well, (host.name, body)
+            await world.api.request(host, "GET", "/livez")
+        last_index = leader.replica.log_end[0]
+        writing = asyncio.create_task(load(world, 1, rate=20, hosts=[leader]))
+        await asyncio.sleep(2)
+        assert (leader.replica.log_end[0] > last_index) == (hung == 1)
+        await hanging
+        assert not (await writing).errors
+        await asyncio.sleep(1)
+        for host in hosts:
+            await world.api.request(host, "GET", "/readyz")
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("priorities", [(0, 0, 0), (0, 1, 2)])
+def test_a_transfer_by_hand_lasts_long_enough_to_remove_the_old_leader(priorities):
+    async def scenario(world):
+        await start(world, priorities)
+        await asyncio.sleep(7)
+        for _ in range(1 if any(priorities) else 4):
+            leader, successor = leader_of(world), follower_of(world)
+            term = leader.replica.term
+            request = MoveLeaderRequest(successor.replica.me)
+            await asyncio.gather(
+                load(world, 3, rate=100), world.api.call(leader, "Maintenance/MoveLeader", request)
+            )
+            assert (leader_of(world), successor.replica.term) == (successor, term + 1)
+
+    simulate(scenario)
+
+
+def test_a_preferred_member_leads_only_once_it_has_applied_its_log():
+    async def scenario(world):
+        other, _, preferred = world.hosts
+        leader = await start(world, (1, 1, 2))
+        await world.api.call(leader, "Maintenance/MoveLeader", MoveLeaderRequest(other.replica.me))
+        with preferred.replica.applying_paused():
+            assert not (await load(world, 8, rate=10, hosts=[other])).errors
+            assert leader_of(world) is other
+        await asyncio.sleep(1)
+        assert leader_of(world) is preferred
+
+    simulate(scenario)
+
+
 def test_the_highest_priority_leads_unless_its_disk_is_or_was_slow():
     async def scenario(world):
         preferred = world.hosts[2]

@@ -226,3 +226,12 @@ def test_a_default_transfer_avoids_a_voter_with_the_priority_0():
     drain_ready(raft)
     raft.step(3, AppendEntriesReply(1, True, 2, status=FollowerStatus(0, 1)))
     assert raft.transfer_leadership() == 2
+
+
+def test_the_first_acknowledgement_has_the_status():
+    """The leader would else take its sender for an earlier release, with the default priority."""
+    raft = server(2, THREE)
+    raft.set_status(FollowerStatus(0, 1))
+    raft.step(1, AppendEntries(1, 0, 0, tuple(entries(1)), 0))
+    ((_, reply),) = begin_write(raft).messages
+    assert reply.status == FollowerStatus(0, 1)

@@ -70,7 +70,7 @@ class Admission:
             log.warning("dropped an invalid proposal from a peer", peer=f"{source:x}")
         message = Propose(tuple(proposals))
         raft = self._raft
-        if raft.accepts_proposals and not (raft.state.is_leader and raft.state.is_backlogged):
+        if raft.accepts_proposals and not (raft.state.is_leader and self._leadership.is_log_full):
             self._step(source, message)
         else:
             self.forwarded.append((now, message))

@@ -1,7 +1,7 @@
 """Measures this member's disk for `_leader_choice`, and starts the transfers that it chooses."""
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from statistics import median
 from typing import Final
 
@@ -40,7 +40,9 @@ PROBATION_SECONDS: Final = 300.0
 class LeaderPlacement:
     """The Raft loop calls `check` whenever `next_check` has passed."""
 
-    def __init__(self, context: ReplicaContext, writer: StorageWriter) -> None:
+    def __init__(
+        self, context: ReplicaContext, writer: StorageWriter, applied: Callable[[], int]
+    ) -> None:
         self.next_check = 0.0
         self._raft = context.raft
         self._settings = context.settings
@@ -48,6 +50,8 @@ class LeaderPlacement:
         self._leadership = context.leadership
         self._appends = context.metrics.last_appends
         self._writer = writer
+        self._applied = applied
+        self._committed_at = 0.0
         self._commit_indexes: deque[int] = deque(maxlen=_CATCH_UP_CHECKS)
         self._attempted_at = 0.0
         self._attempted_term = 0
@@ -58,7 +62,7 @@ class LeaderPlacement:
         """Updates the status that a follower reports, and lets a leader decide whether to stay."""
         self.next_check = now + CHECK_INTERVAL_SECONDS
         state = self._raft.state
-        self._commit_indexes.append(state.commit_index)
+        self._watch_commits(now)
         self._report_hang()
         self._raft.set_status(self._status(now))
         if state.is_leader and state.transferee == NOBODY:
@@ -68,6 +72,16 @@ class LeaderPlacement:
             )
             if transfer is not None and self._may_attempt(transfer.cause, now):
                 self._start(transfer, now)
+
+    def _watch_commits(self, now: float) -> None:
+        """Members whose disks hang still respond, so the leader never misses its quorum."""
+        state = self._raft.state
+        indexes = self._commit_indexes
+        is_waiting = state.is_leader and state.commit_index < state.log.last_index
+        if not (is_waiting and indexes and indexes[-1] == state.commit_index):
+            self._committed_at = now
+        indexes.append(state.commit_index)
+        self._leadership.cannot_commit = now - self._committed_at > self._settings.request_timeout
 
     def _report_hang(self) -> None:
         """The member goes on serving, so nothing else in its log would show the cause."""
@@ -85,6 +99,8 @@ class LeaderPlacement:
         priority = self._settings.leader_priority
         if now < self._probation_until:
             priority = min(priority, DEFAULT_LEADER_PRIORITY)
+        if self._applied() < self._commit_indexes[0]:
+            priority = 0  # As the leader, it could renew no lease until it has applied its log.
         return FollowerStatus(priority, int(seconds * 1000))
 
     def _leader(self, now: float) -> Leader:
@@ -95,6 +111,7 @@ class LeaderPlacement:
             led_seconds=now - self._leadership.elected_at,
             stalled_seconds=self._writer.stalled_seconds(),
             sustained_write_seconds=sustained(waits, RECENT_APPENDS),
+            was_transferred=self._leadership.was_transferred,
         )
 
     def _candidates(self, now: float) -> Iterator[Candidate]:

@@ -74,7 +74,7 @@ class RaftLoop:
         self._full_disk = FullDiskHandler(context, disk, requests, membership.admission, handler)
         self._snapshotter = disk.snapshotter
         self._periodic = PeriodicWork(context, disk, requests.proposals)
-        self._placement = LeaderPlacement(context, disk.writer)
+        self._placement = LeaderPlacement(context, disk.writer, lambda: handler.applied)
         self._requests = requests
         self._transport = context.transport
         self._traffic = context.traffic
