@@ -43,7 +43,7 @@ class Watcher(Client):
 
     async def run(self, stop: asyncio.Event) -> None:
         """Watches until `stop` is set."""
-        watching = asyncio.ensure_future(self._watch())
+        watching = asyncio.ensure_future(self._watch(stop))
         stopped = asyncio.ensure_future(stop.wait())
         await asyncio.wait({watching, stopped}, return_when=asyncio.FIRST_COMPLETED)
         stopped.cancel()
@@ -52,8 +52,9 @@ class Watcher(Client):
             await watching
         self.connection.close()
 
-    async def _watch(self) -> None:
-        while True:
+    async def _watch(self, stop: asyncio.Event) -> None:
+        """Python 3.11's `wait_for` loses a cancellation that coincides with its result."""
+        while not stop.is_set():
             await self.work()
 
     async def work(self) -> None:
