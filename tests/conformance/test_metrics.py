@@ -55,6 +55,7 @@ ONLY_OURS = {
     "vard_snapshot_sent_bytes",
     "vard_database_size_bytes",
     "vard_disk_free_bytes",
+    "vard_disk_stalled_seconds",
     "vard_event_loop_longest_stall_seconds",
     "vard_client_share_reached",
     "vard_held_back_requests",
