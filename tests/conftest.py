@@ -6,6 +6,7 @@ Two markers, both assigned here by folder, make four groups that run one after a
 - `slow` tests are left out of `make test`. A test that is marked `smoke` is never slow.
 """
 
+import ctypes
 import gc
 import os
 import signal
@@ -16,6 +17,9 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.harness.thread_switches import apply_switch_interval
+
+_LIBC = ctypes.CDLL(None)
+_PR_SET_CHILD_SUBREAPER = 36
 
 pytest_plugins = ["tests.harness.skips"]
 
@@ -75,3 +79,14 @@ def pytest_collection_modifyitems(items):
             item.add_marker("e2e")
         if folder not in FAST_FOLDERS and item.get_closest_marker("smoke") is None:
             item.add_marker("slow")
+
+
+@pytest.fixture(autouse=True)
+def _no_lasting_subreaper():
+    """`vardctl lock` makes its process adopt orphans, and some tests run it in a worker.
+
+    Later tests' orphans would stay there as zombies, and Patroni waits forever for one to exit.
+    """
+    yield
+    if sys.platform == "linux":
+        _LIBC.prctl(_PR_SET_CHILD_SUBREAPER, 0)
