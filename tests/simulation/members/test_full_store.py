@@ -344,11 +344,31 @@ def test_new_keys_wait_for_a_sweep_that_lags():
             await asyncio.sleep(2)
             refill = asyncio.create_task(fill(world, b"/b/%d", 1, clients=10))
             await asyncio.sleep(3)
-            assert 0.1 < await level(world, "memory") < 0.5
+            assert 0.1 < await level(world, "memory") < 0.6
         await refill
         assert await level(world, "memory") > 0.84
 
     simulate(scenario, "size=1", memory_limit_bytes=500_000)
+
+
+def test_a_small_write_outlasts_a_sweep_that_other_members_writes_outrun():
+    async def scenario(world):
+        (leader,) = world.site.leaders
+        slow = next(host for host in world.hosts if host is not leader)
+        real_take = ObsoleteRows.take_droppable
+
+        def take_droppable(rows, *arguments):
+            is_slow = rows is slow.replica.mvcc.revisions.obsolete
+            return ([], False) if is_slow else real_take(rows, *arguments)
+
+        with mock.patch.object(ObsoleteRows, "take_droppable", take_droppable):
+            for _ in range(800):
+                await asyncio.sleep(0.01)
+                await world.api.call(leader, "KV/Put", pb.PutRequest(b"hot", b"v"))
+            await world.api.call(slow, "KV/Put", pb.PutRequest(b"lease", b"v"))
+            await world.api.call(slow, "Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600))
+
+    simulate(scenario, memory_limit_bytes=500_000)
 
 
 def test_a_snapshot_that_pauses_the_sweep_stops_no_other_prefix():

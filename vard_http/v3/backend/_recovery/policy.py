@@ -70,6 +70,9 @@ _DELETION_FACTOR: Final = 3
 _FEW_KEYS_BYTES: Final = 4 * KEY_MEMORY_BYTES
 _BACKLOG_MARGIN: Final = 0.05
 
+_MAX_SWEEP_WAIT_SECONDS: Final = 1.0
+"""A write of a few keys waits no longer. The others' writes can outrun a slow member for good."""
+
 _TOLERATED_BACKLOG_LEVEL: Final = 0.02
 """The small compactions of a nearly full store must not make its updates wait."""
 
@@ -200,8 +203,11 @@ def decide(
     can_compact: bool,
     can_sweep: bool = True,
     is_recent: bool = True,
+    waited_seconds: float = 0.0,
 ) -> Verdict:
     """`in_flight` is what this member's proposed writes may add to `usage`."""
+    if waited_seconds >= _MAX_SWEEP_WAIT_SECONDS and demand.added <= _FEW_KEYS_BYTES:
+        can_sweep = False
     if demand.growth >= _FILLING_GROWTH * usage.capacity:
         # The next sample would name its prefix, but only after it has taken the reserve.
         demand = demand._replace(max_level=FILLING_LEVEL)

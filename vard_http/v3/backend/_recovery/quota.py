@@ -265,12 +265,14 @@ class RecoveringQuota(SpaceQuota):
     def _judge(self, write: _Write) -> Verdict:
         replica = self._replica
         revisions = replica.mvcc.revisions
-        age = replica.clock.monotonic() - self._caught_up_at
+        now = replica.clock.monotonic()
+        age = now - self._caught_up_at
         decide = partial(
             policy.decide,
             can_compact=self._may_compact and revisions.obsolete.has_readable(revisions.revision),
             can_sweep=not is_sweep_blocked(replica),
             is_recent=age < max(_RECENT_SECONDS, replica.settings.election_timeout),
+            waited_seconds=replica.settings.request_timeout - (write.deadline - now),
         )
         in_flight = self._in_flight()
         is_disk_short = any(in_flight) and self._max_growth(write.request) > self._disk_allowance()
