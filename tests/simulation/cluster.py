@@ -41,6 +41,9 @@ SETTINGS = Settings(heartbeat_interval=100, election_timeout=400)
 TRACE_LENGTH = 60
 MAX_DOWNTIME_MS = 1500
 
+MAX_HEALTHY_WRITE_MS = 30
+"""Slower writes are a fault: with the smallest buffers, a follower catches up one entry a write."""
+
 
 class Cluster:
     """Simulates a cluster of Raft cores.
@@ -61,6 +64,7 @@ class Cluster:
             maxlen=None if full_trace else TRACE_LENGTH
         )
         self._writes = 0
+        self._max_write_time = max(self.profile.write_times)
         self._rng = self._stream("cluster")
         self.settings = self._random_settings()
         self.disks: dict[int, Disk] = {}
@@ -148,6 +152,7 @@ class Cluster:
 
     def stop_faults(self) -> None:
         """Repairs all faults, then runs until the messages in flight have arrived."""
+        self._max_write_time = MAX_HEALTHY_WRITE_MS
         self._note(0, "faults end", "")
         self.network.heal()
         self.network.conditions = RELIABLE
@@ -193,7 +198,8 @@ class Cluster:
     def write_time(self, server: Server) -> int:
         self._writes += 1
         times = self.profile.write_times
-        return times[bits(self._seed, server.node, self._writes) % len(times)]
+        time = times[bits(self._seed, server.node, self._writes) % len(times)]
+        return min(time, self._max_write_time)
 
     def before_persist(self, server: Server, ready: Ready) -> None:
         assert server.raft is not None
