@@ -281,6 +281,10 @@ class Replica(Generic[M]):
             return "the disks of a quorum do not respond"
         return None
 
+    async def write_pending_slice(self) -> None:
+        """Writes some of what has been applied but not stored. Raises StorageError."""
+        await self.run_storage_job(self.storage.write_slice)
+
     def after_slice(self, callback: Callable[[None], None]) -> None:
         """Calls `callback` once a long command has had the chance to continue."""
         if self._handler.is_blocked:

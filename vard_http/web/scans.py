@@ -90,7 +90,7 @@ async def flush_history(replica: ServerReplica) -> None:
     # Entries are applied during writes, so under load there would always be more.
     with replica.applying_paused(), suppress(StorageFull):
         while replica.key_history.has_pending and not replica.are_files_gone:
-            await replica.run_storage_job(replica.storage.write_slice)
+            await replica.write_pending_slice()
 
 
 async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) -> T:
