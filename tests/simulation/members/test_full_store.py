@@ -158,6 +158,24 @@ def test_only_the_prefix_that_has_grown_is_stopped_until_it_is_deleted(clients):
     simulate(scenario)
 
 
+def test_a_small_write_does_not_queue_behind_a_prefix_that_is_held_at_its_level():
+    async def scenario(world):
+        (host,) = world.site.hosts
+        assert await put(world, b"/other/lease", 1)
+        await fill(world, b"/run/%04d", 3000, clients=4)
+        host.write_times = (50_000,)
+        request = pb.DeleteRangeRequest(b"/run/0000", b"/run/0003")
+        await world.site.call("KV/DeleteRange", request)
+        creates = asyncio.gather(*(put(world, b"/run/new%d" % each, 200) for each in range(60)))
+        await asyncio.sleep(0.01)
+        before = host.replica.mvcc.revisions.revision
+        assert await put(world, b"/other/lease", 1)
+        waited_for = host.replica.mvcc.revisions.revision - before
+        assert waited_for < 0.7 * sum(await creates)
+
+    simulate(scenario, "size=1")
+
+
 def test_a_large_update_is_not_starved_by_small_ones():
     async def scenario(world):
         async def update():

@@ -189,9 +189,15 @@ class RecoveringQuota(SpaceQuota):
         _, memory = measuring.max_added(write.request, self._max_value_bytes)
         sizes = zip(self.monitors, (self._current_growth(write.request), memory), strict=False)
         is_small = all(policy.may_overtake(monitor.usage(), size) for monitor, size in sizes)
-        queue = self._small if is_small else self._large
+        queue = self._small if is_small and not self._is_filling(write) else self._large
         queue.append(write)
         return queue
+
+    def _is_filling(self, write: _Write) -> bool:
+        """Close to their level, such writes go one at a time, and would hold up all small ones."""
+        return any(monitor.filling for monitor in self.monitors) and any(
+            demand.max_level < policy.FULL_LEVEL for _, _, demand in self._demands(write)
+        )
 
     def _decide_soon(self) -> None:
         """The writes of a batch end together, and need only one decision."""
