@@ -159,7 +159,7 @@ DAMAGED_VIEWS: list[Damage] = [
         ghost(2, victories=((3, frozenset({2, 3, 4}), GHOSTS[1].victories[0][2]),)),
     ),
     ("SpokenIsDurable", server(3, durable=Durable(3, 2, 2))),
-    ("SpokenIsDurable", packet(4, 2, AppendEntriesReply(4, False, 0))),
+    ("SpokenIsDurable", packet(4, 2, AppendEntriesReply(4, True, 1))),
     ("SpokenIsDurable", packet(3, 4, RequestVote(3, 3, 3, 3))),
 ]
 
