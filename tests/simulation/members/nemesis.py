@@ -94,7 +94,9 @@ async def small_quota(world, host, rng):
         process = host.process
 
         def refresh():
-            if not replica.is_halted:
+            if replica.is_storage_busy:  # A write may begin before the callback of `when_free`.
+                replica.when_free(lambda _: refresh())
+            elif not replica.is_halted:
                 replica.quota.refresh()
 
         with _setting(replica.quota, "limit", 1):
