@@ -88,5 +88,5 @@ def _no_lasting_subreaper():
     Later tests' orphans would stay there as zombies, and Patroni waits forever for one to exit.
     """
     yield
-    if sys.platform == "linux":
+    if hasattr(_LIBC, "prctl"):
         _LIBC.prctl(_PR_SET_CHILD_SUBREAPER, 0)
