@@ -8,15 +8,12 @@ import pytest
 
 from tests.cluster.client import read_events, wait_converged, wait_until, write
 from tests.cluster.clusters import leader_first, stable_cluster
-from tests.cluster.load import fill, writing
+from tests.cluster.load import writing
+from tests.cluster.truncation import SNAPSHOT_COUNT, truncate_log
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from tests.harness.wire import open_watch
 from vard_http.raft import Settings
-from vard_http.replica.settings import CATCH_UP_ENTRIES
-
-SNAPSHOT_COUNT = 500
-WRITES_TO_TRUNCATE_LOG = CATCH_UP_ENTRIES + 2 * SNAPSHOT_COUNT
 
 MAX_BUFFERED_BYTES = Settings().max_inflight_bytes + Settings().max_append_bytes
 """The leader sends at most this much unacknowledged log to a paused follower's socket."""
@@ -39,7 +36,7 @@ def test_a_restarted_follower_catches_up_by_a_snapshot_under_load(
     lagging = cluster.followers()[0]
     with writing([server for server in cluster.servers if server is not lagging], 1) as load:
         lagging.kill()
-        fill(cluster.leader(), "a", WRITES_TO_TRUNCATE_LOG)
+        truncate_log(cluster.leader())
         lagging.start()
         wait_until(lambda: has_installed_snapshot(lagging), "a snapshot is installed")
         load.wait_for(20)
@@ -62,7 +59,7 @@ def test_a_paused_follower_gets_a_chunked_snapshot_and_ends_watches_that_missed_
     lagging.pause()
     for _ in range(MAX_BUFFERED_BYTES // len(big) + 1):
         write(leader, "big/0", big)
-    fill(leader, "a", WRITES_TO_TRUNCATE_LOG)
+    truncate_log(leader)
     lagging.resume()
     wait_until(lambda: has_installed_snapshot(lagging), "a snapshot is installed")
     wait_converged(cluster.servers)

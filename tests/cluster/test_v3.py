@@ -12,14 +12,12 @@ import pytest
 from tests.cluster.client import wait_converged, wait_until, write
 from tests.cluster.client_v3 import call_with_retry, watch_changes
 from tests.cluster.clusters import leader_first, stable_cluster
-from tests.cluster.load import fill
 from tests.cluster.transfers import cluster_created_by, run
+from tests.cluster.truncation import SNAPSHOT_COUNT, truncate_log
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server, start_server
 from tests.harness.v3 import get, post_v3, put, to_base64
-from vard_http.replica.settings import CATCH_UP_ENTRIES
 
-SNAPSHOT_COUNT = 500
 LEASE_TTL_SECONDS = 2
 
 
@@ -90,8 +88,7 @@ def test_a_snapshot_carries_keys_history_and_leases_to_a_lagging_follower(cluste
 
     with ThreadPoolExecutor(16) as clients:
         last = max(clients.map(commit, range(SNAPSHOT_COUNT)))
-    # Pipelined v2 writes are the cheapest way to push those entries out of the log.
-    fill(leader, "filler", CATCH_UP_ENTRIES + 2 * SNAPSHOT_COUNT)
+    truncate_log(leader)
     post_v3(leader, "kv/txn", success=operations)
     put(leader, "leased", "2", lease="7")
     lagging.start()

@@ -387,6 +387,7 @@ class Snapshotter:
         log.info("snapshot taken", index=meta.index)
         yield
         yield from self._drop_log(keep, _MIN_DROP_SLICES + extra_drop_slices)
+        log.info("log compacted", first_index=self._storage.first_index)
         yield from self._release()
         self._quota.refresh()
         self._quota.snapshot_written = 0
