@@ -70,7 +70,8 @@ def handle_append_entries(state: State, leader: int, m: AppendEntries) -> None:
 def _acknowledge(state: State, leader: int, m: AppendEntries, index: int) -> None:
     """Replies that the log matches up to `index`, as soon as that is durable."""
     ends_probe = not state.received_index
-    if index > state.received_index:
+    is_new = index > state.received_index
+    if is_new:
         state.received_index = index
     # Without the term on disk, a crash would let an earlier leader replace even durable entries.
     is_term_durable = state.is_term_durable
@@ -78,7 +79,8 @@ def _acknowledge(state: State, leader: int, m: AppendEntries, index: int) -> Non
     if index <= durable and is_term_durable:
         _reply_now(state, leader, m, index)
         return
-    _reply_after_write(state, leader, index, m.read_round)
+    if is_new:  # Otherwise an acknowledgement that covers `index` already waits for the disk.
+        _reply_after_write(state, leader, index, m.read_round)
     is_bare_heartbeat = not (m.entries or m.prev_log_index)
     if is_bare_heartbeat or m.read_round > state.replied_round or (ends_probe and state.is_writing):
         _reply_now(state, leader, m, min(index, durable))
@@ -103,7 +105,6 @@ def _reply_after_write(state: State, leader: int, index: int, read_round: int) -
         _, last = state.messages[-1]
         if type(last) is AppendEntriesReply and last.success and last.term == term:
             state.messages.pop()
-            index = max(index, last.index)
     state.send(leader, AppendEntriesReply(term, True, index, 0, 0, read_round, 0, state.status))
 
 

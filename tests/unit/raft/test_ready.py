@@ -49,7 +49,7 @@ def test_a_follower_forwards_no_proposal_before_its_term_is_durable() -> None:
     propose(raft, b"a")
     (ready,) = drain_ready(raft)
     assert [type(message) for _, message in ready.appends] == [AppendEntriesReply]
-    assert [type(message) for _, message in ready.messages] == [AppendEntriesReply, Propose]
+    assert [type(message) for _, message in ready.messages] == [Propose]
 
 
 def test_a_leader_replies_to_a_read_before_its_own_write() -> None:

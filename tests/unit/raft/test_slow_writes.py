@@ -170,9 +170,11 @@ def test_the_messages_that_wait_for_a_hung_disk_are_bounded():
     raft = server(term=1)
     raft.step(2, AppendEntries(1, 0, 0, tuple(entries(1)), 0))
     begin_write(raft)
-    for _ in range(10):
-        raft.step(2, AppendEntries(1, 1, 1, (), 0))
-    assert len(raft.state.messages) == 1
+    raft.step(2, AppendEntries(1, 1, 1, (), 1))
+    assert not raft.state.messages  # The write in progress has the acknowledgement.
+    for entry in entries(*[1] * 10)[1:]:
+        raft.step(2, AppendEntries(1, entry.index - 1, 1, (entry,), 1))
+    assert raft.state.messages == [(2, AppendEntriesReply(1, True, 10))]
     for _ in range(2 * MAX_WAITING_MESSAGES):
         raft.step(3, RequestVote(2, 0, 0, pre_vote=True))
     assert len(raft.state.messages) == MAX_WAITING_MESSAGES
