@@ -2,7 +2,7 @@
 
 | cause | the leader | the successor |
 | --- | --- | --- |
-| hang | has completed no write for an election timeout | has stored what the leader has not |
+| hang | has completed no write for an election timeout | has stored more, and can be elected |
 | slow disk | has needed 100 ms for each recent write | writes five times as fast |
 | priority | has led for 5 s, or was elected with 0 | has a higher priority, and is not slow |
 
@@ -43,6 +43,7 @@ class Leader(NamedTuple):
     """The job in progress has not completed a write for this long."""
     sustained_write_seconds: float
     """See `sustained`."""
+    quorum: int
     was_transferred: bool = False
     """The previous leader has chosen it, perhaps in order to stop or to be removed."""
 
@@ -83,8 +84,10 @@ def choose_transfer(
     leader: Leader, candidates: Sequence[Candidate], election_timeout: float
 ) -> Transfer | None:
     """Returns None if the leader should stay."""
+    # A leader whose disk hangs cannot vote, but it still serves reads and renews leases.
+    can_elect = sum(_can_vote(leader, each) for each in candidates) >= leader.quorum
     for cause, qualifies in (
-        (Cause.HANGS, lambda each: _relieves_hang(leader, each, election_timeout)),
+        (Cause.HANGS, lambda each: can_elect and _relieves_hang(leader, each, election_timeout)),
         (Cause.SLOW, lambda each: _is_far_faster(leader, each)),
         (Cause.PRIORITY, lambda each: _is_preferred(leader, each)),
     ):
@@ -97,8 +100,11 @@ def _rank(candidate: Candidate) -> tuple[bool, int, int]:
     return candidate.is_caught_up, candidate.priority, candidate.match_index
 
 
+def _can_vote(leader: Leader, candidate: Candidate) -> bool:
+    return HANG_FACTOR * (candidate.write_seconds or 0.0) <= leader.stalled_seconds
+
+
 def _relieves_hang(leader: Leader, candidate: Candidate, election_timeout: float) -> bool:
-    """The candidate need not be able to form a quorum with the leader, which cannot vote."""
     limit = max(election_timeout, HANG_FACTOR * (candidate.write_seconds or 0.0))
     return candidate.is_ahead and leader.stalled_seconds >= limit
 

@@ -278,7 +278,7 @@ class Replica(Generic[M]):
         if self.disk_stalled_seconds() > limit:
             return "the disk does not respond"
         if self.leadership.cannot_commit:
-            return "the disks of a quorum do not respond"
+            return "no quorum has stored the latest write: its disks or links are too slow"
         return None
 
     async def write_pending_slice(self) -> None:

@@ -11,7 +11,7 @@ from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.clock import SECOND
 from tests.simulation.system.releases import CURRENT, last_release
-from vard_http.pb.administration import MoveLeaderRequest
+from vard_http.pb.administration import MemberAddRequest, MemberRemoveRequest, MoveLeaderRequest
 from vard_http.pb.messages import PutRequest, RangeRequest
 
 PROFILE = (
@@ -338,3 +338,46 @@ def test_two_sites_and_a_distant_slow_third_member(seed):
             await world.site.until_serving()
 
     simulate(scenario, seed=seed)
+
+
+def test_reads_go_on_while_the_disks_of_the_leader_and_a_follower_hang():
+    async def scenario(world):
+        leader = await start(world)
+        term = leader.replica.term
+        latencies, *_ = await asyncio.gather(
+            load(world, 5, rate=20), hang(leader, 4), hang(follower_of(world), 4)
+        )
+        assert not latencies.errors
+        assert max(latencies.gets) < 0.1
+        assert leader.replica.term <= term + 1
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("asks_leader", [True, False])
+@pytest.mark.parametrize("change", ["add", "remove"])
+def test_no_membership_change_makes_the_quorum_depend_on_a_hung_disk(change, asks_leader):
+    async def scenario(world):
+        leader = await start(world)
+        hung, healthy = (host for host in world.hosts if host is not leader)
+        asked = leader if asks_leader else healthy
+        calls = {
+            "add": ("Cluster/MemberAdd", MemberAddRequest(["http://10.9.9.9:2380"])),
+            "remove": ("Cluster/MemberRemove", MemberRemoveRequest(healthy.replica.me)),
+        }
+
+        async def operate():
+            await asyncio.sleep(8)
+            with pytest.raises(Failed, match="unhealthy cluster" if asks_leader else "timed out"):
+                await world.api.call(asked, *calls[change])
+            assert len(leader.replica.raft.configuration.voters) == 3
+            request = MemberRemoveRequest(hung.replica.me)
+            await world.api.call(asked, "Cluster/MemberRemove", request)
+
+        hanging = asyncio.create_task(hang(hung, 20))
+        writing = load(world, 17, rate=5, hosts=[leader, healthy])
+        latencies, _ = await asyncio.gather(writing, operate())
+        assert not latencies.errors
+        hanging.cancel()
+
+    simulate(scenario)

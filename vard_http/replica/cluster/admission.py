@@ -17,8 +17,9 @@ from vard_http.raft import (
     decode_change,
     encode_change,
 )
-from vard_http.replica.cluster.membership import filter_admissible
+from vard_http.replica.cluster.membership import check_add, check_remove, filter_admissible
 from vard_http.replica.context import ReplicaContext
+from vard_http.replica.errors import MembershipError
 from vard_http.statemachine import (
     REQUEST_NUMBER_BYTES,
     UnknownCommand,
@@ -46,6 +47,8 @@ class Admission:
         self._raft = context.raft
         self._machine = context.machine
         self._leadership = context.leadership
+        self._settings = context.settings
+        self._transport = context.transport
         self._schedule = context.scheduler.schedule
         self._hold_seconds = 2 * context.settings.election_timeout
         self.changes: list[Proposal] = []
@@ -62,6 +65,32 @@ class Admission:
         """Queues a membership change. It is dropped if no leader can accept it right away."""
         self.changes.append(Proposal(CONFIGURATION, encode_change(change)))
         self._schedule()
+
+    def check_disks(self, change: Change) -> None:
+        """Raises MembershipError if the quorum after `change` would need a disk that hangs.
+
+        Such a member stays connected, and so passes the strict reconfiguration check. Only the
+        leader learns of the hang.
+        """
+        hung = {
+            member
+            for member, progress in self._raft.state.progress.items()
+            if progress.status is not None
+            and progress.status.write_ms > self._settings.request_timeout * 1000
+            and progress.match_index < self._raft.commit_index
+        }
+        if not (self._settings.strict_reconfig_check and hung):
+            return
+
+        def is_working(member: int) -> bool:
+            is_connected = member == self._me or self._transport.active_since(member) is not None
+            return is_connected and member not in hung
+
+        cluster = self._machine.cluster
+        if change.operation == "remove":
+            check_remove(cluster, change.node, is_working, reachable=is_working(change.node))
+        elif change.operation == "learn":
+            check_add(cluster, is_working, learner=decode_change_context(change.context).learner)
 
     def receive(self, source: int, message: Propose, now: float) -> None:
         """Handles proposals that the peer `source` has forwarded, and drops the invalid ones."""
@@ -111,4 +140,13 @@ class Admission:
             return proposals
         # Raft allows one membership change at a time.
         basis = None if self.has_unapplied_change else self._machine.cluster.changed_at
-        return filter_admissible(proposals, basis, self._raft.is_in_sync)
+        admissible = filter_admissible(proposals, basis, self._raft.is_in_sync)
+        return [proposal for proposal in admissible if not self._needs_hung_disk(proposal)]
+
+    def _needs_hung_disk(self, proposal: Proposal) -> bool:
+        if proposal.kind == CONFIGURATION:
+            try:
+                self.check_disks(decode_change(proposal.data))
+            except MembershipError:
+                return True
+        return False

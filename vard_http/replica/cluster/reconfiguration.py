@@ -188,6 +188,7 @@ class Reconfiguration:
                     context = ChangeContext(peer_urls, cluster.changed_at, request_id, learner)
                     change = Change(operation, member, encode_change_context(context))
                     validate(cluster, change, self._settings.max_learners)
+                    self._admission.check_disks(change)
                     lags = self._raft.is_leader and not self._raft.is_in_sync(member)
                     if is_promotion and lags:
                         raise MembershipError(_NOT_IN_SYNC)
