@@ -128,7 +128,7 @@ quota-mode: recover
 # Clients see this etcd version. Use 3.5.24 or later for Kubernetes.
 # claim-version: 3.4.23
 
-# This much v3 history is retained, such as 1h with "periodic" or 1000 with "revision". 0 is all.
+# Old v3 revisions to retain, such as 1h with "periodic" or 1000 with "revision". 0 is all.
 # auto-compaction-mode: periodic
 # auto-compaction-retention: 0
 

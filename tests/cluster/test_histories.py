@@ -25,7 +25,7 @@ from tests.releases import unpack
 
 def history_of(server):
     wait_for_log(server, "the data belongs to")
-    return re.findall(r"the data belongs to (history \w+)", server.log())[-1]
+    return re.findall(r"the data belongs to (incarnation \w+)", server.log())[-1]
 
 
 def unmount(server):

@@ -132,7 +132,7 @@ def test_a_namespace_returns_in_a_safe_order_with_its_addresses(store, monkeypat
     [
         ("persistentvolumes/disk", None, "persistentvolumeclaim", "has been deleted"),
         ("persistentvolumes/disk", volume("Delete"), "persistentvolumeclaim", "being reclaimed"),
-        ("persistentvolumes/disk", volume(claim="x"), "persistentvolumeclaim", "another claim"),
+        ("persistentvolumes/disk", volume(claim="x"), "persistentvolumeclaim", "another PVC"),
         ("services/specs/a/b", in_json("Service", "b", spec=SERVICE), "service", "belongs to a/b"),
         ("clusterroles/shop", None, "configmap", "garbage collected"),
         (DEFINITION, None, "widget", "undelete crd widgets.example.com"),

@@ -187,7 +187,7 @@ def test_a_large_store_is_hashed_only_on_request(remote, monkeypatch):
     monkeypatch.setattr(verification, "MIN_INTERVAL_SECONDS", 600)
     monkeypatch.delattr(source.SourceConnection, "count_keys")  # That would block writes too.
     with Server(standby_of=link.url) as standby:
-        assert "not history" in await_status(standby, healthy=True)["verified_covers"]
+        assert "not old values" in await_status(standby, healthy=True)["verified_covers"]
         with overwrites(etcd):
             assert "each current key" in succeeds(standby, "standby", "verify")
         succeeds(standby, "standby", "takeover", "--dry-run", "--source-direct")

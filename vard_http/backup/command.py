@@ -257,8 +257,8 @@ def restore(
 ) -> None:
     """Create the data directory for one member of a new cluster from the backup in FILE.
 
-    FILE is a backup of vard-http, or was written by `etcdctl snapshot save`. It may also be a place
-    with backups, a directory or s3://BUCKET/PREFIX, whose newest state is the default.
+    FILE is a backup of vard-http, or was written by `etcdctl snapshot save`. It may also be a
+    backup location, a directory or s3://BUCKET/PREFIX, whose newest state is the default.
 
     It takes the options of `etcdutl snapshot restore`, and is also `vard-http snapshot restore`.
     """
@@ -278,13 +278,15 @@ def restore(
         print_status(f"looking for {target} in {place.path()}")
         content = read_place(source, target, cluster, data_dir)
     elif to_time is not None or cluster:
-        raise TransferError(f"--to-time and --cluster need a place, but {file} is a single file")
+        raise TransferError(
+            f"--to-time and --cluster need a backup location, but {file} is a single file"
+        )
     else:
         content = read_file(source, stored, data_dir, skip_hash_check=skip_hash_check)
         if to_revision not in (None, content.revision):
             raise TransferError(
-                f"{file} holds only revision {content.revision}; other revisions need the place of"
-                " a continuous backup"
+                f"{file} holds only revision {content.revision}; other revisions need the location"
+                " of a continuous backup"
             )
         if content.time_ns:
             print_status(
@@ -297,7 +299,7 @@ def restore(
 
 
 @click.command("inspect", context_settings=options.HELP_LAYOUT)
-@click.argument("address", metavar="FILE|PLACE")
+@click.argument("address", metavar="FILE|LOCATION")
 @options.identity_option
 @options.cluster_option
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
@@ -313,9 +315,9 @@ def restore(
 def inspect(
     address: str, identity_files: Sequence[Path], cluster: str, as_json: bool, write_out: str | None
 ) -> None:
-    """Verify and describe a backup, a snapshot of etcd, or all backups in a place.
+    """Verify and describe a backup, a snapshot of etcd, or all backups in a location.
 
-    A place is a directory or s3://BUCKET/PREFIX. The exit status is 1 if anything is damaged or
+    A location is a directory or s3://BUCKET/PREFIX. The exit status is 1 if anything is damaged or
     missing. The newest state is rebuilt in $TMPDIR. `vard-http snapshot status` does the same.
     """
     identities = Identities(identity_files)

@@ -68,7 +68,7 @@ cluster_option: Final = click.option(
     "--cluster",
     default="",
     metavar="ID",
-    help="Use only this cluster, history or timeline, if the place has several.",
+    help="Use only this cluster, incarnation or timeline, if the location has several.",
 )
 
 

@@ -200,7 +200,7 @@ def _locate_data(claim: Object, present: Present) -> str:
     remedy = "" if _is_retained(volume) else ": set its policy to Retain now"
     if volume.get("spec", "claimRef", "uid") not in (None, claim.uid):
         return (
-            f"{text} volume {volume.name}, which another claim has now{remedy}. The old claim can"
+            f"{text} volume {volume.name}, which another PVC has now{remedy}. The old PVC can"
             " return only after that one is deleted and you have removed the volume's claimRef"
         )
     return f"{text} released volume {volume.name}{remedy}"
@@ -330,13 +330,13 @@ class _Planner:
         volume = _volume_of(claim, self._present)
         if volume is None or volume.is_terminating:
             return (
-                f"its volume {name} has been deleted, so a new claim will be empty;"
+                f"its volume {name} has been deleted, so a new PVC will be empty;"
                 f" {_if_retained(claim)}"
             )
         bound = volume.get("spec", "claimRef") or {}
         own = {"uid": claim.uid, "namespace": claim.namespace, "name": claim.name}
         if any(bound.get(field, value) != value for field, value in own.items()):
-            return f"its volume {name} belongs to another claim now"
+            return f"its volume {name} belongs to another PVC now"
         if not _is_retained(volume):
             return (
                 f"its volume {name} is being reclaimed; if it is intact, set its policy to Retain"

@@ -61,7 +61,7 @@ _TEXTS: Final = {
         f" abandon the others' data and keep this member's, stop them, {_FORCE_AGAIN}"
     ),
     Cause.OTHER_HISTORY: (
-        "this member has data of {ours}, but {theirs}; it accepts only its own history"
+        "this member has data of {ours}, but {theirs}; it accepts only its own incarnation"
     ),
     Cause.DIVERGED: (
         "this member and the one at {peers} have committed different entries, as after disks were"
@@ -156,8 +156,8 @@ def exit_error(outcome: Exit, local: Local, flags: Flags, reports: Reports) -> S
                 f"{theirs or f'there is {describe_history(stored)}'}, which has removed this member"
             )
             go_back = (
-                f"stop the members of that history, delete {NOTES} on those of this one, and start"
-                " them"
+                f"stop the members of that incarnation, delete {NOTES} on those of this one, and"
+                " start them"
             )
             return OtherHistory(flags.data_dir, ours, theirs, _choices(flags, go_back, ""))
         case Cause.DIVERGED, Data(member_id=me):

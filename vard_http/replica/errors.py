@@ -41,12 +41,12 @@ class DataLost(StartError):
 
 
 class OtherHistory(StartError):
-    """Only an operator knows which of two histories is wanted, so nothing repairs this."""
+    """Only an operator knows which of two incarnations is wanted, so nothing repairs this."""
 
     def __init__(self, data_dir: str, ours: str, theirs: str, choices: str = "") -> None:
         choices = choices or (
             "If it has the data that you want, stop the other members, and start all on their"
-            " directories of this history. Otherwise move this directory away, and start this"
+            " directories of this incarnation. Otherwise move this directory away, and start this"
             " member with --initial-cluster-state=existing"
         )
         super().__init__(

@@ -140,7 +140,7 @@ class Follower:
                 await StandbySession(local, connection).run(needs_snapshot=self._needs_snapshot)
         except Diverged as error:
             if isinstance(error, Replaced) and await self._may_be_intact_elsewhere(url, error):
-                raise Interrupted("this member no longer has the source's history") from None
+                raise Interrupted("this member of the source has lost data") from None
             await stop_following(local, error)
         except CallFailed as error:
             if is_denial(error):

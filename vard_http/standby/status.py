@@ -27,7 +27,7 @@ _TAKEOVER_PROBLEMS: Final = {
 }
 
 _HASH_COVERS: Final = "the hash of all keys and their uncompacted revisions; not leases or users"
-_KEYS_COVER: Final = "each current key, at that revision or later; not history, leases or users"
+_KEYS_COVER: Final = "each current key, at that revision or later; not old values, leases or users"
 
 _SOURCE_IS_DOWN: Final = (
     "start the source or repair the link; only if it is lost, run `vardctl standby promote --force`"

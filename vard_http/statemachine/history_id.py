@@ -34,7 +34,7 @@ class HistoryIdApplier:
         return sum(map(len, self.freeze()))
 
     def check(self, kind: str, body: bytes) -> None:
-        raise ValueError("only the leader proposes the ID of the history")
+        raise ValueError("only the leader proposes the ID of the incarnation")
 
     def apply(self, index: int, kind: str, body: bytes) -> int:
         history = decode(body)

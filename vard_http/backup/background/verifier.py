@@ -51,7 +51,7 @@ class Verifier:
         """Notes how the place lists a file that it has just verified. Raises OSError."""
         file = self._place.stat(name)
         if file is None or file.size != size:
-            raise NotListed(errno.EIO, "the place does not list the file as it was written")
+            raise NotListed(errno.EIO, "the location does not list the file as it was written")
         self._known[name] = _Known(file, Verdict.INTACT, self._monotonic())
 
     def record_uploaded(self, name: str, size: int) -> None:

@@ -37,12 +37,12 @@ async def ship_last_segment(
     files = TimelineFiles(destination.place, progress.cluster_id, progress.timeline)
     full, segments = await threads.in_thread(files.newest)
     if full is None:
-        raise TransferError("the place has no full backup")
+        raise TransferError("the backup location has no full backup")
     *_, last = full, *segments_after(full.index, segments)
     if last.index >= now.index:
         return
     if last.index < progress.index or backlog.contradicts(last.index, last.checksum):
-        raise TransferError("the files in the place do not lead up to them")
+        raise TransferError("the files in the backup location do not lead up to them")
     piece = replace(
         last,
         kind=SEGMENT,

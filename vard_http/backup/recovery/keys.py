@@ -28,7 +28,7 @@ def read_keys(
     """
     place, file = locate(address)
     if file is not None:
-        raise TransferError(f"{address} is a single file; give its place, {place.path()}")
+        raise TransferError(f"{address} is a single file; give its location, {place.path()}")
     source = Source(place, Identities(identity_files))
     with scratch_directory(None) as directory, temporary_replay(None, Target()) as replay:
         content = read_place(source, target, cluster, Path(directory))

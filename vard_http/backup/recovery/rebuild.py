@@ -40,7 +40,7 @@ def describe_gap(last: Piece, following: Piece) -> str:
     entries = f"the log entries {last.index + 1} to {end}"
     if following.chain != last.chain:
         return f"the backup was interrupted after {last.name}, and {entries} are missing"
-    return f"the piece with {entries} is missing, between {last.name} and {following.name}"
+    return f"the file with {entries} is missing, between {last.name} and {following.name}"
 
 
 class Rebuild:

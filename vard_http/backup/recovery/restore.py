@@ -46,7 +46,9 @@ def read_file(
         if opened.peek().startswith(archive.MAGIC):
             return archive.read_content(opened, path, Spool(data_dir))
         if opened.peek().startswith(segment.MAGIC):
-            raise TransferError(f"{path} holds only changes; give its place, {source.place.path()}")
+            raise TransferError(
+                f"{path} holds only changes; give its location, {source.place.path()}"
+            )
         if not is_url(path) and not source.is_encrypted(file.name):
             return read_snapshot_file(Path(path), data_dir, skip_hash_check=skip_hash_check)
         # etcd's format cannot be read as a stream.

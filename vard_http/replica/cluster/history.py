@@ -34,11 +34,12 @@ def random_id() -> int:
 
 
 def describe_history(history: History | None) -> str:
+    """Users read "incarnation", because "history" means the key history to them."""
     if history is None:
-        return "a history that has no ID yet"
+        return "an incarnation that has no ID yet"
     date = datetime.fromtimestamp(history.time_ns // NANOSECONDS_PER_SECOND, UTC)
     event = "begun before" if history.origin == "continued" else history.origin
-    return f"history {history.id:x} ({event} {date:%Y-%m-%d %H:%M:%S} UTC)"
+    return f"incarnation {history.id:x} ({event} {date:%Y-%m-%d %H:%M:%S} UTC)"
 
 
 def describe_peers(histories: Mapping[str, History | None]) -> str:

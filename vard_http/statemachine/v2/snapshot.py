@@ -162,7 +162,7 @@ class StoreSnapshotDecoder:
         indexes = [event.index for event in self._history]
         first = head.index - len(indexes) + 1
         if len(indexes) > MAX_HISTORY_EVENTS or indexes != list(range(first, head.index + 1)):
-            raise StoreSnapshotError(f"the history does not lead up to index {head.index}")
+            raise StoreSnapshotError(f"the events do not lead up to index {head.index}")
         return DecodedStoreSnapshot(
             head.index,
             head.stats,

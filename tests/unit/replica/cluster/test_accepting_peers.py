@@ -40,7 +40,7 @@ async def test_each_handshake_of_a_peer_is_checked(replica):
     await replica.history_guard.establish()
     handshake = Handshake(replica.cluster_id, PEER, replica.me)
     accept(replica, handshake)
-    with pytest.raises(HandshakeRejected, match="has data of history"):
+    with pytest.raises(HandshakeRejected, match="has data of incarnation"):
         accept(replica, replace(handshake, claim=OTHER_HISTORY))
 
 
@@ -48,5 +48,5 @@ async def test_a_history_id_rejects_a_peer_that_was_accepted_before_it(replica):
     handshake = Handshake(replica.cluster_id, PEER, replica.me, claim=OTHER_HISTORY)
     accept(replica, handshake)
     await replica.history_guard.establish()
-    with pytest.raises(HandshakeRejected, match="has data of history"):
+    with pytest.raises(HandshakeRejected, match="has data of incarnation"):
         accept(replica, handshake)

@@ -59,7 +59,7 @@ def steps_after_recreation(present: StoredPresent, namespace: str, revision: int
     elif any(volumes):
         save += f", and keep its volumes with `{_patch_command(filter(None, volumes))}`"
     return (
-        "If it is no new installation, undelete one claim or ConfigMap by its name, and then the"
+        "If it is no new installation, undelete one PVC or ConfigMap by its name, and then the"
         f" namespace, both with --at {revision}."
         " To replace it by the old one: 1. Suspend whatever has created it, such as GitOps."
         f" 2. {save}. 3. Run `kubectl delete namespace {namespace}`. 4. When it is gone, run this"

@@ -103,6 +103,6 @@ def _print_manifest(each: Object) -> None:
     echo(f"---\n{to_yaml(manifest(each))}", end="")
     if each.resource == CLAIMS and (volume := each.get("spec", "volumeName")):
         echo_error(
-            f"{printable(each)}: a new claim binds only after you remove the claimRef of the volume"
+            f"{printable(each)}: a new PVC binds only after you remove the claimRef of the volume"
             f" {printable(volume)}, or for an empty volume its own volumeName"
         )

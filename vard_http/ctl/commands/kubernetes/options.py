@@ -32,7 +32,7 @@ def pass_backup(function: Callable[..., None]) -> Callable[..., None]:
     @click.option(
         "--backup",
         "place",
-        metavar="PLACE",
+        metavar="LOCATION",
         help="Read the objects from this continuous backup, which also has the Secrets.",
     )
     @click.option(
@@ -43,7 +43,7 @@ def pass_backup(function: Callable[..., None]) -> Callable[..., None]:
         type=click.Path(exists=True, dir_okay=False, path_type=Path),
         help="A private key that decrypts the backup.",
     )
-    @click.option("--cluster", metavar="ID", default="", help="Choose among several in PLACE.")
+    @click.option("--cluster", metavar="ID", default="", help="Choose among several in LOCATION.")
     @functools.wraps(function)
     def call(place: str | None, identities: Sequence[Path], cluster: str, **options: Any) -> None:
         if not place and (place is not None or identities or cluster):

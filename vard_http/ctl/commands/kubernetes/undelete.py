@@ -211,7 +211,7 @@ def _require_same_past(state: State, history: History, selection: Selection) -> 
             raise command_error(
                 ExitCode.SERVER_ERROR,
                 f"--backup is of a copy of this cluster: its {printable(key)} differs at revision"
-                f" {state.revision}. Give another place or --cluster, or use `export`",
+                f" {state.revision}. Give another location or --cluster, or use `export`",
             )
 
 
