@@ -3,6 +3,7 @@
 tests/unit/test_advice.py checks that each recommended recovery has such a test, here or elsewhere.
 """
 
+import json
 import re
 import shutil
 from contextlib import closing
@@ -26,6 +27,8 @@ from tests.cluster.repairs import (
     wipe,
 )
 from tests.cluster.transfers import run
+from tests.ctl.in_process import run_with_environment
+from tests.harness import v3
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
@@ -114,6 +117,81 @@ def test_a_backup_is_restored_when_no_member_has_usable_data(tmp_path):
         cluster.start()
         assert_healthy(cluster.servers)
         assert value_of(first, "key") == "kept"
+
+
+def advice_of(server, check):
+    """Returns what `vardctl check` advises for `check`, as soon as it has such advice."""
+    arguments = ["--endpoints", server.endpoint.client_url, "check", "-o", "json"]
+    advice = []
+
+    def has_advice():
+        findings = json.loads(run_with_environment(arguments, {}).out)["findings"]
+        advice.extend(
+            each["advice"] for each in findings if each["check"] == check and each["advice"]
+        )
+        return bool(advice)
+
+    wait_until(has_advice, f"advice about {check}")
+    return advice[0]
+
+
+def restore_all_from(chosen, cluster, advice, backup):
+    for server in cluster.alive():
+        server.terminate()
+    run(*advised(advice, "backup", DIR=chosen.directory / "data", FILE=backup))
+    for server in cluster.servers:
+        restore(server, backup, cluster.initial_cluster)
+    cluster.start()
+
+
+def test_a_lost_quorum_is_restored_from_the_survivor(tmp_path):
+    with stable_cluster() as cluster:
+        survivor, *victims = leader_first(cluster)
+        write(survivor, "key", "kept")
+        for victim in victims:
+            wipe(victim)
+        restore_all_from(survivor, cluster, advice_of(survivor, "quorum"), tmp_path / "last")
+        assert_healthy(cluster.servers)
+        assert value_of(victims[0], "key") == "kept"
+
+
+def test_without_a_majority_the_chosen_member_is_restored(tmp_path):
+    with stable_cluster() as cluster:
+        chosen, other, _ = leader_first(cluster)
+        write(chosen, "key", "kept")
+        v3.post_v3(chosen, "maintenance/alarm", action="ACTIVATE", alarm="CORRUPT", memberID="0")
+        advice = advice_of(chosen, "data")
+        restore_all_from(chosen, cluster, advice, tmp_path / "chosen")
+        run_advice(chosen, advice)
+        assert not v3.post_v3(chosen, "maintenance/alarm").get("alarms")
+        assert_healthy(cluster.servers)
+        assert value_of(other, "key") == "kept"
+
+
+def test_two_voters_get_a_third():
+    with stable_cluster() as cluster:
+        leader, _, third = leader_first(cluster)
+        name = third.endpoint.name
+        wipe(third)
+        run_advice(leader, f"`vardctl member remove {id_of(leader, name)}`")
+        advice = advice_of(leader, "quorum")
+        command = advice.replace("NAME PEER_URL", f"{name} {third.endpoint.peer_url}")
+        run_advice(leader, command, meanwhile=third)
+        assert_healthy(cluster.servers)
+
+
+def test_a_learner_is_promoted():
+    with stable_cluster() as cluster:
+        leader, _, learner = leader_first(cluster)
+        name = learner.endpoint.name
+        wipe(learner)
+        commands = (
+            f"`vardctl member remove {id_of(leader, name)}`"
+            f" `vardctl member add --learner {name} {learner.endpoint.peer_url}`"
+        )
+        run_advice(leader, commands, meanwhile=learner)
+        run_advice(leader, advice_of(leader, "members"))
+        assert_healthy(cluster.servers)
 
 
 def test_the_only_copy_is_salvaged(tmp_path):

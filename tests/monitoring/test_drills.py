@@ -209,6 +209,13 @@ def test_members_die(api, tmp_path):
     drill.check_alerts()
 
 
+def test_a_cluster_has_two_voters(tmp_path):
+    """tests/cluster/test_advice.py adds the third."""
+    with Cluster(size=2) as cluster:
+        drill = Drill(cluster, tmp_path)
+        drill.finds("quorum.two-voters", "health.ok")
+
+
 @each_api
 def test_a_member_is_cut_off(api, tmp_path, monkeypatch):
     # Both thresholds are lowered, because thousands of writes would take too long.

@@ -222,7 +222,8 @@ def check_quorum(observation: Observation) -> Iterator[Finding]:
     if margin < 0:
         outcome = "lost"
     elif margin == 0 and len(voters) > 1:  # a single member is not expected to have a margin
-        outcome = "no-margin"
+        # Adding a voter while one is down raises the quorum, so that case has other advice.
+        outcome = "no-margin" if active < len(voters) else "two-voters"
     else:
         outcome = "ok"
     yield make_finding(
@@ -431,7 +432,7 @@ def check_learners(observation: Observation) -> Iterator[Finding]:
         yield make_finding("members", "rejoined", count=rejoins)
     for name, metrics in observation.after.named_metrics():
         if metrics.role == "learner":
-            yield make_finding("members", "learner", name)
+            yield make_finding("members", "learner", name, id=metrics.id)
 
 
 def check_versions(observation: Observation) -> Iterator[Finding]:

@@ -97,6 +97,18 @@ def test_quorum_level_depends_on_the_margin(unreachable: int, size: int, level: 
     assert finding.level == level
 
 
+@pytest.mark.parametrize("size", range(2, 8))
+def test_more_members_are_advised_only_while_none_is_down(size: int) -> None:
+    for running in range(size // 2 + 1, size + 1):
+        results = [
+            healthy_metrics(n) if n <= running else CONNECTION_REFUSED for n in range(1, size + 1)
+        ]
+        (finding,) = rules.check_quorum(observed(*results))
+        assert ("member add" in finding.advice) == (size == 2)
+        if finding.level and running < size:
+            assert "remove it before you add" in finding.advice
+
+
 def test_learners_do_not_count_towards_the_quorum() -> None:
     (finding,) = rules.check_quorum(
         observed(

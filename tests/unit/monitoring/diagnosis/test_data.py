@@ -40,8 +40,9 @@ def test_equal_members_are_counted() -> None:
     ("leader_metrics", "member", "advice"),
     [
         ({"corrupt": ("3a",)}, "n3", "`vardctl member add n3 http://n3:2380`"),
-        ({"corrupt": ("0",)}, "", "Choose the member to keep"),
+        ({"corrupt": ("0",)}, "", "restore the file on all"),
         ({"corrupt": ("9a",)}, "", "alarm disarm"),
+        ({"corrupt": ("9a",)}, "", "finish or abort the takeover"),
         ({"different_members": 2}, "", "Start or upgrade"),
     ],
 )
