@@ -5,10 +5,13 @@ from __future__ import annotations
 import ast
 import re
 import shutil
+import subprocess
 
 import pytest
 
+from tests.ctl.in_process import run_with_environment
 from tests.harness.processes import Server, start_server
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.packaging.distributions import ROOT
 from tests.packaging.examples import find_examples, normalize, output_matches, run_example
 from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
@@ -42,6 +45,25 @@ def test_the_examples_of_a_page_print_the_documented_output(page: str) -> None:
             output = run_example(example, server)
             report = f"{page}:{example.start + 1}: {example.command}\n{normalize(output)}"
             assert output_matches(example.output, output), report
+
+
+@pytest.mark.skipif(shutil.which("etcdctl") is None, reason="needs etcdctl")
+def test_the_readme_writes_deletes_and_restores_a_key() -> None:
+    text = (ROOT / "README.md").read_text()
+    put, delete = re.findall(r"(?:\$ |`)etcdctl ([\w ]+)", text)
+    (restore,) = re.findall(r"`.venv/bin/vardctl (restore .*?)`", text)
+    with start_server("vard") as server:
+        endpoints = ["--endpoints", server.endpoint.client_url]
+
+        def etcdctl(line: str) -> str:
+            timeouts = [f"--{name}-timeout={TIMEOUT_SECONDS}s" for name in ("dial", "command")]
+            command = ["etcdctl", *endpoints, *timeouts, *line.split()]
+            return subprocess.check_output(command, text=True)
+
+        assert etcdctl(put) == "OK\n"
+        assert etcdctl(delete) == "1\n"
+        assert run_with_environment([*endpoints, *restore.split()], {}).status == 0
+        assert etcdctl("get greeting") == "greeting\nhello\n"
 
 
 def test_only_the_documented_endpoints_are_open_without_credentials() -> None:

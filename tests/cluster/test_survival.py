@@ -1,0 +1,53 @@
+"""Causes two accidents of docs/survival.md on vard_http and on etcd."""
+
+import pytest
+
+from tests.cluster.client import value_of, write
+from tests.cluster.clusters import STABLE_LEADER, leader_first
+from tests.cluster.repairs import EXISTING, REJOIN, assert_healthy, wipe
+from tests.ctl.in_process import run_with_environment
+from tests.harness.cluster import running_cluster
+from tests.harness.processes import start_server
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http.client import v3
+
+
+def test_a_member_repairs_itself_after_a_lost_disk():
+    with running_cluster("vard", 3, [STABLE_LEADER, REJOIN]) as cluster:
+        leader, _, victim = leader_first(cluster)
+        write(leader, "key", "kept")
+        wipe(victim)
+        victim.spawn()
+        assert_healthy(cluster.servers)
+        assert value_of(victim, "key") == "kept"
+
+
+@pytest.mark.etcd
+@pytest.mark.parametrize("flags", [[], [EXISTING]])
+def test_a_member_of_etcd_exits_after_a_lost_disk(flags):
+    with running_cluster("etcd", 3) as cluster:
+        victim = cluster.followers()[0]
+        write(victim, "key", "kept")
+        wipe(victim)
+        victim.extra_flags = flags
+        victim.spawn()
+        assert victim.wait_end() != 0
+        assert ("Was the raft log" if flags else "already been bootstrapped") in victim.log()
+
+
+@pytest.mark.parametrize(
+    ("kind", "restored"), [("vard", [b"kept"]), pytest.param("etcd", [], marks=pytest.mark.etcd)]
+)
+def test_a_compacted_deletion_can_be_undone_only_with_a_key_history(kind, restored):
+    with start_server(kind) as server:
+        url = server.endpoint.client_url
+        with v3.Client(url, timeout=TIMEOUT_SECONDS) as client:
+            revision = client.put("/app/key", "kept")
+            client.delete("/app/", prefix=True)
+            client.compact(client.put("/other", ""), physical=True)
+
+            undo = ["--endpoints", url, "restore", "--v3", "--yes", f"/app/@{revision}"]
+            result = run_with_environment(undo, {})
+
+            assert [kv.value for kv in client.range("/app/")] == restored
+            assert restored or "compacted" in result.err
