@@ -68,6 +68,7 @@ nav:
   - Reference:
       - Configuration: configuration.md
       - Faults of earlier releases: known-faults.md
+      - What it survives: survival.md
       - Limits: limits.md
       - Sizing: sizing.md
       - Security: security.md
@@ -85,6 +86,7 @@ nav:
           - Checks, reports and probes: monitoring-reference.md
           - Backups: backups-reference.md
           - The standby: standby-reference.md
+          - Versions before 0.9: upgrade-reference.md
           - Imports: migration-reference.md
           - Kubernetes: kubernetes-reference.md
           - The Helm chart: helm-reference.md
