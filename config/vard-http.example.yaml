@@ -23,8 +23,10 @@ listen-client-urls: http://10.0.0.1:2379,http://127.0.0.1:2379
 # With listen-client-http-urls, HTTP is served there, and listen-client-urls serves only gRPC.
 # listen-client-http-urls: http://10.0.0.1:2382
 
-# aiohttp's own server can serve the HTTP clients. gRPC then needs a listener of its own.
+# aiohttp's own server can serve the HTTP/1 clients. gRPC stays on the same ports.
 # http-server: builtin
+
+# These additional listeners serve only gRPC.
 # listen-grpc-urls: http://10.0.0.1:2383
 
 # These set SO_REUSEPORT and SO_REUSEADDR on the listeners.

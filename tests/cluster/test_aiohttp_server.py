@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
-import re
-import socket
+import shutil
 import ssl
 from pathlib import Path
 
 import grpc
 import pytest
 
+from tests.cluster.etcd_tools import etcdctl
 from tests.cluster.secure import Authority, https_status, secure_server
 from tests.harness.cluster import running_cluster
-from tests.harness.processes import Server
+from tests.harness.curl import curl, needs_curl
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import put
 from tests.harness.wire import FORM, open_watch
-from tests.unit.net.tls.support import revoke, serials
-from vard_http.pb.messages import KeyValue, RangeRequest, RangeResponse
+from tests.unit.net.tls.support import CertificateFiles, revoke, serials
+from vard_http.pb.messages import (
+    KeyValue,
+    RangeRequest,
+    RangeResponse,
+    WatchCreateRequest,
+    WatchRequest,
+)
 from vard_http.pb.protobuf import decode, encode
 
 pytestmark = pytest.mark.smoke
@@ -25,8 +31,17 @@ pytestmark = pytest.mark.smoke
 AIOHTTP = "--http-server=aiohttp"
 
 
-def grpc_address(server: Server, scheme: str = "http") -> str:
-    return re.findall(rf"serving gRPC requests on {scheme}://([\d.:]+)", server.log())[-1]
+def secure_channel(port: int, authority: Authority, pair: CertificateFiles | None) -> grpc.Channel:
+    files = (authority.ca_file, *((pair.key_file, pair.cert_file) if pair else ()))
+    credentials = grpc.ssl_channel_credentials(*(Path(name).read_bytes() for name in files))
+    return grpc.secure_channel(f"127.0.0.1:{port}", credentials)
+
+
+def served_by(*arguments: str) -> tuple[str, str]:
+    """Returns the HTTP version of curl's request, and the server that has responded."""
+    version, status, response = curl("--include", *arguments)
+    assert status == 200
+    return version, "aiohttp" if b"aiohttp" in response else "builtin"
 
 
 def read_by_grpc(channel: grpc.Channel, key: bytes) -> list[bytes]:
@@ -35,7 +50,7 @@ def read_by_grpc(channel: grpc.Channel, key: bytes) -> list[bytes]:
     return [decode(KeyValue, kv).value for kv in response.kvs]
 
 
-def test_a_cluster_serves_http_and_grpc_and_stops_with_an_open_watch() -> None:
+def test_a_cluster_serves_http_and_grpc_and_stops_with_open_watches() -> None:
     with running_cluster("vard", 3, [AIOHTTP]) as cluster:
         leader = cluster.leader()
         first, second = cluster.followers()
@@ -46,11 +61,19 @@ def test_a_cluster_serves_http_and_grpc_and_stops_with_an_open_watch() -> None:
         assert b'"value":"1"' in watch.wait_end().body
 
         put(first, "k", "2")
-        with grpc.insecure_channel(grpc_address(second)) as channel:
+        with grpc.insecure_channel(f"127.0.0.1:{second.port}") as channel:
             assert read_by_grpc(channel, b"k") == [b"2"]
 
         pending = open_watch(leader.port, "/v2/keys/k?wait=true")
-        leader.terminate()
+        with grpc.insecure_channel(f"127.0.0.1:{leader.port}") as channel:
+            request = encode(WatchRequest(create_request=WatchCreateRequest(key=b"k")))
+            call = channel.stream_stream("/etcdserverpb.Watch/Watch")
+            responses = call(iter([request]), timeout=TIMEOUT_SECONDS)
+            next(responses)
+            leader.terminate()
+            with pytest.raises(grpc.RpcError) as ended:
+                next(responses)
+            assert ended.value.code() == grpc.StatusCode.UNAVAILABLE
         assert "Traceback" not in leader.log()
         assert cluster.leader() is not leader
         for incoming in (watch, pending):
@@ -73,6 +96,8 @@ def test_tls_checks_certificates_and_identifies_their_users(tmp_path: Path) -> N
         for pair in (None, revoked, authority.issue("eve", "eve.test")):
             with pytest.raises((ssl.SSLError, ConnectionError)):
                 https_status(port, authority.client(pair), "GET", "/version")
+            with secure_channel(port, authority, pair) as channel, pytest.raises(grpc.RpcError):
+                read_by_grpc(channel, b"none")
 
         with server.connect() as connection:
             user = b'{"user":"root","password":"secret"}'
@@ -81,13 +106,44 @@ def test_tls_checks_certificates_and_identifies_their_users(tmp_path: Path) -> N
         assert https_status(port, authority.client(root), "GET", "/v2/auth/users") == 200
         assert https_status(port, authority.client(other), "GET", "/v2/auth/users") == 401
 
-        context = authority.client(root)
-        context.set_alpn_protocols(["h2", "http/1.1"])
-        plain = socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS)
-        with context.wrap_socket(plain, server_hostname="127.0.0.1") as secure:
-            assert secure.selected_alpn_protocol() == "http/1.1"
-
-        files = (authority.ca_file, root.key_file, root.cert_file)
-        credentials = grpc.ssl_channel_credentials(*(Path(name).read_bytes() for name in files))
-        with grpc.secure_channel(grpc_address(server, "https"), credentials) as channel:
+        with secure_channel(port, authority, root) as channel:
             assert read_by_grpc(channel, b"none") == []
+
+
+@needs_curl
+@pytest.mark.etcd
+def test_etcdctl_and_curl_share_the_advertised_port() -> None:
+    with running_cluster("vard", 1, [AIOHTTP]) as cluster:
+        url = cluster.leader().endpoint.client_url
+        assert etcdctl(f"--endpoints={url}", "put", "k", "v") == "OK\n"
+        # "aw==" and "dg==" are "k" and "v" in base64.
+        assert b'"dg=="' in curl("--data", '{"key": "aw=="}', f"{url}/v3/kv/range")[2]
+        assert url in etcdctl(f"--endpoints={url}", "endpoint", "status", "--cluster")
+        assert served_by(f"{url}/version") == ("1.1", "aiohttp")
+        assert served_by("--http2-prior-knowledge", f"{url}/version") == ("2", "builtin")
+
+
+@needs_curl
+@pytest.mark.etcd
+def test_etcdctl_and_curl_share_a_tls_port_also_after_a_renewal(tmp_path: Path) -> None:
+    old, new = Authority(tmp_path, "old"), Authority(tmp_path, "new")
+    served, renewed = (authority.issue("server", "127.0.0.1") for authority in (old, new))
+    trusted = shutil.copy(old.ca_file, tmp_path / "trusted.pem")
+    flags = (*old.client_flags(served), f"--trusted-ca-file={trusted}", "--client-cert-auth")
+    with secure_server(AIOHTTP, *flags) as server:
+        url = f"https://127.0.0.1:{server.tls_port}"
+
+        def check_clients_of(authority: Authority) -> None:
+            pair = authority.issue("root")
+            files = ("--cacert", authority.ca_file, "--cert", pair.cert_file)
+            files += ("--key", pair.key_file)
+            assert etcdctl(f"--endpoints={url}", *files, "put", "k", "v") == "OK\n"
+            assert served_by(*files, "--http1.1", f"{url}/version") == ("1.1", "aiohttp")
+            assert served_by(*files, "--http2", f"{url}/version") == ("2", "builtin")
+
+        check_clients_of(old)
+        shutil.copy(renewed.cert_file, served.cert_file)
+        shutil.copy(renewed.key_file, served.key_file)
+        shutil.copy(new.ca_file, trusted)
+        check_clients_of(new)
+        assert len(server.lines_with("certificate renewed")) == 1

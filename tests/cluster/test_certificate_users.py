@@ -14,10 +14,8 @@ from tests.harness.curl import curl, needs_curl
 pytestmark = needs_curl
 
 
-@pytest.mark.parametrize(
-    ("http_server", "protocol"),
-    [("builtin", "--http1.1"), ("builtin", "--http2"), ("aiohttp", "--http1.1")],
-)
+@pytest.mark.parametrize("protocol", ["--http1.1", "--http2"])
+@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
 def test_v2_data_and_reports_follow_the_certificate(tmp_path, http_server, protocol):
     authority = Authority(tmp_path)
     pairs = {name: authority.issue(name) for name in ("root", "u", "stranger")}

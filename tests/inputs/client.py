@@ -3,7 +3,6 @@
 import base64
 import json
 import re
-from types import SimpleNamespace
 
 import grpc
 
@@ -25,7 +24,7 @@ class Client(Rpc):
     """Logs in as `user` if that is possible, and is anonymous otherwise."""
 
     def __init__(self, server, user=b"root"):
-        super().__init__(SimpleNamespace(port=server.grpc_port))
+        super().__init__(server)
         self.server = server
         self._user = user
         self.log_in()

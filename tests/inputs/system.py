@@ -34,13 +34,12 @@ class System:
 
     def __init__(self, *flags):
         self.flags = (*FLAGS, *flags)
-        self._ports = [lease_port()]
+        self._closed_port = lease_port()
         self.cluster = Cluster("vard", 3, self.flags)
         self.servers = self.cluster.servers
-        self.closed_port = self._ports[0].port
+        self.closed_port = self._closed_port.port
         for server in self.servers:
             server.module = "tests.inputs.member"
-            self._add_grpc_port(server)
         self.cluster.start()
         with self.root() as root:
             root.do("Auth/UserAdd", admin.AuthUserAddRequest("root", PASSWORD))
@@ -51,15 +50,7 @@ class System:
 
     def close(self):
         self.cluster.close()
-        for port in self._ports:
-            port.release()
-
-    def _add_grpc_port(self, server):
-        server.grpc_port = server.port
-        if "--http-server=aiohttp" in self.flags:
-            self._ports.append(lease_port())
-            server.grpc_port = self._ports[-1].port
-            server.extra_flags += (f"--listen-grpc-urls=http://127.0.0.1:{server.grpc_port}",)
+        self._closed_port.release()
 
     def root(self):
         return Client(self.cluster.leader())
@@ -173,7 +164,6 @@ class System:
             command += ["--initial-cluster", f"default={copy.endpoint.peer_url}"]
             restored = subprocess.run(command, capture_output=True, check=False)
             assert restored.returncode == 0, restored.stderr[-3000:]
-            self._add_grpc_port(copy)
             copy.start()
             with Client(copy) as copy_root:
                 is_equal = _content(copy_root, revision) == _content(root, revision)

@@ -25,9 +25,6 @@ def with_addresses(settings: Mapping[str, str], reservations: ExitStack) -> dict
         "listen_peer_urls": _default_url(settings, "peer_"),
         **settings,
     }
-    if settings.get("http_server") == "aiohttp" and "listen_client_http_urls" not in settings:
-        # The member would choose a port for gRPC itself, but another one at each start.
-        result.setdefault("listen_grpc_urls", _default_url(settings, ""))
     for keyword, urls in result.items():
         if keyword.startswith("listen_"):
             result[keyword] = ",".join(_with_port(url, reservations) for url in urls.split(","))

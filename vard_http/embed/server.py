@@ -130,7 +130,7 @@ class Server:
     def address(self) -> str:
         """Returns the `host:port` that gRPC libraries expect.
 
-        It is that of `endpoint`, unless gRPC has its own listener, as with `http_server="aiohttp"`.
+        It is that of `endpoint`, unless `listen_grpc_urls` gives gRPC a listener of its own.
         """
         return address_of(local_url((*self.config.listen_grpc_urls, self.endpoint)[0]))
 

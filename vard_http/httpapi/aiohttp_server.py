@@ -1,7 +1,8 @@
 """Serves the application of app.py with aiohttp's server (--http-server=aiohttp).
 
-The sockets and TLS come from net/, as for the built-in listener. Client certificates, allowed names
-and revocation lists therefore work alike, and so do the limits on connections and memory.
+The built-in listener accepts each connection, and hands it to aiohttp unless it is HTTP/2, which
+aiohttp does not speak. So gRPC shares the port, and TLS and the limits on connections and memory
+are the same with either server.
 """
 
 import asyncio
@@ -16,9 +17,12 @@ from aiohttp.typedefs import Handler
 
 from vard_http.httpapi.aiohttp_io import ON_FRAME, head_size
 from vard_http.httpapi.app import HANDLER_ARGS, PEER_NAMES, Member, create_app
+from vard_http.httpapi.handler import ClientHandler
 from vard_http.net import BoundSocket, ConnectionLimiter, serve
+from vard_http.net._http1_handover import Http1Handover
 from vard_http.net.addresses import remote_host
-from vard_http.net.handler import HEAD_TIMEOUT_SECONDS
+from vard_http.net.handler import HEAD_TIMEOUT_SECONDS, Http2Factory
+from vard_http.net.limits import UpgradedProtocol
 from vard_http.net.tls import TlsContexts, peer_common_names
 from vard_http.util.logger import Logger
 
@@ -35,10 +39,13 @@ async def serve_with_aiohttp(
     listening: Iterable[BoundSocket],
     security: TlsContexts,
     limiter: ConnectionLimiter,
+    *,
+    http2_factory: Http2Factory | None = None,
 ) -> AsyncExitStack:
     """Starts serving clients on `listening`, including those that have already connected.
 
-    Closing the returned stack closes the listeners and aborts all connections.
+    HTTP/2 connections are served as by `serve_clients`. Closing the returned stack closes the
+    listeners and aborts all connections.
     """
     app = create_app(member)
     app.middlewares.insert(0, _notify_connection)
@@ -50,10 +57,13 @@ async def serve_with_aiohttp(
     stack = AsyncExitStack()
     stack.push_async_callback(runner.cleanup)
     stack.callback(limiter.close)
-    make_connection = partial(_Connection, runner.server, limiter, member.service.client_cert_auth)
-    # aiohttp does not speak HTTP/2, so TLS must not offer it.
-    http1_security = TlsContexts(security.settings, http2=False)
-    for listener in await serve(listening, make_connection, http1_security):
+    make_connection = partial(
+        Http1Handover,
+        ClientHandler(member.service, http2_factory=http2_factory),
+        limiter,
+        partial(_Connection, runner.server, limiter, member.service.client_cert_auth),
+    )
+    for listener in await serve(listening, make_connection, security):
         stack.callback(listener.close)
     return stack
 
@@ -75,8 +85,8 @@ async def _notify_connection(request: web.Request, handler: Handler) -> web.Stre
     return response
 
 
-class _Connection(web.RequestHandler):
-    """Extends aiohttp's connection to count towards `limiter` and its memory budget.
+class _Connection(web.RequestHandler, UpgradedProtocol):
+    """Extends aiohttp's connection to hold a slot of `limiter`, and to count towards its budget.
 
     It reserves what aiohttp buffers: heads, pipelined requests, WebSocket frames and unsent bytes.
     The application reserves the bodies.
@@ -103,8 +113,6 @@ class _Connection(web.RequestHandler):
         self._address = remote_host(transport)
         if self._client_cert_auth and transport.get_extra_info("sslcontext") is not None:
             self.peer_names = peer_common_names(transport)
-        if not self._limiter.admit(self, self._address):
-            self.abort()
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._socket = None

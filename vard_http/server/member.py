@@ -47,7 +47,6 @@ from vard_http.server.http_service import make_service
 from vard_http.server.ports import VARD_CONNECTION_DIVISOR as VARD_CONNECTION_DIVISOR
 from vard_http.server.ports import (
     divide_connections,
-    grpc_only_urls,
     has_tls,
     log_listeners,
     log_readiness,
@@ -181,7 +180,7 @@ class Member:
         self._bind("peer", config.listen_peer_urls)
         self._bind("client", config.listen_client_urls)
         self._bind("client-http", config.listen_client_http_urls)
-        self._bind("grpc", grpc_only_urls(config))
+        self._bind("grpc", config.listen_grpc_urls)
         self._bind("metrics", config.listen_metrics_urls)
         self._bind("vard", config.listen_vard_urls)
 
@@ -450,35 +449,19 @@ class Member:
             log.info(f"listening for metrics on {url}")
 
     async def _serve_clients(self) -> None:
-        """Serves HTTP and gRPC.
-
-        They share the client ports, unless HTTP has ports of its own or aiohttp serves it.
-        """
+        """Serves HTTP and gRPC. They share the client ports, unless HTTP has ports of its own."""
         limiter = ConnectionLimiter(
             self.service.limits.connections,
             memory=self.memory,
             max_streams=stream_limit(self.config),
             fairness=self.service.fairness,
         )
-        has_http_ports = bool(self.sockets["client-http"])
-        http_sockets = self.sockets["client-http" if has_http_ports else "client"]
-        if self.config.http_server == "aiohttp":
-            # The default server starts faster because it does not import aiohttp.
-            from vard_http.httpapi.aiohttp_server import serve_with_aiohttp
-
-            frontend = await serve_with_aiohttp(self, http_sockets, self.client_tls, limiter)
-        else:
-            frontend = await serve_clients(
-                self.service,
-                http_sockets,
-                self.client_tls,
-                limiter,
-                http2_factory=None if has_http_ports else self.v3.make_connection,
-            )
-        self._cleanup.push_async_callback(frontend.aclose)
-        await self._serve_grpc(self.sockets["grpc"], limiter)
-        if has_http_ports:
+        if self.sockets["client-http"]:
+            await self._serve_http(self.sockets["client-http"], limiter, with_grpc=False)
             await self._serve_grpc(self.sockets["client"], limiter)
+        else:
+            await self._serve_http(self.sockets["client"], limiter, with_grpc=True)
+        await self._serve_grpc(self.sockets["grpc"], limiter)
         if urls := self.config.takeover_client_urls:
             listen = partial(self._serve_takeover_urls, limiter)
             self.spawn(serve_once_promoted(self.replica, self._standby, urls, listen))
@@ -486,13 +469,24 @@ class Member:
     async def _serve_takeover_urls(self, limiter: ConnectionLimiter) -> None:
         """Serves HTTP and gRPC together, as the source did. Raises OSError."""
         self._bind("takeover", self.config.takeover_client_urls)
-        frontend = await serve_clients(
-            self.service,
-            self.sockets["takeover"],
-            self.client_tls,
-            limiter,
-            http2_factory=self.v3.make_connection,
-        )
+        await self._serve_http(self.sockets["takeover"], limiter, with_grpc=True)
+
+    async def _serve_http(
+        self, sockets: Iterable[BoundSocket], limiter: ConnectionLimiter, *, with_grpc: bool
+    ) -> None:
+        """Serves `sockets` with the server that --http-server names."""
+        http2_factory = self.v3.make_connection if with_grpc else None
+        if self.config.http_server == "aiohttp":
+            # The default server starts faster because it does not import aiohttp.
+            from vard_http.httpapi.aiohttp_server import serve_with_aiohttp
+
+            frontend = await serve_with_aiohttp(
+                self, sockets, self.client_tls, limiter, http2_factory=http2_factory
+            )
+        else:
+            frontend = await serve_clients(
+                self.service, sockets, self.client_tls, limiter, http2_factory=http2_factory
+            )
         self._cleanup.push_async_callback(frontend.aclose)
 
     async def _serve_grpc(self, sockets: Iterable[BoundSocket], limiter: ConnectionLimiter) -> None:

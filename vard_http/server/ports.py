@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from vard_http.config import Config
-from vard_http.config.urls import UNIX_SCHEMES, address_of, scheme_of
+from vard_http.config.urls import address_of, scheme_of
 from vard_http.net import BoundSocket
 from vard_http.net.listeners import bound_urls
 from vard_http.net.tls import TlsContexts
@@ -15,20 +15,6 @@ log = Logger("server")
 
 VARD_CONNECTION_DIVISOR: Final = 4
 """If vard's protocol is served, it gets this fraction (1/n) of all possible connections."""
-
-
-def grpc_only_urls(config: Config) -> Sequence[str]:
-    """Returns --listen-grpc-urls, or their default if aiohttp has taken the client URLs.
-
-    That default is a free port beside each client URL. A fixed port would keep a second member from
-    starting on the same machine.
-    """
-    if config.listen_grpc_urls or config.listen_client_http_urls or config.http_server != "aiohttp":
-        return config.listen_grpc_urls
-    return [
-        f"{url}-grpc" if scheme_of(url) in UNIX_SCHEMES else f"{url.rpartition(':')[0]}:0"
-        for url in config.listen_client_urls
-    ]
 
 
 def has_tls(config: Config) -> bool:

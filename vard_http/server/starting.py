@@ -18,15 +18,12 @@ async def add_gates(
 ) -> None:
     """Puts a gate on each bound socket that is going to serve HTTP. `Member.serve` opens them."""
     http = sockets["client-http"] or sockets["client"]
-    http_tls = client_tls
-    if config.http_server == "aiohttp":
-        http_tls = TlsContexts(http_tls.settings, http2=False)
     # The other half of the descriptors is left for TLS handshakes.
     share = max_connections() // 2 // max(1, len(http) + len(sockets["metrics"]))
-    for listening, tls in ((http, http_tls), (sockets["metrics"], client_tls)):
+    for listening in (http, sockets["metrics"]):
         for position, bound in enumerate(listening):
             gate = Gate(answer_while_starting, min(BACKLOG, share + 1))
-            (listener,) = await serve((bound,), gate.make_protocol, tls)
+            (listener,) = await serve((bound,), gate.make_protocol, client_tls)
             on_stop(gate.close)
             on_stop(listener.close)
             listening[position] = bound._replace(early=(gate, listener))

@@ -6,13 +6,18 @@ import asyncio
 import contextlib
 
 import pytest
+from yarl import URL
 
 from tests.harness.wire import FORM, request_bytes
 from tests.unit.httpapi.serving import AIOHTTP, BUILTIN, serving
 from tests.unit.replica.support import until
 from vard_http.embed import Server
 from vard_http.httpapi import aiohttp_io, aiohttp_server
+from vard_http.net import connection as net_connection
 from vard_http.net import memory
+from vard_http.net.http2 import PREFACE
+
+VERSION = request_bytes("GET", "/version")
 
 
 @contextlib.asynccontextmanager
@@ -35,14 +40,72 @@ async def status_of(api, data):
     return None
 
 
-async def test_connections_are_limited(aiohttp_client):
-    version = request_bytes("GET", "/version")
+async def protocol_of(reader):
+    """Returns the server that the first bytes of a response are from, or None without any."""
+    with contextlib.suppress(ConnectionError, asyncio.IncompleteReadError):
+        start = await reader.readexactly(4)
+        if start[3] == 4:  # The fourth byte of a frame is its type, and 4 is SETTINGS.
+            return "http2"
+        return AIOHTTP if b"aiohttp" in await reader.readuntil(b"\r\n\r\n") else BUILTIN
+    return None
+
+
+async def protocol_for(api, data):
+    async with connection(api, data) as reader:
+        return await protocol_of(reader)
+
+
+@pytest.mark.parametrize("first", [VERSION, PREFACE], ids=["http1", "http2"])
+async def test_both_protocols_share_the_limit_on_connections(first, aiohttp_client):
     async with serving(AIOHTTP, aiohttp_client, max_connections=1) as api:
-        async with connection(api, version) as reader:
-            assert b" 200 " in await reader.readline()
-            assert await status_of(api, version) is None
-        while await status_of(api, version) != 200:  # noqa: ASYNC110
+        async with connection(api, first) as reader:
+            assert await protocol_of(reader) is not None
+            assert await protocol_for(api, VERSION) is None
+            assert await protocol_for(api, PREFACE) is None
+        while await status_of(api, VERSION) != 200:  # noqa: ASYNC110
             await asyncio.sleep(0)
+
+
+async def test_a_partial_preface_times_out(aiohttp_client, monkeypatch):
+    monkeypatch.setattr(net_connection, "HEAD_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr(memory, "CHECK_INTERVAL_SECONDS", 0.05)
+    async with serving(AIOHTTP, aiohttp_client) as api:
+        assert await protocol_for(api, PREFACE[:-1]) is None
+
+
+@pytest.mark.parametrize(
+    ("data", "common_bytes", "expected"),
+    [
+        (PREFACE, len(PREFACE) - 1, "http2"),
+        (PREFACE[:-1] + b"x", len(PREFACE) - 1, AIOHTTP),
+        (request_bytes("PUT", "/v2/keys/k", {}, b""), 1, AIOHTTP),
+        (request_bytes("PROPFIND", "/version"), 2, AIOHTTP),
+    ],
+    ids=["preface", "broken preface", "PUT", "PROPFIND"],
+)
+async def test_the_choice_of_server_does_not_depend_on_packets(
+    data, common_bytes, expected, aiohttp_client
+):
+    """`data` begins with `common_bytes` of the preface, and is cut after each of them."""
+    async with serving(AIOHTTP, aiohttp_client) as api:
+        for cut in range(1, common_bytes + 1):
+            await until(lambda: api.member.memory.used_bytes == 0)
+            reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
+            writer.write(data[:cut])
+            await until(lambda: api.member.memory.used_bytes > 0)
+            writer.write(data[cut:])
+            assert await protocol_of(reader) == expected
+            writer.transport.abort()
+
+
+async def test_ports_for_http_alone_are_served_by_aiohttp(aiohttp_client):
+    async with serving(
+        AIOHTTP, aiohttp_client, listen_client_http_urls="http://127.0.0.1:0"
+    ) as api:
+        assert await protocol_for(api, VERSION) is None
+        assert await protocol_for(api, PREFACE) == "http2"
+        api.origin = URL(api.member.config.listen_client_http_urls[0])
+        assert await protocol_for(api, VERSION) == AIOHTTP
 
 
 @pytest.mark.parametrize(
