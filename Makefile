@@ -29,7 +29,7 @@ endef
 .PHONY: help run cluster dev-cluster lint unit test test-slow test-all test-pythons coverage etcd \
     system-deps dist docs screenshots patroni kubernetes simulate mutation-score faults fuzz inputs bench-vard \
     bench-etcd bench-compare bench-cost bench-locust bench-sizing upgrade clean test-simulation test-verification test-clusters \
-    test-conformance test-e2e images check-release check-upgrade
+    test-conformance test-e2e images check-release check-upgrade verify-release
 # The groups of tests must not overlap, even under `make -j`.
 .NOTPARALLEL:
 
@@ -65,7 +65,8 @@ help:
 	@echo
 	@echo "make dist          build the sdist and the wheel into dist/, and try the wheel"
 	@echo "make images        build both container images with Docker, and save them in dist/"
-	@echo "make check-release check the version and the changelog; TAG=v1.2.3; see RELEASING.md"
+	@echo "make verify-release  run or resume all checks of a release; FLAGS=--status; see RELEASING.md"
+	@echo "make check-release check the version and the changelog; TAG=v1.2.3"
 	@echo "make check-upgrade upgrade the last release under load, with backups and a standby"
 	@echo "make docs          build the documentation site into site/"
 	@echo "make screenshots   regenerate docs/images"
@@ -232,6 +233,9 @@ check-release:
 	@test "$$TAG" = v$(VERSION) || { echo "TAG is '$$TAG', but the version is v$(VERSION)" >&2; false; }
 	@grep -Eq '^## \[$(VERSION)\] - [0-9-]{10}$$' CHANGELOG.md \
 	    || { echo "CHANGELOG.md has no date for $(VERSION)" >&2; false; }
+
+verify-release: $(VENV)/.dev
+	@$(BIN)/python -m scripts.release $(FLAGS)
 
 check-upgrade: $(VENV)/.dev
 	@$(BIN)/pytest $(FLAGS) tests/releases/check_upgrade.py

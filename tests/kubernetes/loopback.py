@@ -27,6 +27,12 @@ def is_isolated() -> bool:
     return bool(os.environ.get(_ISOLATED_VARIABLE))
 
 
+def can_isolate() -> bool:
+    if not shutil.which("unshare"):
+        return False
+    return subprocess.run([*_UNSHARE, "true"], capture_output=True).returncode == 0
+
+
 def isolate() -> bool:
     """Re-executes this program in a network namespace that has only loopback, with own mounts.
 
@@ -37,8 +43,7 @@ def isolate() -> bool:
         with socket.socket() as any_socket:
             fcntl.ioctl(any_socket, _SIOCSIFFLAGS, _IFREQ.pack(b"lo", _IFF_UP))
         return True
-    probe = [*_UNSHARE, "true"]
-    if shutil.which("unshare") and subprocess.run(probe, capture_output=True).returncode == 0:
+    if can_isolate():
         os.execvpe("unshare", [*_UNSHARE, *sys.orig_argv], {**os.environ, _ISOLATED_VARIABLE: "1"})
     return False
 

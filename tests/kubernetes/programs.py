@@ -44,6 +44,14 @@ def find_programs() -> Programs:
     )
 
 
+def are_obtainable() -> bool:
+    """Returns whether `find_programs` would find them or could install them."""
+    if directory := os.environ.get(DIRECTORY_VARIABLE):
+        return bool(_find_in(directory))
+    installed = _find_in(None) or _find_in(str(INSTALL_PREFIX / "bin"))
+    return bool(installed or shutil.which("micromamba"))
+
+
 def find_kubectl() -> str:
     """Raises ProgramsMissing."""
     prefix = INSTALL_PREFIX.with_name("kubectl")

@@ -32,7 +32,7 @@ PACKAGES = {
 """Maps Debian's packages to one program of each."""
 
 
-def missing_requirement():
+def missing_requirement() -> str | None:
     if os.geteuid():
         return "root"
     if not (CGROUPS / "memory").is_dir():

@@ -1,0 +1,109 @@
+"""Lists the checks of a release, in the order in which they run.
+
+Steps that change files come before those that read these files, so that one pass is enough.
+"""
+
+import os
+import shutil
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from loadtest.cases import GROUPS
+from scripts.release.model import Part, Step
+from tests.fuzz.targets import TARGETS
+from tests.kubernetes import __main__ as kubernetes
+from tests.kubernetes import loopback, programs
+from tests.kubernetes.node import isolation
+from tests.simulation.members.rare_states import BATCH_SEEDS
+from tests.simulation.run import PROFILES
+from vard_http import __version__
+
+SEEDS: Final = 2000
+SEEDS_PER_PART: Final = 10 * BATCH_SEEDS
+"""A smaller batch would not be checked for the rare states."""
+
+PYTHONS: Final = ("3.13", "3.14")
+
+MANUAL: Final = ("docs", "*.md")
+FIGURES_AND_CHANGELOG: Final = (
+    "docs/benchmarks",
+    "docs/benchmarks.md",
+    "docs/images",
+    "CHANGELOG.md",
+)
+"""The Kubernetes scenarios follow commands in the rest of the manual."""
+
+
+def _missing_for_python(version: str) -> str | None:
+    is_installed = (Path(__file__).parents[2] / "build" / f"python-{version}").exists()
+    return None if is_installed or shutil.which("micromamba") else "micromamba"
+
+
+def _missing_for_bare_root() -> str | None:
+    if os.geteuid():
+        return "root"
+    return None if shutil.which("debootstrap") else "`apt-get install debootstrap`"
+
+
+def _missing_for_kubernetes(scenario: str) -> str | None:
+    if not programs.are_obtainable():
+        return f"micromamba, or {', '.join(programs.PROGRAM_NAMES)}"
+    if scenario in isolation.SCENARIOS:
+        return isolation.missing_requirement()
+    if scenario in kubernetes.NEED_NAMESPACES and not loopback.can_isolate():
+        return "network and mount namespaces"
+    return None
+
+
+def _make(target: str, flags: str) -> str:
+    return f"make {target} FLAGS='{flags}'"
+
+
+STEPS: Final = (
+    Step("dependencies", [Part("make upgrade")], MANUAL),
+    Step(
+        "simulation",
+        [
+            Part(_make("simulate", f"--profile {profile} --seeds {first}:{first + SEEDS_PER_PART}"))
+            for first in range(0, SEEDS, SEEDS_PER_PART)
+            for profile in PROFILES
+        ],
+        MANUAL,
+    ),
+    Step("faults", [Part(_make("faults", "--nodes 5 --seconds 600"))], MANUAL),
+    Step("upgrade", [Part("make check-upgrade")], MANUAL),
+    Step("fuzz", [Part(_make("fuzz", f"--target {target}")) for target in TARGETS], MANUAL),
+    Step(
+        "kubernetes",
+        [
+            # Without --only, a scenario that cannot run would be skipped, and count as passed.
+            Part(_make("kubernetes", f"--only {name}"), partial(_missing_for_kubernetes, name))
+            for name in kubernetes.SCENARIOS
+        ],
+        FIGURES_AND_CHANGELOG,
+    ),
+    Step(
+        "soak",
+        [Part(_make("kubernetes", "--soak 30"), partial(_missing_for_kubernetes, "soak"))],
+        MANUAL,
+    ),
+    Step(
+        "benchmarks",
+        [
+            Part(_make("bench-compare", f"--rows {suite}"))
+            for suite in dict.fromkeys(group.suite for group in GROUPS)
+        ],
+        MANUAL,
+    ),
+    Step("changelog", [Part(f"make check-release TAG=v{__version__}")]),
+    Step("tests", [Part("make test-all CI=1")]),
+    Step(
+        "pythons",
+        [
+            Part(f"make test-pythons PYTHONS={version}", partial(_missing_for_python, version))
+            for version in PYTHONS
+        ],
+    ),
+    Step("bare", [Part(".ci/bare", _missing_for_bare_root)]),
+)

@@ -1,0 +1,29 @@
+"""Checks the list of a release's steps without running any."""
+
+import re
+from pathlib import Path
+
+from scripts.release.steps import STEPS
+from tests.simulation.__main__ import seed_range
+from tests.simulation.run import PROFILES
+
+ROOT = Path(__file__).parents[3]
+COMMANDS = [part.command for step in STEPS for part in step.parts]
+
+
+def test_each_command_is_unique_and_names_a_target_or_a_script():
+    assert len(set(COMMANDS)) == len(COMMANDS)
+    targets = re.findall(r"(?m)^([\w-]+):", (ROOT / "Makefile").read_text())
+    for program, *arguments in map(str.split, COMMANDS):
+        assert arguments[0] in targets if program == "make" else (ROOT / program).exists()
+
+
+def test_the_parts_cover_2000_seeds_of_each_profile():
+    for profile in PROFILES:
+        ranges = re.findall(rf"--profile {profile} --seeds ([\d:]+)", " ".join(COMMANDS))
+        assert [seed for text in ranges for seed in seed_range(text)] == list(range(2000))
+
+
+def test_the_checklist_has_each_step_in_its_order():
+    table = (ROOT / "RELEASING.md").read_text()
+    assert re.findall(r"(?m)^\| `(\w+)` \|", table) == [step.name for step in STEPS]
