@@ -5,7 +5,6 @@ import io
 import json
 import re
 import tempfile
-import time
 import urllib.request
 from pathlib import Path
 
@@ -13,6 +12,7 @@ import pyrage
 
 from tests.cluster.transfers import run
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.backup.stopped_member import read_member
 from vard_http.client import v3 as v3_client
@@ -28,13 +28,6 @@ def new_key(path):
     identity = pyrage.x25519.Identity.generate()
     path.write_text(f"# a comment\n{identity}\n")
     return str(identity.to_public())
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 def fetch(url, body=None):

@@ -28,7 +28,6 @@ from tests.backups.support import (
     rejection,
     restored,
     ship,
-    wait_until,
     wait_until_shipped,
 )
 from tests.cluster.transfers import cluster_created_by, run
@@ -38,6 +37,7 @@ from tests.harness import processes, v3
 from tests.harness.cluster import running_cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
+from tests.harness.waiting import wait_until
 from tests.unit.backup.test_sample import SAMPLES
 from vard_http.backup.download import NoBackupEndpoint
 from vard_http.backup.places import s3 as s3_place

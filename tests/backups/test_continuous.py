@@ -11,19 +11,10 @@ from unittest import mock
 
 import pytest
 
-from tests.backups.support import (
-    fetch,
-    inspect,
-    keys,
-    metric,
-    put,
-    rejection,
-    restored,
-    ship,
-    wait_until,
-)
+from tests.backups.support import fetch, inspect, keys, metric, put, rejection, restored, ship
 from tests.cluster.transfers import run
 from tests.ctl.in_process import run_with_environment
+from tests.harness.waiting import wait_until
 from vard_http.backup.continuous import backlog, service, shipper
 from vard_http.backup.continuous.segment import read_segment
 from vard_http.backup.places.local import Draft, LocalDirectory

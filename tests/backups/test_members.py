@@ -5,11 +5,12 @@ import subprocess
 
 import pytest
 
-from tests.backups.support import inspect, metric, new_key, wait_until
+from tests.backups.support import inspect, metric, new_key
 from tests.cluster.transfers import run
 from tests.harness import v3
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import TOKEN, Endpoint, Server, StartFailed, start_server
+from tests.harness.waiting import wait_until
 
 
 @pytest.mark.etcd

@@ -17,8 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.backups.support import metric, new_key, put, ship, state_in, wait_until
+from tests.backups.support import metric, new_key, put, ship, state_in
 from tests.cluster.transfers import run
+from tests.harness.waiting import wait_until
 from vard_http.backup.continuous.audit import Audit
 from vard_http.backup.continuous.shipper import Shipper
 from vard_http.backup.places.times import format_time

@@ -3,9 +3,10 @@
 import subprocess
 import sys
 
-from tests.backups.support import keys, metric, state_in, wait_until
+from tests.backups.support import keys, metric, state_in
 from tests.harness.processes import start_server
 from tests.harness.v3 import put
+from tests.harness.waiting import wait_until
 from tests.releases import unpack
 
 

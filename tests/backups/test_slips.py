@@ -9,8 +9,9 @@ from unittest import mock
 
 import pytest
 
-from tests.backups.support import inspect, keys, metric, new_key, put, rejection, ship, wait_until
+from tests.backups.support import inspect, keys, metric, new_key, put, rejection, ship
 from tests.cluster.transfers import run
+from tests.harness.waiting import wait_until
 from vard_http.backup.continuous.backlog import Backlog
 from vard_http.backup.continuous.shipper import Shipper
 from vard_http.backup.places.local import LocalDirectory

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
@@ -14,13 +14,12 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.harness.http1 import MalformedResponse, Response
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM, Connection, ConnectionEnded, Incoming, ReadTimeout
 
 CONNECTION_ERRORS = (OSError, ConnectionEnded, ReadTimeout, MalformedResponse)
 """One of these is raised when a client gets no complete response."""
 
-FIRST_POLL_INTERVAL_SECONDS = 0.005
-MAX_POLL_INTERVAL_SECONDS = 0.1
 FIRST_ATTEMPT_TIMEOUT_SECONDS = 0.5
 
 
@@ -141,18 +140,6 @@ def wait_converged(servers: Sequence[Server], timeout: float = TIMEOUT_SECONDS) 
     wait_until(caught_up, "all members have applied the same entries", timeout)
     assert len({(state.digest, state.etcd_index) for state in states}) == 1, states
     return states[0]
-
-
-def wait_until(
-    condition: Callable[[], object], what: str, timeout: float = TIMEOUT_SECONDS
-) -> None:
-    """Polls until `condition` is true. `what` describes it in the failure message."""
-    deadline = time.monotonic() + timeout
-    interval = FIRST_POLL_INTERVAL_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"not within {timeout:g} s: {what}"
-        time.sleep(interval)
-        interval = min(2 * interval, MAX_POLL_INTERVAL_SECONDS)
 
 
 def write_with_retry(server: Server, key: str, value: str = "1") -> None:

@@ -8,10 +8,10 @@ from typing import Any
 
 import orjson
 
-from tests.cluster.client import wait_until
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, to_base64
+from tests.harness.waiting import wait_until
 
 GRPC_UNAVAILABLE = 14
 """A request that times out, or is interrupted by an election, fails with this status code."""

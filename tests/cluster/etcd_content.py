@@ -14,9 +14,10 @@ from typing import Any
 
 import msgspec
 
-from tests.cluster.client import get, wait_until, watcher_count
+from tests.cluster.client import get, watcher_count
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server, start_server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM, open_watch
 
 RECORDED = Path(__file__).parents[1] / "data" / "etcd-3.4.23"

@@ -11,11 +11,12 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from tests.cluster.client import CONNECTION_ERRORS, list_keys, wait_until
+from tests.cluster.client import CONNECTION_ERRORS, list_keys
 from tests.cluster.failover_client import AutoSyncClient, FailoverClient
 from tests.harness.http1 import Response
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM, request_bytes
 
 WRITE_TIMEOUT_SECONDS = 2.0

@@ -16,12 +16,12 @@ from urllib.parse import urlsplit
 
 import grpc
 
-from tests.cluster.client import wait_until
 from tests.cluster.failover_client import REQUESTS_PER_SYNC
 from tests.cluster.load import REQUEST_INTERVAL_SECONDS
 from tests.conformance.v3client import types_of
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from vard_http.pb.messages import (
     Event,
     KeyValue,

@@ -7,10 +7,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from tests.cluster.client import CONNECTION_ERRORS, get, peer_port, wait_until
+from tests.cluster.client import CONNECTION_ERRORS, get, peer_port
 from tests.harness.cluster import Cluster
 from tests.harness.http1 import Response
 from tests.harness.processes import Endpoint, Kind, Server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import Connection
 
 NO_RECONFIG_CHECK = "--strict-reconfig-check=false"

@@ -6,8 +6,9 @@ import json
 from collections.abc import Sequence
 from typing import Self
 
-from tests.cluster.client import get, wait_until
+from tests.cluster.client import get
 from tests.harness.processes import Endpoint, Kind, Server
+from tests.harness.waiting import wait_until
 
 NO_REFRESH = "--proxy-refresh-interval=3600000"
 """With this flag, a proxy does not fetch the member list again during a test."""

@@ -6,9 +6,10 @@ import shutil
 import subprocess
 import sys
 
-from tests.cluster.client import wait_converged, wait_until, write, write_with_retry
+from tests.cluster.client import wait_converged, write, write_with_retry
 from tests.harness import v3
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 
 REJOIN = "--auto-rejoin"
 EXISTING = "--initial-cluster-state=existing"

@@ -9,7 +9,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.client import value_of, wait_until, write
+from tests.cluster.client import value_of, write
 from tests.cluster.clusters import STABLE_LEADER, leader_first, stable_cluster
 from tests.cluster.membership import id_of
 from tests.cluster.repairs import (
@@ -29,6 +29,7 @@ from tests.cluster.transfers import run
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
+from tests.harness.waiting import wait_until
 
 
 def start_as_printed(server, output):

@@ -8,7 +8,7 @@ import shlex
 
 import pytest
 
-from tests.cluster.client import metric_samples, wait_until
+from tests.cluster.client import metric_samples
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.etcd_tools import etcdctl
 from tests.cluster.membership import NO_RECONFIG_CHECK
@@ -16,6 +16,7 @@ from tests.ctl.in_process import run
 from tests.harness.corruption import lose_deletions
 from tests.harness.processes import Server
 from tests.harness.v3 import get, post_v3, put, to_base64
+from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.etcd
 

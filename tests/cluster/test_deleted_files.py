@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.cluster.client import get, list_keys, put, wait_until, write, write_with_retry
+from tests.cluster.client import get, list_keys, put, write, write_with_retry
 from tests.cluster.clusters import leader_first
 from tests.cluster.repairs import REJOIN, assert_healthy, wait_for_log
 from tests.cluster.transfers import cluster_created_by, only
@@ -13,6 +13,7 @@ from tests.ctl.in_process import run
 from tests.harness import v3
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
+from tests.harness.waiting import wait_until
 
 SUSPENDED = "do not stop this member"
 REJECTION = "data files were deleted"

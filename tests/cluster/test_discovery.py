@@ -9,11 +9,12 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.cluster.client import value_of, wait_converged, wait_until, write
+from tests.cluster.client import value_of, wait_converged, write
 from tests.cluster.clusters import STABLE_LEADER
 from tests.cluster.discovery import new_discovery_url, spawn_discovering
 from tests.cluster.membership import members
 from tests.harness.processes import Kind, Server, start_server
+from tests.harness.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

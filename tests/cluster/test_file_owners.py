@@ -4,11 +4,12 @@ import os
 
 import pytest
 
-from tests.cluster.client import wait_until, write
+from tests.cluster.client import write
 from tests.cluster.repairs import force, wait_for_log
 from tests.cluster.transfers import run
 from tests.ctl.in_process import run as vardctl
 from tests.harness.processes import Server
+from tests.harness.waiting import wait_until
 from vard_http.storage import set_aside
 from vard_http.storage.lock import DirectoryLock
 

@@ -20,7 +20,6 @@ from tests.cluster.client import (
     put,
     value_of,
     wait_converged,
-    wait_until,
     write,
     write_with_retry,
 )
@@ -29,6 +28,7 @@ from tests.harness import v3
 from tests.harness.cluster import Cluster
 from tests.harness.http1 import Response
 from tests.harness.processes import Server
+from tests.harness.waiting import wait_until
 from vard_http.replica.disk.quota import RESERVE_BYTES
 
 MAX_FILE_BYTES = 2 << 20

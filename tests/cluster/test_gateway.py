@@ -10,12 +10,13 @@ from pathlib import Path
 import etcd
 import pytest
 
-from tests.cluster.client import get, read_events, value_of, wait_until, write
+from tests.cluster.client import get, read_events, value_of, write
 from tests.cluster.secure import Authority
 from tests.compat.https import https_server
 from tests.harness import v3
 from tests.harness.gateway import PREFIX, Gateway, running_gateways
 from tests.harness.processes import Server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import open_watch
 from vard_http.client import Client
 from vard_http.client import v3 as v3_client

@@ -8,11 +8,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.harness import v3
 from tests.harness.gateway import PREFIX, Gateway
 from tests.harness.http1 import Response
 from tests.harness.processes import Server, start_server
+from tests.harness.waiting import wait_until
 
 ROLES = {
     "app": ("READWRITE", f"{PREFIX}/app/", f"{PREFIX}/app0"),

@@ -12,10 +12,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.cluster.client import wait_until, write
+from tests.cluster.client import write
 from tests.cluster.history import changes_of, query_history, values_at
 from tests.harness.processes import Server, start_server
 from tests.harness.rpc import Rpc
+from tests.harness.waiting import wait_until
 from tests.ui.steps import call_v3, put_v3
 from vard_http.backup.archive import read_backup
 from vard_http.backup.download import back_up_member

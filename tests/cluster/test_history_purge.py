@@ -6,12 +6,13 @@ import json
 
 import msgspec
 
-from tests.cluster.client import get, value_of, wait_converged, wait_until, write
+from tests.cluster.client import get, value_of, wait_converged, write
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.history import changes_of, query_history, values_at
 from tests.ctl.in_process import run
 from tests.harness import v3
 from tests.harness.processes import Server, start_server
+from tests.harness.waiting import wait_until
 
 SECRET = "/registry/secrets/default/token"
 

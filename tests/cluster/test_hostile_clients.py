@@ -12,17 +12,10 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from tests.cluster.client import (
-    event_count,
-    put,
-    read_events,
-    value_of,
-    wait_until,
-    watcher_count,
-    write,
-)
+from tests.cluster.client import event_count, put, read_events, value_of, watcher_count, write
 from tests.cluster.process_stats import memory_bytes
 from tests.harness.processes import Server, start_server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM, Connection, open_watch, request_bytes
 
 MIB = 1 << 20

@@ -8,9 +8,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.client import peer_port, value_of, wait_until, write
+from tests.cluster.client import peer_port, value_of, write
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from tests.harness.wire import Connection, request_bytes
 
 TLS_HELLO = bytes.fromhex("16030100c8010000c40303") + bytes(range(193))

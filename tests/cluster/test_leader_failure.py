@@ -7,19 +7,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.client import (
-    get,
-    put,
-    value_of,
-    wait_converged,
-    wait_until,
-    write,
-    write_with_retry,
-)
+from tests.cluster.client import get, put, value_of, wait_converged, write, write_with_retry
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.load import writing
 from tests.harness.cluster import Cluster, leader_name, running_cluster
 from tests.harness.processes import Server, start_server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import ConnectionEnded, open_watch, request_bytes
 
 

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import metric_samples, wait_until
+from tests.cluster.client import metric_samples
 from tests.cluster.etcd_tools import etcdctl
 from tests.harness.processes import Server, start_server
 from tests.harness.v3 import post_v3, put
+from tests.harness.waiting import wait_until
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.backup.etcd.database import read_database
 from vard_http.statemachine.mvcc.log.apply import V3Applier

@@ -18,7 +18,6 @@ from tests.cluster.client import (
     put,
     read_events,
     value_of,
-    wait_until,
     watcher_count,
     write,
 )
@@ -26,6 +25,7 @@ from tests.cluster.process_stats import cpu_seconds
 from tests.harness import v3
 from tests.harness.http1 import Response
 from tests.harness.processes import Server, StartFailed, start_server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import Connection, open_watch
 
 NO_SPACE = (

@@ -10,12 +10,13 @@ from typing import NamedTuple
 import grpc
 import pytest
 
-from tests.cluster.client import wait_until, watcher_count
+from tests.cluster.client import watcher_count
 from tests.cluster.secure import Authority, https_status
 from tests.harness.curl import curl, needs_curl, streaming_curl
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from vard_http.pb import messages
 from vard_http.pb.protobuf import decode, encode
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.harness.processes import Endpoint, Kind, Server, start_server
+from tests.harness.waiting import wait_until
 
 KINDS = ("vard", pytest.param("etcd", marks=pytest.mark.etcd))
 PLAIN = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6} [CEWNID] \| [a-z/-]+: .*")

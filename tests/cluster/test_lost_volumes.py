@@ -7,13 +7,13 @@ from contextlib import closing
 import pytest
 
 from tests.backups.support import metric, new_key, wait_until_shipped
-from tests.cluster.client import wait_until
 from tests.cluster.clusters import STABLE_LEADER, stable_cluster
 from tests.cluster.repairs import REJOIN, advised, assert_healthy, wait_for_log, wipe
 from tests.cluster.transfers import run
 from tests.harness import v3
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server, start_server
+from tests.harness.waiting import wait_until
 
 CONTINUOUS = "--backup-continuous"
 SCHEDULED = "--backup-interval=1s"

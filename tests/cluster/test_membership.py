@@ -15,7 +15,6 @@ from tests.cluster.client import (
     metric_samples,
     value_of,
     wait_converged,
-    wait_until,
     write,
     write_with_retry,
 )
@@ -37,6 +36,7 @@ from tests.cluster.membership import (
 )
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Endpoint, Server, start_server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import request_bytes
 
 REMOVED = "node: the member has been permanently removed from the cluster"

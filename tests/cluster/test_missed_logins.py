@@ -4,11 +4,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.cluster.client import wait_until, write
+from tests.cluster.client import write
 from tests.cluster.clusters import leader_first
 from tests.harness.cluster import leader_name, running_cluster
 from tests.harness.processes import start_server
 from tests.harness.v3 import enable_auth, log_in, post_v3, put, to_base64
+from tests.harness.waiting import wait_until
 
 FAST = "--bcrypt-cost=4"
 

@@ -9,11 +9,12 @@ from typing import Any, TypeVar
 
 import pytest
 
-from tests.cluster.client import value_of, wait_until, write
+from tests.cluster.client import value_of, write
 from tests.cluster.transfers import run, spawn, tree
 from tests.harness import v3
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from vard_http.backup import TransferError
 from vard_http.backup.copy_v2 import V2Copier
 from vard_http.backup.follow import ChangedPaths

@@ -4,10 +4,10 @@ import contextlib
 import subprocess
 import sys
 
-from tests.cluster.client import wait_until
 from tests.cluster.secure import Authority, secure_peers
 from tests.harness.processes import Endpoint, Server
 from tests.harness.v3 import get, post_v3, put
+from tests.harness.waiting import wait_until
 
 
 @contextlib.contextmanager

@@ -9,10 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.cluster.client import get, put, value_of, wait_converged, wait_until, write_with_retry
+from tests.cluster.client import get, put, value_of, wait_converged, write_with_retry
 from tests.harness.cluster import Cluster, leader_name, running_cluster
 from tests.harness.http1 import Response
 from tests.harness.processes import Server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import request_bytes
 
 REQUEST_TIMEOUT_SECONDS = 6.0

@@ -14,13 +14,14 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.client import get, link_labels, metric_samples, wait_converged, wait_until, write
+from tests.cluster.client import get, link_labels, metric_samples, wait_converged, write
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.secure import Authority, https_status
 from tests.harness.cluster import Cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from tests.harness.wire import Connection
 
 WRITES = 20

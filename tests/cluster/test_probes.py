@@ -6,12 +6,13 @@ import json
 
 import pytest
 
-from tests.cluster.client import CONNECTION_ERRORS, get, metric_samples, wait_until
+from tests.cluster.client import CONNECTION_ERRORS, get, metric_samples
 from tests.cluster.clusters import stable_cluster
 from tests.cluster.membership import NO_RECONFIG_CHECK, dynamic_cluster, joining_server
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint
 from tests.harness.v3 import post_v3
+from tests.harness.waiting import wait_until
 from tests.harness.wire import Connection, request_bytes
 
 FLAGS = [NO_RECONFIG_CHECK, "--claim-version=3.6.5", "--max-learners=2"]

@@ -10,12 +10,13 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.cluster.client import get, value_of, wait_converged, wait_until, watcher_count, write
+from tests.cluster.client import get, value_of, wait_converged, watcher_count, write
 from tests.cluster.clusters import stable_cluster
 from tests.cluster.discovery import new_discovery_url, spawn_discovering
 from tests.cluster.proxy import ENDPOINT_FAILED, NO_ENDPOINTS, NO_REFRESH, PROXY_CONFIG_PATH, Proxy
 from tests.harness.curl import curl, needs_curl
 from tests.harness.processes import Kind, Server, start_server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM, Connection, Incoming, request_bytes
 
 FAST_REFRESH = "--proxy-refresh-interval=100"

@@ -16,9 +16,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from tests.cluster.client import get, wait_until
+from tests.cluster.client import get
 from tests.cluster.proxy import ENDPOINT_FAILED, NO_ENDPOINTS, NO_REFRESH, Proxy
 from tests.harness.processes import Kind
+from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM
 
 KINDS = ("vard", pytest.param("etcd", marks=pytest.mark.etcd))

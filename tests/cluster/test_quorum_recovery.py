@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from tests.cluster.client import value_of, wait_converged, wait_until, write, write_with_retry
+from tests.cluster.client import value_of, wait_converged, write, write_with_retry
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.membership import NO_RECONFIG_CHECK, add_member, dynamic_cluster, joining_server
 from tests.cluster.repairs import (
@@ -23,6 +23,7 @@ from tests.cluster.repairs import (
 from tests.harness import v3
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Endpoint, start_server
+from tests.harness.waiting import wait_until
 from vard_http import raft
 from vard_http.rejoin import forcing
 from vard_http.storage import open_storage

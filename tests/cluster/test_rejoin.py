@@ -8,13 +8,14 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.client import metric_samples, value_of, wait_converged, wait_until, write
+from tests.cluster.client import metric_samples, value_of, wait_converged, write
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.membership import NO_RECONFIG_CHECK, id_of
 from tests.cluster.repairs import EXISTING, REJOIN, damage, set_back, vardctl, wait_for_log, wipe
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Endpoint, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 
 
 def alter_snapshot(server, leader):

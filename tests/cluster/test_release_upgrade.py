@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import list_keys, wait_converged, wait_until, write
+from tests.cluster.client import list_keys, wait_converged, write
 from tests.cluster.clusters import STABLE_LEADER, leader_first
 from tests.cluster.load import writing
 from tests.cluster.releases import (
@@ -29,6 +29,7 @@ from tests.harness import v3
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from tests.harness.rpc import Rpc
+from tests.harness.waiting import wait_until
 from tests.releases import VERSIONS, has_v3, unpack
 from vard_http.pb import administration as admin
 from vard_http.pb.messages import (

@@ -8,11 +8,12 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.client import metric_samples, wait_until
+from tests.cluster.client import metric_samples
 from tests.conformance.v3client import Client
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server
 from tests.harness.v3 import post_v3, put
+from tests.harness.waiting import wait_until
 
 MIXIN_METRICS = {
     "etcd_disk_backend_commit_duration_seconds_bucket",

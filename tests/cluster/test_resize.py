@@ -7,10 +7,11 @@ from contextlib import closing, suppress
 
 import pytest
 
-from tests.cluster.client import CONNECTION_ERRORS, wait_until
+from tests.cluster.client import CONNECTION_ERRORS
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server, start_server
 from tests.harness.v3 import get, log_in, post_v3, put
+from tests.harness.waiting import wait_until
 from vard_http.storage import Identity, open_storage
 
 FLAGS = ["--auto-rejoin", "--auto-resize", "--strict-reconfig-check=false"]

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from tests.cluster.client import wait_converged, wait_until
+from tests.cluster.client import wait_converged
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.repairs import (
     REJOIN,
@@ -20,6 +20,7 @@ from tests.cluster.repairs import (
 from tests.cluster.transfers import run
 from tests.harness import v3
 from tests.harness.processes import Server
+from tests.harness.waiting import wait_until
 from tests.releases import VERSIONS, unpack
 
 

@@ -6,12 +6,12 @@ import sys
 
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.cluster.etcd_tools import etcdctl, restore_snapshot
 from tests.cluster.membership import NO_RECONFIG_CHECK, add_member, remove_member
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
 from tests.harness.v3 import get, put
+from tests.harness.waiting import wait_until
 
 VERDICTS = ("permanently removed", "ID mismatch")
 """Bitnami's start script deletes the data of a member that logs one of these."""

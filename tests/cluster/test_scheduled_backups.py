@@ -6,10 +6,11 @@ import json
 
 from click.testing import CliRunner
 
-from tests.cluster.client import value_of, wait_until, write
+from tests.cluster.client import value_of, write
 from tests.cluster.transfers import cluster_created_by, only
 from tests.harness import v3
 from tests.harness.processes import start_server
+from tests.harness.waiting import wait_until
 from vard_http.ctl.main import vardctl
 
 

@@ -3,9 +3,9 @@
 from contextlib import ExitStack
 
 from tests.backups.support import inspect, state_in
-from tests.cluster.client import wait_until
 from tests.cluster.secure_upgrade import OldCluster, Workload, running
 from tests.cluster.transfers import run
+from tests.harness.waiting import wait_until
 
 
 def assert_old_version_restores(cluster, workload, directory, *backup):

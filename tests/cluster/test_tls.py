@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import value_of, wait_until, write, write_with_retry
+from tests.cluster.client import value_of, write, write_with_retry
 from tests.cluster.clusters import STABLE_LEADER
 from tests.cluster.secure import (
     Authority,
@@ -27,6 +27,7 @@ from tests.cluster.secure import (
 )
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from tests.harness.wire import Connection, request_bytes
 from vard_http.net.tls.server import REJECTION_LOG_PERIOD_SECONDS
 

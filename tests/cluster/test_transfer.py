@@ -13,16 +13,7 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.cluster.client import (
-    etcd_index,
-    get,
-    list_keys,
-    put,
-    value_of,
-    wait_converged,
-    wait_until,
-    write,
-)
+from tests.cluster.client import etcd_index, get, list_keys, put, value_of, wait_converged, write
 from tests.cluster.clusters import stable_cluster
 from tests.cluster.load import fill
 from tests.cluster.transfers import (
@@ -39,6 +30,7 @@ from tests.cluster.transfers import (
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM
 from tests.unit.backup.support import files
 from vard_http.backup.archive import read_backup

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import get, value_of, wait_converged, wait_until, write
+from tests.cluster.client import get, value_of, wait_converged, write
 from tests.cluster.clusters import STABLE_LEADER
 from tests.cluster.etcd_content import (
     Observed,
@@ -32,6 +32,7 @@ from tests.harness.gateway import running_gateways
 from tests.harness.processes import Server, start_server
 from tests.harness.v3 import add_users, log_in, post_v3, put, to_base64
 from tests.harness.v3 import get as get_v3
+from tests.harness.waiting import wait_until
 from tests.unit.backup.support import files
 from vard_http.backup.etcd import read_data_directory
 

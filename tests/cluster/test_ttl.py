@@ -6,18 +6,11 @@ import time
 
 import pytest
 
-from tests.cluster.client import (
-    list_keys,
-    put,
-    read_events,
-    value_of,
-    wait_converged,
-    wait_until,
-    write,
-)
+from tests.cluster.client import list_keys, put, read_events, value_of, wait_converged, write
 from tests.cluster.clusters import stable_cluster
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import open_watch
 
 

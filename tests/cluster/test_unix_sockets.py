@@ -14,10 +14,11 @@ from typing import Self
 
 import pytest
 
-from tests.cluster.client import value_of, wait_until
+from tests.cluster.client import value_of
 from tests.cluster.secure import Authority
 from tests.harness.processes import Kind, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM, request_bytes
 
 SOCKET_NAME = "localhost:1"

@@ -5,10 +5,11 @@ from __future__ import annotations
 
 import json
 
-from tests.cluster.client import get, wait_converged, wait_until
+from tests.cluster.client import get, wait_converged
 from tests.cluster.clusters import stable_cluster
 from tests.cluster.load import writing
 from tests.harness.processes import Server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import request_bytes
 
 OLD = "vard_http"

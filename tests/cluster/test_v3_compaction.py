@@ -5,10 +5,10 @@ import time
 import grpc
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.cluster.clusters import stable_cluster
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
+from tests.harness.waiting import wait_until
 from vard_http.pb import messages as pb
 
 ALL_KEYS = b"\0"

@@ -11,7 +11,6 @@ from uuid import uuid4
 
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.cluster.clusters import STABLE_LEADER
 from tests.cluster.membership import members
 from tests.cluster.secure import Authority
@@ -19,6 +18,7 @@ from tests.harness import v3
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from vard_http.config import load
 from vard_http.server.discovery import discover_cluster, discover_peer_urls
 from vard_http.server.discovery.common import DiscoveryError, Members

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.cluster.client import wait_converged, wait_until
+from tests.cluster.client import wait_converged
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.failover_client import REQUESTS_PER_SYNC
 from tests.cluster.load_v3 import failover_load_v3
@@ -12,6 +12,7 @@ from tests.cluster.membership import NO_RECONFIG_CHECK, dynamic_cluster, joining
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Endpoint, Server
 from tests.harness.v3 import get, post_v3, put, to_base64
+from tests.harness.waiting import wait_until
 
 
 def change_members_v3(server: Server, path: str, **message: Any) -> dict[str, Any]:

@@ -7,11 +7,11 @@ from pathlib import Path
 import grpc
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.cluster.clusters import stable_cluster
 from tests.cluster.load import writing
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
+from tests.harness.waiting import wait_until
 from vard_http.pb import messages as pb
 
 MIB = 1 << 20

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import get, value_of, wait_converged, wait_until, write
+from tests.cluster.client import get, value_of, wait_converged, write
 from tests.cluster.clusters import STABLE_LEADER
 from tests.cluster.process_stats import memory_bytes
 from tests.cluster.secure import Authority
@@ -23,6 +23,7 @@ from tests.harness.ports import PortLease, lease_port
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.vard import VardClient, send_to_leader
+from tests.harness.waiting import wait_until
 from tests.harness.wire import ConnectionEnded
 
 

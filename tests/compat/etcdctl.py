@@ -16,9 +16,9 @@ import threading
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tests.cluster.client import wait_until
 from tests.harness.processes import EtcdMissing, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 
 TIMEOUT = f"{TIMEOUT_SECONDS:g}s"
 """Replaces etcdctl's default timeouts of 2 s and 5 s, which a busy machine can exceed."""

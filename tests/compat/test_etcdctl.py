@@ -13,7 +13,7 @@ from http import HTTPStatus
 
 import pytest
 
-from tests.cluster.client import get, wait_until
+from tests.cluster.client import get
 from tests.cluster.load import fill
 from tests.cluster.membership import NO_RECONFIG_CHECK
 from tests.compat.comparison import (
@@ -28,6 +28,7 @@ from tests.compat.etcdctl import Etcdctl, Outcome, Step, Watch, ctl
 from tests.compat.etcdctl_commands import AUTH, KEYS, MEMBER, THREE_MEMBERS, UNREACHABLE, WATCHES
 from tests.harness.cluster import Cluster
 from tests.harness.processes import start_server
+from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.etcd
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import wait_until, write
+from tests.cluster.client import write
 from tests.cluster.secure import Authority
 from tests.cluster.transfers import cluster_created_by, only
 from tests.compat.comparison import KINDS
@@ -20,6 +20,7 @@ from tests.compat.https import client_files, https_server
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import get, put
+from tests.harness.waiting import wait_until
 from tests.unit.backup.support import files
 
 pytestmark = pytest.mark.etcd

@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.cluster.secure import Authority, secure_server
 from tests.harness.children import die_with_parent
 from tests.harness.cluster import Cluster
@@ -21,6 +20,7 @@ from tests.harness.curl import curl, needs_curl, streaming_curl
 from tests.harness.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import get, put
+from tests.harness.waiting import wait_until
 
 pytestmark = needs_curl
 

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final
 from unittest.mock import patch
 
-from tests.cluster.client import get, wait_until
+from tests.cluster.client import get
 from tests.conformance.clock import driven_clock
 from tests.conformance.golden import Mismatch, Scenario, Step, replay
 from tests.harness import v3
@@ -16,6 +16,7 @@ from tests.harness.gateway import PREFIX, Gateway
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.readiness import is_ready
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from vard_http.config import load
 from vard_http.gateway import upstream, users
 from vard_http.gateway.layout import SYNC_KEY

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.conformance.runner import Runner, format_difference
 from tests.conformance.side import Side
 from tests.conformance.steps import MalformedRequest, SingleRequest, Step
 from tests.harness.processes import Server
+from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM, ConnectionEnded, request_bytes
 
 pytestmark = pytest.mark.etcd

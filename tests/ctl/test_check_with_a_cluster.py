@@ -9,11 +9,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.ctl.in_process import RunResult, run, run_with_environment
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from vard_http.client import Client, ClientError
 
 LOAD_SENSITIVE_CHECKS = {"disk", "leader", "term"}

@@ -11,8 +11,9 @@ import pytest
 
 from tests.ctl.in_process import run, run_with_environment
 from tests.harness.processes import Server, start_server
+from tests.harness.waiting import wait_until
 from tests.packaging.distributions import ROOT
-from tests.standby.support import eventually, url_of
+from tests.standby.support import CHECK_ERRORS, url_of
 from vard_http import embed
 from vard_http.client import Client, v3
 from vard_http.statemachine.mvcc.keys.key_history import Change
@@ -143,7 +144,7 @@ def test_a_v2_key_whose_ttl_has_ended_is_skipped(server, client):
     def is_gone():
         assert not client.get("/ended").node.nodes
 
-    eventually(is_gone)
+    wait_until(is_gone, stops_raising=CHECK_ERRORS)
     result = run(server, "restore", "-y", f"/ended@{then}")
     assert result.err == "/ended/lock: skipped, because its TTL has ended\n"
     is_gone()

@@ -13,9 +13,10 @@ import yaml
 from tests.backups.support import metric
 from tests.ctl.in_process import run_with_environment
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from tests.inputs.output import _Terminal
 from tests.packaging.distributions import ROOT
-from tests.standby.support import client, eventually, url_of
+from tests.standby.support import CHECK_ERRORS, client, url_of
 from tests.unit.kube.values import in_json, message, metadata, pod, protobuf, secret
 from vard_http import embed
 from vard_http.ctl.commands.kubernetes import present, undelete
@@ -231,13 +232,14 @@ def test_compacted_secrets_come_from_the_backup_of_the_same_cluster(tmp_path):
         def restores_everything():
             assert store.undelete(f"--yes --backup {tmp_path}").status == 0
 
-        eventually(has_backup)
+        wait_until(has_backup, stops_raising=CHECK_ERRORS)
         store.write(CLUSTER | SHOP | encrypted)
         connected.compact(store.delete_shop())
         result = store.undelete()
         assert (result.status, SHOP.keys() - store.shop().keys()) == (4, {"secrets/shop/database"})
         assert "/registry/secrets/*" in result.out
-        eventually(restores_everything)  # The backup is a few seconds behind.
+        # The backup is a few seconds behind.
+        wait_until(restores_everything, stops_raising=CHECK_ERRORS)
         assert store.shop() == SHOP | encrypted
         for at, advice in (("1000000", "give --at "), ("2200-01-01T00:00", "--at is in the")):
             assert advice in store.undelete(f"--backup {tmp_path} --at {at}").err
@@ -260,7 +262,7 @@ def test_a_moment_before_the_history_is_an_error():
         def is_too_old():
             assert "the history reaches back" in store.undelete(f"--dry-run --at {then}").err
 
-        eventually(is_too_old)
+        wait_until(is_too_old, stops_raising=CHECK_ERRORS)
         assert "Earlier changes are missing" in store.vardctl("kubernetes changes").err
         assert "The key history reaches back to" in store.on_terminal("du").out
 

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.client import wait_until
 from tests.ctl.child_process import vardctl, wait_until_gone
 from tests.ctl.in_process import run
 from tests.harness.processes import Server, start_server
+from tests.harness.waiting import wait_until
 from vard_http.client import Client, KeyNotFound, Node
 
 

@@ -10,7 +10,8 @@ import pytest
 
 from tests.ctl.in_process import run_with_environment
 from tests.harness.processes import start_server
-from tests.monitoring.support import enable_v3_auth, eventually, report, v2_client, v3_client
+from tests.harness.waiting import wait_until
+from tests.monitoring.support import enable_v3_auth, report, v2_client, v3_client
 from tests.releases import unpack
 from vard_http.client import ClientError
 from vard_http.client.v3.keys import commit, put_operation
@@ -190,7 +191,7 @@ def test_deleted_keys_give_way(cause, monkeypatch, tmp_path):
             free_bytes.return_value = 45 << 20
         elif cause == "backups":
             free_bytes.return_value = 70 << 20
-        eventually(lambda: report(server, "usage")["root"].get("history_bytes", 0) <= 20_000)
+        wait_until(lambda: report(server, "usage")["root"].get("history_bytes", 0) <= 20_000)
         assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 4
         restored = state(server).keys() - {b"/churn"}
         assert len(restored) * 2000 <= (0 if cause == "purge" else 20_000)

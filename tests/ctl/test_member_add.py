@@ -4,11 +4,12 @@ import re
 
 import pytest
 
-from tests.cluster.client import wait_until, write
+from tests.cluster.client import write
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.ctl.child_process import PtyProcess
 from tests.ctl.in_process import run
 from tests.harness.processes import Endpoint, Server, start_server
+from tests.harness.waiting import wait_until
 
 WARNING = "has no quorum until"
 

@@ -4,10 +4,11 @@ import contextlib
 import subprocess
 import sys
 
-from tests.cluster.client import wait_converged, wait_until
+from tests.cluster.client import wait_converged
 from tests.harness.cluster import Cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import Server
+from tests.harness.waiting import wait_until
 from tests.inputs.client import PASSWORD, Client, check_status
 from tests.inputs.http_requests import HttpRequest
 from tests.inputs.values import SET_TITLE, text

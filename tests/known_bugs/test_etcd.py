@@ -12,6 +12,7 @@ import pytest
 
 from tests.harness.stores import digest, dump, load
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from tests.known_bugs.crashes import Crashes, after_restart
 from tests.unit.raft.support import drain_ready, entries, leader
 from tests.unit.replica.support import (
@@ -20,7 +21,6 @@ from tests.unit.replica.support import (
     propose,
     put,
     read,
-    until,
     wait_until_ready,
 )
 from tests.unit.statemachine.v2.support import NOW, SECOND, watch

@@ -5,9 +5,10 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+from tests.harness.waiting import until
 from tests.known_bugs.cores import Cores
 from tests.unit.raft.support import drain_ready, entries, server
-from tests.unit.replica.support import Network, make_replica, new_storage, until
+from tests.unit.replica.support import Network, make_replica, new_storage
 from vard_http.raft import AnyMessage, AppendEntries, Configuration, HardState, Settings
 from vard_http.raft.messages import RequestVote, RequestVoteReply
 from vard_http.raft.state import Role

@@ -24,13 +24,14 @@ from hypothesis import strategies as st
 
 from tests.fuzz.http_connection import drive
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import Crashes, after_restart, values
 from tests.known_bugs.members import GET, send_raw, single_member, write
 from tests.unit.httpapi.support import listening, make_service, running_replica
 from tests.unit.peer.support import Server
 from tests.unit.raft.support import THREE, drain_ready, leader, server
-from tests.unit.replica.support import put, until
+from tests.unit.replica.support import put
 from vard_http.peer.outbound import MAX_BUFFER_BYTES
 from vard_http.raft import NORMAL, AnyMessage, AppendEntries, Entry, Raft
 from vard_http.raft.progress import MAX_INFLIGHT_MESSAGES

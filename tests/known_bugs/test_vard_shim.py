@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.fuzz.http_connection import drive
+from tests.harness.waiting import until
 from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import values
 from tests.known_bugs.members import GET, send_raw, single_member, write
@@ -21,7 +22,6 @@ from tests.unit.replica.support import (
     new_storage,
     propose,
     start_with_first_as_leader,
-    until,
 )
 from vard_http.raft import (
     NORMAL,

@@ -24,7 +24,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.ctl.in_process import run_with_environment
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.monitoring.support import eventually, send
+from tests.harness.waiting import wait_until
+from tests.monitoring.support import send
 from vard_http.client import AsyncClient
 from vard_http.monitoring.diagnosis import rules
 from vard_http.monitoring.diagnosis.poll import Observer, Prober
@@ -90,10 +91,10 @@ class Drill:
         return [shlex.split(line) for line in re.findall("`vardctl (.*?)`", advice)]
 
     def finds(self, *names):
-        eventually(lambda: self.findings() >= set(names), _POLL_SECONDS)
+        wait_until(lambda: self.findings() >= set(names), interval=_POLL_SECONDS)
 
     def clears(self, *names):
-        eventually(lambda: self.findings().isdisjoint(names), _POLL_SECONDS)
+        wait_until(lambda: self.findings().isdisjoint(names), interval=_POLL_SECONDS)
 
     @contextmanager
     def phase(self, *, firing=(), silent=(), minutes=PHASE_MINUTES):

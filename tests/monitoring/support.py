@@ -2,7 +2,6 @@
 
 import http.client
 import json
-import time
 from base64 import b64decode, b64encode
 from contextlib import closing
 
@@ -35,15 +34,6 @@ def report(server, name, *, user=None, **query):
     status, body = send(server, "POST", f"/vard/{name}", json.dumps(query), user=user)
     assert status == 200, body
     return json.loads(body)
-
-
-def eventually(condition, interval=0.02):
-    """Returns the first true result of `condition`."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "the condition never held"
-        time.sleep(interval)
-    return result
 
 
 def enable_v3_auth(server):

@@ -9,11 +9,11 @@ import grpc
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from tests.monitoring.support import (
     b64,
     enable_v2_auth,
     enable_v3_auth,
-    eventually,
     report,
     send,
     unb64,
@@ -102,7 +102,7 @@ def test_a_user_sees_only_own_requests_and_root_sees_all():
         with watching(
             server, "GET", "/v2/keys/k?wait=true", Authorization=f"Basic {b64('root:root')}"
         ):
-            eventually(lambda: report(server, "watchers", user="root")["total"])
+            wait_until(lambda: report(server, "watchers", user="root")["total"])
             assert report(server, "watchers", user="ann")["total"] == 0
         for name in ("traffic", "slow", "watchers"):
             assert send(server, "POST", f"/vard/{name}")[0] == 401
@@ -158,8 +158,8 @@ def test_watchers_are_grouped_and_the_one_that_does_not_read_comes_first(server)
         watching(server, "GET", "/v2/keys/dir?wait=true&recursive=true"),
         v3_client(server) as client,
     ):
-        eventually(lambda: report(server, "watchers")["total"] == 4)
-        eventually(
+        wait_until(lambda: report(server, "watchers")["total"] == 4)
+        wait_until(
             lambda: client.put("/big/k", "v" * 1_000_000) and report(server, "watchers")["lagging"]
         )
         groups = report(server, "watchers")["watchers"]
@@ -173,7 +173,7 @@ def test_watchers_are_grouped_and_the_one_that_does_not_read_comes_first(server)
         assert {group["client"]["agent"] for group in groups} == {"idle"}
         streams = [row for row in report(server, "traffic")["methods"] if row["method"] == "Watch"]
         assert streams[0]["sent"] > 0, "an open stream counts"
-    eventually(lambda: report(server, "watchers")["total"] == 0)
+    wait_until(lambda: report(server, "watchers")["total"] == 0)
 
 
 @pytest.mark.parametrize(

@@ -23,8 +23,9 @@ from tests.ctl.in_process import run_with_environment
 from tests.harness.corruption import lose_deletions
 from tests.harness.processes import Endpoint
 from tests.harness.processes import Server as Process
+from tests.harness.waiting import wait_until
 from tests.monitoring.drills import ALERTS, Drill
-from tests.monitoring.support import eventually, report, send, v2_client, v3_client
+from tests.monitoring.support import report, send, v2_client, v3_client
 from tests.monitoring.test_shares import WATCH, be_greedy, needs_second_address
 from tests.standby.support import drain
 from vard_http.backup.background.directory import BackupDirectory
@@ -116,7 +117,7 @@ def test_a_disk_fills(api, tmp_path, monkeypatch):
         drill = Drill([server], tmp_path)
         drill.finds("space.disk")
         free_bytes.return_value = 1 << 20
-        eventually(lambda: not write(server, api, size=100_000))
+        wait_until(lambda: not write(server, api, size=100_000))
         drill.finds("space.disk-full")
         drill.expect(firing=alerts)
 
@@ -237,7 +238,7 @@ def test_leaders_change(tmp_path, monkeypatch):
         drill.finds("term.ok")
         with drill.phase(firing=["VardManyLeaderChanges"]):
             for _ in range(4):
-                eventually(
+                wait_until(
                     lambda: (
                         send(cluster.leader, "POST", "/ui/leader", headers={"X-Vard-UI": "1"})[0]
                         == 200
@@ -263,7 +264,7 @@ def test_an_added_member_never_starts(cluster, tmp_path):
         drill = Drill(cluster, tmp_path)
         # A cluster accepts a new member only once all others have been connected for a while.
         body = json.dumps({"peerURLs": list(absent.config.listen_peer_urls), "isLearner": True})
-        eventually(lambda: send(cluster.leader, "POST", "/v3/cluster/member/add", body)[0] == 200)
+        wait_until(lambda: send(cluster.leader, "POST", "/v3/cluster/member/add", body)[0] == 200)
         drill.finds("health.not-started")
         (id,) = re.findall(r"^(\w+)\[unstarted\]", drill.vardctl("member", "list"), re.MULTILINE)
         drill.vardctl("member", "remove", id)
@@ -351,7 +352,7 @@ def test_backups_share_a_small_disk(is_continuous, tmp_path, monkeypatch):
     settings = {"backup_interval": "1s", "backup_continuous": is_continuous}
     with Server(data_dir=tmp_path / "data", backup_dir=place, **settings) as server:
         drill = Drill([server], tmp_path)
-        eventually(lambda: write(server, "v3") and len(list(place.glob("*.backup"))) > 1)
+        wait_until(lambda: write(server, "v3") and len(list(place.glob("*.backup"))) > 1)
         oldest = min(place.glob("*.backup"))
         with mock.patch.object(shutil, "disk_usage", return_value=small):
             drill.finds("backup.limited")
@@ -372,18 +373,18 @@ def test_a_clone_writes_to_the_same_backup_directory(tmp_path, caplog):
         server.stop()
         shutil.copytree(tmp_path / "data", tmp_path / "clone")
         with Server(data_dir=tmp_path / "clone", backup_dir=place, backup_interval="1s") as clone:
-            eventually(lambda: len(list(place.iterdir())) > 1)
+            wait_until(lambda: len(list(place.iterdir())) > 1)
             clone.stop()
             before = set(place.iterdir())
             server.start()
             drill.finds("backup.foreign")
             drill.expect(firing=["VardBackupForeign"])
-            eventually(lambda: set(place.iterdir()) > before)
+            wait_until(lambda: set(place.iterdir()) > before)
             clone.start()
             for _ in range(20):
                 assert write(clone, "v3", "clone")
             count = len(list(place.iterdir()))
-            eventually(lambda: len(list(place.iterdir())) > count + 1)
+            wait_until(lambda: len(list(place.iterdir())) > count + 1)
         assert "two copies of one member" in rejection(place)
 
         server.stop()
@@ -586,7 +587,7 @@ def test_the_leader_is_unreachable(outcome, cluster, server, tmp_path):
     hidden.stop()
     with in_place_of(hidden, advertise_client_urls=server.endpoint) as leader:
         body = json.dumps({"to": json.loads(send(leader, "GET", "/ui/status")[1])["id"]})
-        eventually(
+        wait_until(
             lambda: any(
                 send(member, "POST", "/ui/leader", body, headers={"X-Vard-UI": "1"})[0] == 200
                 for member in drill.servers
@@ -640,7 +641,7 @@ def test_a_member_rejoins(tmp_path):
                 return not json.load(response)["rejection"]
 
         # This is the state in which the member has crashed right after its request.
-        eventually(asks_for_a_successor)
+        wait_until(asks_for_a_successor)
         drill.finds("health.rejoining")
         lost.start()
         drill.finds("members.rejoined", "health.ok")
@@ -769,9 +770,9 @@ def test_a_member_starts_without_a_quorum():
 
     with first, second:
         first.spawn()
-        eventually(lambda: advice in check())
+        wait_until(lambda: advice in check())
         second.spawn()
-        eventually(lambda: "all 2 members are healthy" in check())
+        wait_until(lambda: "all 2 members are healthy" in check())
 
 
 def test_each_alert_and_each_finding_has_a_test():

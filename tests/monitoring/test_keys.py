@@ -2,10 +2,10 @@
 
 import pytest
 
+from tests.harness.waiting import wait_until
 from tests.monitoring.support import (
     b64,
     enable_v3_auth,
-    eventually,
     kubernetes_value,
     report,
     send,
@@ -35,7 +35,7 @@ def test_usage_separates_live_bytes_old_revisions_and_history(server):
         assert usage["largest"][1]["object"]["summary"] == "Pod default/web-0"
 
         client.compact(client.put("/other", ""))
-    eventually(lambda: report(server, "usage")["size"] < usage["size"])
+    wait_until(lambda: report(server, "usage")["size"] < usage["size"])
     after = report(server, "usage", prefix=b64("/app/"))["root"]
     assert (after["bytes"], after["old_bytes"]) == (app["bytes"], 0)
     assert after["history_bytes"] == app["old_bytes"]

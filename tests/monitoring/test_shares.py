@@ -16,7 +16,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.monitoring.support import eventually, send, v3_client
+from tests.harness.waiting import wait_until
+from tests.monitoring.support import send, v3_client
 from vard_http.embed import Server
 from vard_http.net.fairness import _shares
 from vard_http.net.fairness._shares import Budget, SharePolicy, Shares
@@ -146,7 +147,7 @@ def test_no_client_can_use_up_a_budget(budget, monkeypatch):
     with Server(**case.settings) as server:
         case.prepare(server)
         with be_greedy(server, case.greedy):
-            eventually(lambda: sample in send(server, "GET", "/metrics")[1].decode())
+            wait_until(lambda: sample in send(server, "GET", "/metrics")[1].decode())
             status, body = exchange(server, case.modest)
     assert status == 200
     assert b"too many" not in body
@@ -157,7 +158,7 @@ def test_no_client_can_use_up_a_budget(budget, monkeypatch):
 def test_without_fairness_one_client_gets_a_whole_budget():
     case = CASES[Budget.V3_WATCHES]
     with Server(**case.settings, enable_fairness=False) as server, be_greedy(server, case.greedy):
-        eventually(lambda: GREEDY in send(server, "GET", "/metrics")[1].decode())
+        wait_until(lambda: GREEDY in send(server, "GET", "/metrics")[1].decode())
         assert b"too many watches" in exchange(server, WATCH)[1]
 
 

@@ -12,10 +12,10 @@ from typing import NamedTuple
 import pytest
 
 from tests.backups.support import inspect, new_key, restored, wait_until_shipped
-from tests.cluster.client import wait_until
 from tests.cluster.secure_upgrade import OldCluster, Workload, running
 from tests.cluster.transfers import cluster_created_by
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from tests.standby.support import kill_command
 from vard_http.backup.places.times import format_time
 from vard_http.client import v3

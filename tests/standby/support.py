@@ -3,7 +3,6 @@
 import json
 import re
 import subprocess
-import time
 from contextlib import contextmanager
 
 import grpc
@@ -13,10 +12,14 @@ from tests.ctl.in_process import run_with_environment
 from tests.harness.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, to_base64
+from tests.harness.waiting import wait_until
 from tests.monitoring.support import send
 from vard_http.client import v3
 
 SOURCE_FLAGS = ("--bcrypt-cost=4", "--heartbeat-interval=50", "--election-timeout=500")
+
+CHECK_ERRORS = (AssertionError, grpc.RpcError)
+"""A check raises these while a standby has not reached the expected state."""
 
 
 def url_of(server):
@@ -45,18 +48,6 @@ def fails(servers, *arguments):
     return result.err
 
 
-def eventually(check):
-    """Repeats `check` until none of its assertions fails, and returns its result."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while True:
-        try:
-            return check()
-        except (AssertionError, grpc.RpcError):
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(0.1)
-
-
 def await_status(standby, **expected):
     def check():
         result = vardctl(standby, "-o", "json", "standby", "status")
@@ -65,7 +56,7 @@ def await_status(standby, **expected):
         assert (result.status == 0) == status["healthy"]
         return status
 
-    return eventually(check)
+    return wait_until(check, stops_raising=CHECK_ERRORS)
 
 
 def await_problem(standby, words):
@@ -74,7 +65,7 @@ def await_problem(standby, words):
         assert words in status["problem"], status
         return status
 
-    return eventually(check)
+    return wait_until(check, stops_raising=CHECK_ERRORS)
 
 
 def etcdctl(server, *arguments):
@@ -120,7 +111,7 @@ def await_equal(source, *members):
 
     _, (revision, _, _) = download(source)
     await_status(members, healthy=True, verified_revision=revision)
-    eventually(check)
+    wait_until(check, stops_raising=CHECK_ERRORS)
 
 
 def kill_command(*servers):

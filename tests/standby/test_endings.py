@@ -18,14 +18,15 @@ from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, put
+from tests.harness.waiting import wait_until
 from tests.standby.support import (
+    CHECK_ERRORS,
     SOURCE_FLAGS,
     act,
     await_status,
     content,
     drain,
     enable_auth,
-    eventually,
     fails,
     follow_advice,
     hidden_address,
@@ -149,7 +150,7 @@ def test_the_deadline_outlives_the_leader(etcd):
         def is_aborted():
             assert "within 2 s" in await_status(standby, state="following")["abort_reason"]
 
-        eventually(is_aborted)
+        wait_until(is_aborted, stops_raising=CHECK_ERRORS)
         put(etcd, "k", "v")
         await_status(standby, healthy=True)
         assert "--takeover-client-urls" in fails(standby, "standby", "takeover", "--dry-run")
@@ -183,7 +184,7 @@ def await_advice(standby, words):
         assert words in advice
         return advice
 
-    return eventually(check)
+    return wait_until(check, stops_raising=CHECK_ERRORS)
 
 
 def test_a_source_that_dies_after_the_abort_is_replaced_as_advised(etcd):

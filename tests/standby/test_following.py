@@ -4,18 +4,19 @@ from unittest import mock
 
 import pytest
 
-from tests.backups.support import keys, rejection, restored, wait_until, wait_until_shipped
+from tests.backups.support import keys, rejection, restored, wait_until_shipped
 from tests.cluster.transfers import run
 from tests.ctl.in_process import run_with_environment
 from tests.harness.processes import etcd_release
 from tests.harness.v3 import post_v3, put, to_base64
+from tests.harness.waiting import wait_until
 from tests.monitoring.support import send
 from tests.standby.support import (
+    CHECK_ERRORS,
     await_equal,
     await_status,
     client,
     content,
-    eventually,
     fails,
     follow_advice,
     succeeds,
@@ -209,7 +210,7 @@ def test_leases_expire_only_after_a_forced_promotion(etcd):
         def has_outlived_the_lease():
             assert await_status(standby, healthy=False, revision=revision)["lag_seconds"] > 5
 
-        eventually(has_outlived_the_lease)
+        wait_until(has_outlived_the_lease, stops_raising=CHECK_ERRORS)
         assert "--force" in fails(standby, "standby", "promote", "--yes")
         assert "are lost" in succeeds(standby, "standby", "promote", "--force", "--yes")
         bumped = revision + 10**9

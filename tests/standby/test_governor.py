@@ -14,13 +14,14 @@ from tests.harness.processes import Server as Process
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
 from tests.harness.v3 import post_v3, put, to_base64
+from tests.harness.waiting import wait_until
 from tests.standby.support import (
+    CHECK_ERRORS,
     SOURCE_FLAGS,
     await_equal,
     await_problem,
     await_status,
     client,
-    eventually,
     fails,
     follow_advice,
     hidden_address,
@@ -146,7 +147,7 @@ def test_a_defragmentation_does_not_wait_for_a_snapshot(remote, monkeypatch):
         def has_begun():
             assert calls_of(etcd, "Snapshot")
 
-        eventually(has_begun)
+        wait_until(has_begun, stops_raising=CHECK_ERRORS)
         assert "error" not in post_v3(etcd, "maintenance/defragment")
         await_problem(standby, "stalled")
 
@@ -260,5 +261,5 @@ def test_learned_members_replace_the_only_configured_one_when_it_is_reinstalled(
                     followed = await_status(standby, healthy=True)["source"]
                     assert [followed] == list(map(url_of, cluster.followers()))
 
-                eventually(spares_the_leader)
+                wait_until(spares_the_leader, stops_raising=CHECK_ERRORS)
                 assert "another cluster" in fails(standby, "standby", "takeover", "--dry-run")

@@ -6,7 +6,8 @@ import pytest
 import trustme
 
 from tests.harness.processes import Server
-from tests.standby.support import eventually
+from tests.harness.waiting import wait_until
+from tests.standby.support import CHECK_ERRORS
 from vard_http.dial.tls import Tls
 from vard_http.standby.probing import probe
 from vard_http.standby.source import Source
@@ -45,7 +46,7 @@ def test_a_rejected_certificate_is_not_taken_for_a_stop(tmp_path):
             "--client-cert-auth",
         )
         etcd.spawn()
-        eventually(serves)
+        wait_until(serves, stops_raising=CHECK_ERRORS)
         # With TLS 1.3, the alert races with the client's first write.
         for files in [(ca,), (ca, other, other), (other_ca, own, own)] * 20:
             found = probe_with(*files)

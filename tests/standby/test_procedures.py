@@ -7,9 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import yaml
 
+from tests.harness.waiting import wait_until
 from tests.packaging.deployment import MACHINES, Deployment, as_machine, command_blocks, section
 from tests.standby.bystander import Bystander
-from tests.standby.support import eventually
+from tests.standby.support import CHECK_ERRORS
 from vard_http.deploy.bundle import read_bundle
 from vard_http.dial.tls import Tls
 
@@ -59,7 +60,9 @@ def shell(tmp_path, bystanders):
         # This stands in for ssh and systemd.
         shell.type("mkdir bin; echo 'kill -9 $(cat $1.pid)' > bin/ssh; chmod +x bin/ssh")
         shell.type("export PATH=$PWD/bin:$PATH ETCDCTL_USER=root\n")
-        eventually(lambda: shell.type(command_blocks("standby.md", MOVE)[0]))
+        wait_until(
+            lambda: shell.type(command_blocks("standby.md", MOVE)[0]), stops_raising=CHECK_ERRORS
+        )
         bystanders["etcd"].expect_fence()
         yield shell
 
@@ -83,7 +86,7 @@ def test_moving_from_etcd_and_back(shell, bystanders):
 
     with ThreadPoolExecutor() as pool:
         handing_back = pool.submit(shell.type, hand_back)
-        eventually(is_switched)
+        wait_until(is_switched, stops_raising=CHECK_ERRORS)
         for machine in MACHINES:
             shell.stop(machine)
         start_etcd(shell, "etcd")

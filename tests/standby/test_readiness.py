@@ -19,13 +19,14 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, start_server
 from tests.harness.processes import Server as Process
 from tests.harness.v3 import post_v3, put
+from tests.harness.waiting import wait_until
 from tests.standby.support import (
+    CHECK_ERRORS,
     SOURCE_FLAGS,
     await_status,
     content,
     enable_auth,
     etcdctl,
-    eventually,
     fails,
     hidden_address,
     kill_command,
@@ -92,7 +93,7 @@ def start_source(stack, path, shape):
             listed = post_v3(leader, "cluster/member/list")["members"]
             assert all(member.get("name") for member in listed)
 
-        eventually(has_joined)
+        wait_until(has_joined, stops_raising=CHECK_ERRORS)
     if "dead member" in shape:
         cluster.followers()[0].kill()
     if "auth" in shape:
@@ -145,7 +146,7 @@ def test_ready_means_that_it_works(path, shape):
             def is_refused():
                 assert reasons[path] in fails(standby, *DRY_RUN)
 
-            eventually(is_refused)
+            wait_until(is_refused, stops_raising=CHECK_ERRORS)
             return
         options = []
         if path == "forwarded ports":

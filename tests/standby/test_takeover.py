@@ -10,8 +10,10 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, put
+from tests.harness.waiting import wait_until
 from tests.monitoring.support import send
 from tests.standby.support import (
+    CHECK_ERRORS,
     act,
     await_equal,
     await_status,
@@ -19,7 +21,6 @@ from tests.standby.support import (
     content,
     drain,
     enable_auth,
-    eventually,
     fails,
     kill_command,
     succeeds,
@@ -64,7 +65,7 @@ def test_clients_continue_at_the_same_address():
                 assert len(acknowledged) > count + 1
                 assert url_of(old) in succeeds(standby, "member", "list")
 
-            eventually(has_continued)
+            wait_until(has_continued, stops_raising=CHECK_ERRORS)
         finally:
             stop.set()
         pool.shutdown()
@@ -171,7 +172,7 @@ def test_a_change_of_the_standbys_own_password_under_the_fence_aborts_it(etcd):
             # Either the comparison of the accounts or the failing login notices it first.
             assert ACCOUNTS_CHANGED in await_status(standby)["abort_reason"]
 
-        eventually(is_aborted)
+        wait_until(is_aborted, stops_raising=CHECK_ERRORS)
 
 
 @pytest.mark.etcd
@@ -190,7 +191,7 @@ def test_a_source_whose_fence_cannot_be_checked_is_not_stopped(etcd, monkeypatch
             def is_refused():
                 assert "cannot be checked" in fails(standby, *TAKEOVER, kill_command(etcd))
 
-            eventually(is_refused)
+            wait_until(is_refused, stops_raising=CHECK_ERRORS)
         etcd.resume()
         await_equal(etcd, standby)
 

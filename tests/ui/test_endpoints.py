@@ -17,13 +17,12 @@ import aiohttp
 import pytest
 from pytest_aiohttp import AiohttpClient
 
-from tests.cluster.client import wait_until
 from tests.cluster.secure import Authority
 from tests.harness.http1 import Head
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server, start_server
+from tests.harness.waiting import until, wait_until
 from tests.unit.httpapi.support import listening, make_service, running_replica
-from tests.unit.replica.support import until
 from vard_http.httpapi.app import make_app
 from vard_http.httpapi.service import Service
 from vard_http.monitoring.diagnosis.poll import Observer

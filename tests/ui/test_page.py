@@ -10,9 +10,9 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from tests.cluster.client import wait_until
 from tests.cluster.membership import dynamic_cluster
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.waiting import wait_until
 from tests.ui.browser import expect_healthy, failed_checks, open_page
 from tests.ui.steps import edit, node, open_key, open_v3, put, put_v3, row, tile, value
 

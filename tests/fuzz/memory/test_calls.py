@@ -18,7 +18,7 @@ from tests.fuzz.memory.calls import LARGE, LARGE_RESPONSES, Call, every_call, pu
 from tests.fuzz.memory.clients import Grpc, GzipGrpc, Http1, Http2, WebSocket
 from tests.fuzz.memory.testbed import VALUE_BYTES, running
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.unit.replica.support import until
+from tests.harness.waiting import until
 from tests.unit.v3.support import run_loop
 
 STRIDE = int(os.environ.get("MEMORY_CHECK_STRIDE", "10"))

@@ -5,7 +5,7 @@ import pytest
 from tests.fuzz.memory.calls import LARGE_RESPONSES, LEASE, get, lock, put, rpc, watch
 from tests.fuzz.memory.clients import Grpc, Http1, Http2, WebSocket
 from tests.fuzz.memory.testbed import VALUE_BYTES, running
-from tests.unit.replica.support import until
+from tests.harness.waiting import until
 from tests.unit.v3.support import run_loop
 from vard_http.net.http2_frames import DATA, END_HEADERS, HEADERS, frame
 from vard_http.net.memory import Reservation

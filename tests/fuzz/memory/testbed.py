@@ -7,7 +7,7 @@ from unittest import mock
 from tests.fuzz.memory.calls import FORM, LEASE, Call, put, rpc
 from tests.fuzz.memory.clients import Grpc, Http1
 from tests.harness.ports import lease_port
-from tests.unit.replica.support import until
+from tests.harness.waiting import until
 from tests.unit.v3.support import run_loop
 from vard_http.config.loading import load
 from vard_http.httpapi import aiohttp_server, handler

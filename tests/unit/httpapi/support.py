@@ -10,13 +10,8 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from tests.harness.http1 import Response, ResponseParser
-from tests.unit.replica.support import (
-    FAST_ELECTIONS,
-    make_replica,
-    new_storage,
-    until,
-    wait_until_ready,
-)
+from tests.harness.waiting import until
+from tests.unit.replica.support import FAST_ELECTIONS, make_replica, new_storage, wait_until_ready
 from vard_http.httpapi.handler import ClientHandler
 from vard_http.httpapi.service import Service
 from vard_http.net import ConnectionLimiter, Http1Connection, RequestHandler

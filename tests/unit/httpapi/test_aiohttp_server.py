@@ -8,9 +8,9 @@ import contextlib
 import pytest
 from yarl import URL
 
+from tests.harness.waiting import until
 from tests.harness.wire import FORM, request_bytes
 from tests.unit.httpapi.serving import AIOHTTP, BUILTIN, serving
-from tests.unit.replica.support import until
 from vard_http.embed import Server
 from vard_http.httpapi import aiohttp_io, aiohttp_server
 from vard_http.net import connection as net_connection

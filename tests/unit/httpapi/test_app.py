@@ -10,8 +10,8 @@ import aiohttp
 import orjson
 import pytest
 
+from tests.harness.waiting import until
 from tests.unit.httpapi.serving import AIOHTTP, APP, BUILTIN, MOUNTED, PREFIX, mounted, serving
-from tests.unit.replica.support import until
 from vard_http.embed import Server
 from vard_http.httpapi import aiohttp_requests, create_app
 from vard_http.net.handler import WRITE_SLICE_BYTES

@@ -8,9 +8,9 @@ from itertools import pairwise
 
 import pytest
 
+from tests.harness.waiting import until
 from tests.harness.wire import FORM, request_bytes
 from tests.unit.httpapi.support import Client
-from tests.unit.replica.support import until
 from vard_http.httpapi.handler import ClientHandler
 from vard_http.httpapi.service import Service
 from vard_http.net import ConnectionLimiter, MemoryBudget

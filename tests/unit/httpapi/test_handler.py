@@ -9,9 +9,10 @@ import orjson
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from tests.harness.wire import FORM, request_bytes
 from tests.unit.httpapi.support import Client, listening
-from tests.unit.replica.support import propose, put, until
+from tests.unit.replica.support import propose, put
 from vard_http.httpapi.service import Service
 from vard_http.pb.administration import AuthUserAddRequest, AuthUserGrantRoleRequest
 from vard_http.v2.keys import MAX_FORM_BYTES

@@ -9,9 +9,9 @@ import orjson
 import pytest
 from aiohttp import WSCloseCode, WSMsgType
 
+from tests.harness.waiting import until
 from tests.harness.wire import request_bytes
 from tests.unit.httpapi.serving import AIOHTTP, BUILTIN, MOUNTED, serving
-from tests.unit.replica.support import until
 from vard_http.httpapi import aiohttp_requests
 
 HANDSHAKE = {

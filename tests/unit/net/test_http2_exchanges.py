@@ -9,8 +9,8 @@ import h2.events
 import pytest
 from h2.settings import SettingCodes
 
+from tests.harness.waiting import until
 from tests.unit.httpapi.support import FakeTransport
-from tests.unit.replica.support import until
 from vard_http.net import (
     ConnectionLimiter,
     Cors,

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
+from tests.harness.waiting import until
 from tests.unit.net.support import fake_connections
-from tests.unit.replica.support import until
 from vard_http.net import memory as memory_module
 from vard_http.net.charges import PERIOD_SECONDS
 from vard_http.net.memory import STALL_TIMEOUT_SECONDS, STARVATION_TIMEOUT_SECONDS, MemoryBudget

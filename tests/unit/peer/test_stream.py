@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from tests.harness.throttle import Throttle
+from tests.harness.waiting import until
 from tests.unit.peer.support import Server
-from tests.unit.replica.support import until
 from vard_http.peer import outbound
 from vard_http.peer.incoming_streams import IncomingStreams
 from vard_http.peer.stream import MIN_WINDOW_BYTES, OutgoingStream

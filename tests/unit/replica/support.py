@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.peer import Transport
 from vard_http.raft import (
@@ -177,13 +178,6 @@ def make_snapshotter(replica: ServerReplica, quota: Quota, **settings: int) -> S
     """Returns a second snapshotter for `replica`, with `quota` and the changed `settings`."""
     context = replace(replica._context, settings=replace(replica.settings, **settings), clock=time)
     return Snapshotter(context, replica.storage, quota)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Runs the event loop until `condition` holds. Raises TimeoutError."""
-    async with asyncio.timeout(TIMEOUT_SECONDS):
-        while not condition():  # noqa: ASYNC110 - there is no event to wait for
-            await asyncio.sleep(0.001)
 
 
 async def wait_until_ready(*replicas: ServerReplica) -> None:

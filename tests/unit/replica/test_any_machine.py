@@ -10,13 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.replica.support import (
-    FixedTimeoutSettings,
-    InMemoryTransport,
-    Network,
-    new_storage,
-    until,
-)
+from tests.harness.waiting import until
+from tests.unit.replica.support import FixedTimeoutSettings, InMemoryTransport, Network, new_storage
 from tests.unit.replica.words import Words
 from vard_http.raft import Raft, Recovered, Settings
 from vard_http.raft.messages import TimeoutNow

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.waiting import until
 from tests.unit.replica.support import (
     SLOW_ELECTIONS,
     AdjustableClock,
@@ -18,7 +19,6 @@ from tests.unit.replica.support import (
     propose,
     put,
     start_with_first_as_leader,
-    until,
     wait_until_ready,
 )
 from vard_http.raft import (

@@ -5,12 +5,12 @@ import math
 
 import pytest
 
+from tests.harness.waiting import until
 from tests.unit.replica.support import (
     make_replica,
     make_snapshotter,
     propose,
     put,
-    until,
     wait_until_ready,
 )
 from vard_http.replica.cycle import periodic

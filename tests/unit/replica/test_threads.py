@@ -6,7 +6,8 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from tests.unit.replica.support import make_replica, new_storage, propose, until, wait_until_ready
+from tests.harness.waiting import until
+from tests.unit.replica.support import make_replica, new_storage, propose, wait_until_ready
 from vard_http.raft.log import Log
 from vard_http.replica.requests.proposals import PendingProposals
 from vard_http.statemachine.mvcc.keys.key_history import V2, Change

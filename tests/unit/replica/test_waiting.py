@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from tests.unit.replica.support import (
     SLOW_ELECTIONS,
     AdjustableClock,
@@ -20,7 +21,6 @@ from tests.unit.replica.support import (
     put,
     read,
     start_with_first_as_leader,
-    until,
 )
 from vard_http.raft import ReadState, Settings
 from vard_http.raft.messages import ReadIndex

@@ -6,7 +6,7 @@ import asyncio
 import time
 from types import FunctionType
 
-from tests.unit.replica.support import until
+from tests.harness.waiting import until
 from vard_http.server.stalls import TICK_INTERVAL_SECONDS, UNKNOWN_LOCATION, StallMonitor
 
 HOUR = 3600

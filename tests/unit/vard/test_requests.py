@@ -11,6 +11,7 @@ import pytest
 import pytest_asyncio
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from tests.unit.httpapi.support import running_replica
 from tests.unit.replica.support import (
     Network,
@@ -18,7 +19,6 @@ from tests.unit.replica.support import (
     new_storage,
     propose,
     put,
-    until,
     wait_until_ready,
 )
 from vard_http.raft import InstallSnapshot, Settings

@@ -9,8 +9,8 @@ import pytest
 import pytest_asyncio
 from structlog.testing import capture_logs
 
+from tests.harness.waiting import until
 from tests.unit.httpapi.support import running_replica
-from tests.unit.replica.support import until
 from tests.unit.vard.support import ALICE, BOB, FakeVardClient, framed
 from vard_http.net import ConnectionLimiter
 from vard_http.replica import ServerReplica

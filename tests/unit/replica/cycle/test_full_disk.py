@@ -8,6 +8,7 @@ import time
 import pytest
 from structlog.testing import capture_logs
 
+from tests.harness.waiting import until
 from tests.unit.replica.support import (
     KEY,
     SLOW_ELECTIONS,
@@ -19,7 +20,6 @@ from tests.unit.replica.support import (
     put,
     read,
     start_with_first_as_leader,
-    until,
     wait_until_ready,
 )
 from tests.unit.storage.full_disk import FillableDisk

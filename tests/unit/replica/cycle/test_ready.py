@@ -13,6 +13,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from tests.unit.replica.support import (
     KEY,
     AdjustableClock,
@@ -20,7 +21,6 @@ from tests.unit.replica.support import (
     propose,
     put,
     read,
-    until,
     wait_until_ready,
 )
 from vard_http.raft import Entry, HardState

@@ -7,13 +7,8 @@ from types import SimpleNamespace
 
 import msgspec
 
-from tests.unit.replica.support import (
-    Network,
-    new_storage,
-    propose,
-    start_with_first_as_leader,
-    until,
-)
+from tests.harness.waiting import until
+from tests.unit.replica.support import Network, new_storage, propose, start_with_first_as_leader
 from tests.unit.v3.replicas import put, stored_replica
 from vard_http.replica.maintenance import history_erasure
 from vard_http.statemachine import ApplierCommand, purges

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.waiting import until
 from tests.unit.replica.support import (
     CLUSTER,
     Network,
     start_with_first_as_leader,
-    until,
     wait_until_ready,
 )
 from tests.unit.statemachine.mvcc.rows import MemoryRows

@@ -3,7 +3,8 @@
 import asyncio
 from types import SimpleNamespace
 
-from tests.unit.replica.support import AdjustableClock, until
+from tests.harness.waiting import until
+from tests.unit.replica.support import AdjustableClock
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.pb.messages import CompactionRequest, PutRequest
 from vard_http.statemachine.mvcc.log.apply import V3Applier

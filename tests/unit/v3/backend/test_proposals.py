@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.harness.waiting import until
 from tests.unit.httpapi.support import running_replica
-from tests.unit.replica.support import until
 from tests.unit.statemachine.mvcc.outcomes import finished
 from tests.unit.v3.services.support import drop_batch_support
 from vard_http.net.memory import MemoryBudget

@@ -5,13 +5,13 @@ import contextlib
 
 import pytest
 
+from tests.harness.waiting import until
 from tests.unit.replica.support import (
     SLOW_ELECTIONS,
     Network,
     make_replica,
     new_storage,
     start_with_first_as_leader,
-    until,
 )
 from tests.unit.v3.replicas import put, write
 from vard_http.net.memory import MemoryBudget

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.waiting import until
 from tests.unit.replica.support import (
     AdjustableClock,
     Network,
     new_storage,
     start_with_first_as_leader,
-    until,
 )
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from tests.unit.v3.replicas import command_of, put, stored_replica, write

@@ -5,7 +5,8 @@ from functools import partial
 
 import pytest
 
-from tests.unit.replica.support import make_replica, propose, until, wait_until_ready
+from tests.harness.waiting import until
+from tests.unit.replica.support import make_replica, propose, wait_until_ready
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from tests.unit.v3.leases.test_lessor import NO_ELECTIONS, RENEW, cluster, elect
 from vard_http.pb import messages as pb

@@ -9,7 +9,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer as HttpServer
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.unit.replica.support import until
+from tests.harness.waiting import until
 from tests.unit.v3.support import run_loop
 from vard_http.dial.http import HttpClient
 from vard_http.replica.peer_calls import PeerCalls

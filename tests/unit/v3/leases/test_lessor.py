@@ -12,6 +12,7 @@ from functools import partial
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from tests.unit.replica.support import (
     AdjustableClock,
     Network,
@@ -19,7 +20,6 @@ from tests.unit.replica.support import (
     new_storage,
     put,
     start_with_first_as_leader,
-    until,
     wait_until_ready,
 )
 from tests.unit.v3.support import methods_of

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.unit.replica.support import until
+from tests.harness.waiting import until
 from tests.unit.v3.support import Client, call, head, message, run_loop
 from vard_http.net import http2_connection
 from vard_http.net.http2_connection import MAX_UNSENT_BYTES

@@ -9,7 +9,7 @@ import orjson
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.unit.replica.support import until
+from tests.harness.waiting import until
 from tests.unit.statemachine.mvcc.outcomes import finished
 from tests.unit.v3.support import (
     FakeMember,

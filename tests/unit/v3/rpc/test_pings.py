@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.replica.support import until
+from tests.harness.waiting import until
 from tests.unit.v3.support import Client
 from vard_http.net.http2_frames import ACK, PING, frame
 from vard_http.net.http2_output import BANDWIDTH_PROBE

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from tests.harness.waiting import until
 from tests.unit.httpapi.support import running_replica
-from tests.unit.replica.support import until
 from tests.unit.v3.support import Client, call, headers, message, server_of
 from vard_http.net.hpack import Encoder
 from vard_http.net.http2_frames import (

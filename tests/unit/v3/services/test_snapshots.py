@@ -17,13 +17,8 @@ import orjson
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.unit.replica.support import (
-    AdjustableClock,
-    new_storage,
-    propose,
-    until,
-    wait_until_ready,
-)
+from tests.harness.waiting import until
+from tests.unit.replica.support import AdjustableClock, new_storage, propose, wait_until_ready
 from tests.unit.replica.support import put as v2_put
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from tests.unit.v3.replicas import command_of, put, stored_replica, write
