@@ -294,6 +294,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "backup.continuous.shipper": {
         "SURVEY_INTERVAL_SECONDS": "backup.continuous.shipper:AUDIT_INTERVAL_SECONDS"
     },
+    "backup.download": {"back_up_member": "legacy.files:back_up_member"},
     "backup.etcd.bbolt": {"DatabaseWriter": "gocompat.bbolt:DatabaseWriter"},
     "backup.etcd.database": {
         "is_importable_hash": "legacy.passwords:is_importable_hash",
@@ -357,10 +358,17 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "AsyncMirror": "client.recipes.mirror:AsyncMirror",
     },
     "client.legacy.space": {"Space": "client.key_api:KeyApi", "Lease": "client.key_api:Lease"},
+    "ctl.apis.v3.history": {"values_at": "legacy._past_values:values_through_client"},
+    "ctl.commands.data.diff": {"read_state": "legacy._past_values:read_state"},
     "ctl.dump_format": {"read_document": "legacy.files:read_document"},
     "deploy.plan": {"Member": "deploy.plan:PlannedMember"},
+    "dev.member": {"die_with": "legacy._system:die_with"},
     "dev.session": {"Session": "dev.session:DevSession"},
-    "dial.dialing": {"run_blocking": "util.threads:run_blocking"},
+    "dial.dialing": {
+        "run_blocking": "util.threads:run_blocking",
+        "connect_blocking": "legacy._system:connect_blocking",
+    },
+    "httpapi.history_queries": {"values_at": "legacy._past_values:values_on_member"},
     "httpapi.scans": {"DOWNLOAD_BASE_SECONDS": "legacy.constants:DOWNLOAD_BASE_SECONDS"},
     "insight.endpoints": {"Insight": "monitoring.reports.endpoints:ReportEndpoints"},
     "monitoring.reports.endpoints": {"Insight": "monitoring.reports.endpoints:ReportEndpoints"},

@@ -25,9 +25,13 @@ from vard_http.backup.etcd.database import (
 from vard_http.backup.places.encryption import Recipients
 from vard_http.backup.places.local import LocalDirectory
 from vard_http.backup.places.transfer import Destination
+from vard_http.client import v3
 from vard_http.client.requests import Call, json_request
 from vard_http.client.v3.messages import read_response, to_base64
+from vard_http.ctl.apis.keyspace import Moment
+from vard_http.ctl.apis.v3 import history
 from vard_http.embed import Server
+from vard_http.httpapi import history_queries
 from vard_http.net.memory import MemoryBudget
 from vard_http.pb import messages as pb
 from vard_http.pb.administration import AuthUserAddRequest, UserAddOptions
@@ -122,6 +126,18 @@ def test_a_damaged_draft_is_rejected_and_leaves_no_file(tmp_path):
         draft.verify()
     draft.discard()
     assert not list(tmp_path.iterdir())
+
+
+async def test_past_values_are_read_on_a_member_and_through_a_client():
+    async with Server(shared_loop=True) as server:
+        with v3.Client(server.endpoint) as client:
+            await asyncio.to_thread(client.put, "k", "old")
+            revision = (await asyncio.to_thread(client.get, "k")).revision
+            await asyncio.to_thread(client.put, "k", "new")
+            values = await asyncio.to_thread(history.values_at, client, b"k", Moment(revision))
+        assert values == {b"k": b"old"}
+        query = history_queries.HistoryQuery(b"k", then=revision)
+        assert await history_queries.values_at(server.member.replica, query) == (values, ())
 
 
 def test_a_dump_is_read():

@@ -2,10 +2,8 @@
 
 from collections.abc import Callable, Iterable
 from http import HTTPStatus
-from pathlib import Path
 from typing import TypeVar
 
-from vard_http.backup.archive import Header, Progress, save_verified
 from vard_http.backup.errors import TransferError
 from vard_http.client import ApiError, Client, ClientError
 from vard_http.client.requests import get_request
@@ -19,11 +17,6 @@ class NoBackupEndpoint(TransferError):
     def __init__(self, reason: str, endpoint: str) -> None:
         super().__init__(reason)
         self.endpoint = endpoint
-
-
-def back_up_member(client: Client, path: Path, progress: Progress) -> Header:
-    """Downloads a backup to a local file. Raises TransferError and OSError."""
-    return download_backup(client, lambda parts: save_verified(path, parts, progress))
 
 
 def download_backup(client: Client, save: Callable[[Iterable[bytes]], T]) -> T:

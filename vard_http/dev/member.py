@@ -105,8 +105,3 @@ class MemberProcess(NodeView):
                 self.on_line(self, line.decode(errors="replace").removesuffix("\n"))
         self.status = await child.wait()
         self.set_process(Process.DOWN)
-
-
-def die_with(parent: int) -> None:
-    """Makes Linux kill this process when `parent` dies, even while it is paused."""
-    system.killed_with(parent)()

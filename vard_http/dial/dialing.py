@@ -16,8 +16,6 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import SplitResult, urlsplit
 
-from vard_http.util import threads
-
 FALLBACK_DELAY_SECONDS: Final = 0.3
 """The next address is tried after this long, or as soon as an attempt has failed."""
 
@@ -75,19 +73,6 @@ def port_of(url: SplitResult) -> int:
 async def connect(host: str, port: int) -> socket.socket:
     """Returns a connected, non-blocking socket. Raises the OSError of the first address."""
     return await _connect_to_any(await _resolve(host, port))
-
-
-def connect_blocking(host: str, port: int, timeout: float) -> socket.socket:
-    """Returns a socket from `connect`, with `timeout` for connecting and for each later operation.
-
-    Only programs written for release 0.7 call it.
-    """
-    try:
-        connection = threads.run_blocking(asyncio.wait_for(connect(host, port), timeout))
-    except TimeoutError:
-        raise TimeoutError("timed out") from None
-    connection.settimeout(timeout)
-    return connection
 
 
 def resolve_blocking(host: str | None, port: int | str, flags: int = 0) -> Iterable[_AddressInfo]:

@@ -322,14 +322,6 @@ def _read_v3_states(
 # The values of many keys at a past time.
 
 
-async def values_at(
-    replica: ServerReplica, query: HistoryQuery
-) -> tuple[dict[bytes, bytes | None], tuple[bytes, ...]]:
-    """The form of `read_past` in earlier releases."""
-    past = await read_past(replica, query)
-    return past.values(), past.unknown_prefixes
-
-
 def revision_of_query(revisions: Revisions, query: HistoryQuery) -> int:
     if query.then is None and query.api == V3:
         return revisions.revision_at((query.at or 0) * _NANOSECONDS_PER_MILLISECOND)

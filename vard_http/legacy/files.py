@@ -6,7 +6,9 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from vard_http.backup.archive import ArchiveReader
+from vard_http.backup.archive import ArchiveReader, Header, Progress, save_verified
+from vard_http.backup.download import download_backup
+from vard_http.client import Client
 from vard_http.ctl.apis.dump_format import Document, FileFormat, document_of, parse_file
 from vard_http.storage.files import read_mark_length, wal_path
 from vard_http.storage.mark import Mark
@@ -48,6 +50,11 @@ class Draft:
             self._file.close()
         with suppress(OSError):
             self._partial_path.unlink()
+
+
+def back_up_member(client: Client, path: Path, progress: Progress) -> Header:
+    """Downloads a backup to a local file. Raises TransferError and OSError."""
+    return download_backup(client, lambda parts: save_verified(path, parts, progress))
 
 
 def read_document(text: bytes, file_format: FileFormat | None = None) -> Document:

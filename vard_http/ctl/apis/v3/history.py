@@ -42,11 +42,6 @@ def changes(client: v3.Client, key: bytes, before: int | None) -> list[history.C
     return [] if kv is None else [history.Change(kv.revision, 0.0, "", "put", kv.value)]
 
 
-def values_at(client: v3.Client, key: bytes, moment: Moment) -> dict[bytes, bytes | None]:
-    """The form of `_past` in earlier releases."""
-    return _past(client, key, moment).values()
-
-
 def past_of_subtree(client: v3.Client, root: bytes, moment: Moment) -> Past:
     """Returns the past of the key `root`, or if there is and was none, of those below it.
 

@@ -136,10 +136,6 @@ def _may_have_registry(keyspace: Keyspace) -> bool:
         return True
 
 
-def read_state(keyspace: Keyspace, key: bytes) -> KeyState:
-    return keyspace.read_all([key])[key]
-
-
 def report_unknown(prefixes: Iterable[bytes]) -> None:
     for prefix in prefixes:
         echo_error(
