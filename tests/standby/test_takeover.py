@@ -38,7 +38,8 @@ TAKEOVER = ("standby", "takeover", "--yes", "--stop-source")
 
 
 @pytest.mark.smoke
-def test_clients_continue_at_the_same_address():
+@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
+def test_clients_continue_at_the_same_address(http_server):
     acknowledged = {}
     stop = threading.Event()
 
@@ -50,7 +51,9 @@ def test_clients_continue_at_the_same_address():
 
     with (
         start_server("vard") as old,
-        Server(standby_of=url_of(old), takeover_client_urls=url_of(old)) as standby,
+        Server(
+            standby_of=url_of(old), takeover_client_urls=url_of(old), http_server=http_server
+        ) as standby,
         client(old) as writer,
         ThreadPoolExecutor() as pool,
     ):
