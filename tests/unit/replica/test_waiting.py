@@ -199,18 +199,25 @@ def test_expiring_a_read_does_not_affect_the_rest_of_its_batch(reads: Linearizab
 
 
 @pytest.mark.parametrize(
-    ("confirmed", "later", "requested"),
-    [(False, READ_BATCH_SECONDS / 2, []), (False, READ_BATCH_SECONDS, [102]), (True, 0.0, [102])],
-    ids=["in flight", "in flight for long", "confirmed"],
+    ("applied", "later", "requested"),
+    [
+        (None, READ_BATCH_SECONDS / 2, []),
+        (None, READ_BATCH_SECONDS, [102]),
+        (6, READ_BATCH_SECONDS / 2, []),
+        (6, READ_BATCH_SECONDS, [102]),
+        (7, 0.0, [102]),
+    ],
+    ids=["in flight", "in flight for long", "confirmed", "confirmed for long", "served"],
 )
-def test_new_reads_wait_while_a_request_is_in_flight(
-    reads: LinearizableReads, confirmed: bool, later: float, requested: list[int]
+def test_new_reads_wait_until_the_latest_batch_is_served(
+    reads: LinearizableReads, applied: int | None, later: float, requested: list[int]
 ) -> None:
     reads.add(lambda _: None, 1.0)
     list(reads.contexts_to_request(1.0, 0.5))
     reads.add(lambda _: None, 1.0)
-    if confirmed:
+    if applied is not None:
         reads.confirm(ReadState(101, 7))
+        reads.pop_ready(applied)
     assert list(reads.contexts_to_request(1.0 + later, 0.5)) == requested
 
 

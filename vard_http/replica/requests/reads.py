@@ -17,9 +17,9 @@ from vard_http.replica.errors import ReplicaError
 ReadCallback = Callable[[ReplicaError | None], None]
 
 READ_BATCH_SECONDS: Final = 0.01
-"""While a ReadIndex request is in flight, new reads wait so that they can share the next one.
+"""Until the latest batch is served, new reads wait so that they can share the next request.
 
-If the reply takes longer than this, the next cycle sends a request for them anyway.
+If that takes longer than this, the next cycle sends a request for them anyway.
 """
 
 
@@ -125,9 +125,6 @@ class LinearizableReads:
 
     def confirm(self, state: ReadState) -> None:
         """Records that a batch may be served once `state.index` is applied."""
-        # Once the latest request is confirmed, new reads have nothing to wait for.
-        if state.context == self._next_context - 1:
-            self._batch_until = 0.0
         batch = self._batches.get(state.context)
         if batch is not None and batch.index is None:
             batch.index = state.index
@@ -148,6 +145,8 @@ class LinearizableReads:
                 if not batch.reads:
                     del self._batches[context]
                 ready += [read for read in reads if not read.needs_apply]
+        if self._next_context - 1 not in self._batches:
+            self._batch_until = 0.0
         return ready
 
     def pop_expired(self, before: float) -> Iterator[PendingRead]:
