@@ -402,7 +402,6 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "WRITE_BATCH_BYTES": "legacy.constants:WRITE_BATCH_BYTES",
     },
     "server.fairness": {"DEMAND": "legacy._demand:DEMAND"},
-    "server.ports": {"grpc_only_urls": "legacy._ports:grpc_only_urls"},
     "server.proxy.forwarding": {"WRITE_CHUNK_BYTES": "legacy.constants:WRITE_CHUNK_BYTES"},
     "server.proxy.main": {"IDLE_TIMEOUT_SECONDS": "dial.http.client:IDLE_TIMEOUT_SECONDS"},
     "server.starting": {"run_in_daemon_thread": "legacy.threads:run_in_daemon_thread"},

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import ssl
+import tempfile
 from pathlib import Path
 
 import grpc
@@ -13,6 +14,7 @@ from tests.cluster.etcd_tools import etcdctl
 from tests.cluster.secure import Authority, https_status, secure_server
 from tests.harness.cluster import running_cluster
 from tests.harness.curl import curl, needs_curl
+from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import put
 from tests.harness.wire import FORM, open_watch
@@ -147,3 +149,16 @@ def test_etcdctl_and_curl_share_a_tls_port_also_after_a_renewal(tmp_path: Path) 
         shutil.copy(new.ca_file, trusted)
         check_clients_of(new)
         assert len(server.lines_with("certificate renewed")) == 1
+
+
+def test_a_unix_socket_and_the_one_that_earlier_releases_added_both_serve_grpc() -> None:
+    # The path of a socket is limited to about 100 bytes, which pytest's directories can exceed.
+    with tempfile.TemporaryDirectory() as directory:
+        url = f"unix://{directory}/client"
+        with start_server("vard", [AIOHTTP]) as server:
+            put(server, "k", "v")
+            server.extra_flags += (f"--listen-client-urls={server.endpoint.client_url},{url}",)
+            server.restart()
+            for target in (url, f"{url}-grpc"):
+                with grpc.insecure_channel(target) as channel:
+                    assert read_by_grpc(channel, b"k") == [b"v"]

@@ -47,6 +47,7 @@ from vard_http.server.http_service import make_service
 from vard_http.server.ports import VARD_CONNECTION_DIVISOR as VARD_CONNECTION_DIVISOR
 from vard_http.server.ports import (
     divide_connections,
+    grpc_only_urls,
     has_tls,
     log_listeners,
     log_readiness,
@@ -180,7 +181,7 @@ class Member:
         self._bind("peer", config.listen_peer_urls)
         self._bind("client", config.listen_client_urls)
         self._bind("client-http", config.listen_client_http_urls)
-        self._bind("grpc", config.listen_grpc_urls)
+        self._bind("grpc", grpc_only_urls(config))
         self._bind("metrics", config.listen_metrics_urls)
         self._bind("vard", config.listen_vard_urls)
 
