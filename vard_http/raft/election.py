@@ -73,6 +73,8 @@ def handle_request_vote_reply(state: State, voter: int, m: RequestVoteReply) -> 
     if relevant and m.vote_granted:
         state.votes_received.add(voter)
         count_votes(state)
+    elif relevant and not m.pre_vote:
+        state.record_rejected_vote()
 
 
 def count_votes(state: State) -> None:

@@ -52,7 +52,7 @@ class Progress:
     read_sent: int = 0
     """The latest read round that was sent to the follower."""
     status: FollowerStatus | None = None
-    """The follower's latest report, or None if it has sent none."""
+    """The follower's latest report, or None if it has sent none or its version has none."""
     needs_heartbeat: bool = False
     """A heartbeat has to wait for the storage, which has the term of the preceding entry."""
     hint_term: int | None = None

@@ -120,12 +120,11 @@ def handle_append_entries_reply(state: State, follower: int, m: AppendEntriesRep
         # The sender is not our follower, or it acknowledges something that was never sent.
         return
     progress.last_contact = state.now
-    if m.status is not None:
-        progress.status = m.status
     if m.read_round > progress.read_round:
         progress.read_round = m.read_round
         confirm_reads(state)
     if m.success:
+        progress.status = m.status
         handle_append_accepted(state, progress, m.index)
         if m.received:
             _handle_received(progress, m.received)

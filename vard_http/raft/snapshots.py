@@ -77,12 +77,12 @@ def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
     if m.meta.index <= state.commit_index:
         # The snapshot contains nothing new.
         if state.accepts_leader_entry(m.meta.index, m.meta.term):
-            state.send(leader, AppendEntriesReply(term, True, state.commit_index))
+            _acknowledge(state, leader, state.commit_index)
         return
     if state.log.term_at(m.meta.index) == m.meta.term:
         # The log already has the snapshot's last entry, so only the commit index changes.
         state.commit_index = m.meta.index
-        state.send(leader, AppendEntriesReply(term, True, state.commit_index))
+        _acknowledge(state, leader, state.commit_index)
         return
     expected = 0
     # Another leader or transfer may encode the same snapshot differently, so their chunks must not
@@ -111,7 +111,11 @@ def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
         return
     state.receiving = None
     install(state, m.meta)
-    state.send(leader, AppendEntriesReply(term, True, m.meta.index))
+    _acknowledge(state, leader, m.meta.index)
+
+
+def _acknowledge(state: State, leader: int, index: int) -> None:
+    state.send(leader, AppendEntriesReply(state.current_term, True, index, status=state.status))
 
 
 def receive_queued_chunk(state: State) -> None:

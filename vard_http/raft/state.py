@@ -148,6 +148,8 @@ class State:
         self.queued_chunks: deque[tuple[int, msg.InstallSnapshot]] = deque()
 
         self.election_deadline = 0
+        self.vote_wait = 0
+        """This much of a candidate's timeout holds only while no voter has rejected it."""
         self.heartbeat_deadline = 0
         # These schedule the flush of deferred messages (see replication.py).
         self.flush_deadline = NEVER
@@ -275,6 +277,11 @@ class State:
         limit = _MAX_VOTE_WAIT_TIMEOUTS * self.settings.election_timeout
         self.election_deadline += min((1 + _WRITES_PER_VOTE) * write_ms, limit)
 
+    def record_rejected_vote(self) -> None:
+        """Shortens the campaign, because the votes may be split."""
+        self.election_deadline -= self.vote_wait
+        self.vote_wait = 0
+
     def lease_holds(self) -> bool:
         """Returns whether this server has heard from a leader within the minimum election timeout.
 
@@ -332,6 +339,10 @@ class State:
         self.votes_received = {self.me}
         if self.settings.pre_vote:
             self.retry_election_soon()
+            # A quorum has just responded, but a slow disk can delay one of its votes. A new term
+            # would only discard that vote.
+            self.vote_wait = _MAX_VOTE_WAIT_TIMEOUTS * self.settings.election_timeout
+            self.election_deadline += self.vote_wait
         else:
             # Without a pre-vote we may be unable to win, and each attempt ends the campaigns of the
             # others. Wait a full timeout.

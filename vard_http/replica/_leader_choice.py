@@ -43,7 +43,7 @@ class Leader(NamedTuple):
     """The job in progress has not completed a write for this long."""
     sustained_write_seconds: float
     """See `sustained`."""
-    quorum: int
+    voters: int
     was_transferred: bool = False
     """The previous leader has chosen it, perhaps in order to stop or to be removed."""
 
@@ -85,7 +85,9 @@ def choose_transfer(
 ) -> Transfer | None:
     """Returns None if the leader should stay."""
     # A leader whose disk hangs cannot vote, but it still serves reads and renews leases.
-    can_elect = sum(_can_vote(leader, each) for each in candidates) >= leader.quorum
+    # A voter that does not respond counts, as it may be cut off only from the leader.
+    hung = 1 + sum(_hangs_too(leader, each) for each in candidates)
+    can_elect = 2 * hung < leader.voters
     for cause, qualifies in (
         (Cause.HANGS, lambda each: can_elect and _relieves_hang(leader, each, election_timeout)),
         (Cause.SLOW, lambda each: _is_far_faster(leader, each)),
@@ -100,8 +102,8 @@ def _rank(candidate: Candidate) -> tuple[bool, int, int]:
     return candidate.is_caught_up, candidate.priority, candidate.match_index
 
 
-def _can_vote(leader: Leader, candidate: Candidate) -> bool:
-    return HANG_FACTOR * (candidate.write_seconds or 0.0) <= leader.stalled_seconds
+def _hangs_too(leader: Leader, candidate: Candidate) -> bool:
+    return HANG_FACTOR * (candidate.write_seconds or 0.0) > leader.stalled_seconds
 
 
 def _relieves_hang(leader: Leader, candidate: Candidate, election_timeout: float) -> bool:

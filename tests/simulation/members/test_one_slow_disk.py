@@ -381,3 +381,37 @@ def test_no_membership_change_makes_the_quorum_depend_on_a_hung_disk(change, ask
         hanging.cancel()
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("sync_seconds", [0.3, 0.7, 1.5])
+@pytest.mark.parametrize("seed", range(2))
+def test_an_election_waits_for_the_vote_of_a_slow_member(sync_seconds, seed):
+    async def scenario(world):
+        *sites, third = world.hosts
+        await start(world, (1, 1, 0))
+        await asyncio.sleep(1)
+        set_sync(third, sync_seconds)
+        await load(world, 2, rate=10, hosts=sites)
+        lost = leader_of(world)
+        (survivor,) = (host for host in sites if host is not lost)
+        term = lost.replica.term
+        lost.stop()
+        await asyncio.sleep(2 + 4 * sync_seconds)
+        assert leader_of(world) is survivor
+        assert survivor.replica.term <= term + 2  # The third member may have won first.
+
+    simulate(scenario, seed=seed)
+
+
+def test_a_leader_whose_disk_hangs_hands_over_although_it_cannot_reach_one_voter():
+    async def scenario(world):
+        leader = await start(world)
+        near, far = (host for host in world.hosts if host is not leader)
+        ends = (leader.address, far.address)
+        world.system.network.blocked |= {ends, ends[::-1]}
+        await asyncio.sleep(3)
+        latencies, _ = await asyncio.gather(load(world, 4, rate=10, hosts=[near]), hang(leader, 6))
+        assert leader_of(world) is near
+        assert max(latencies.gets) < 2
+
+    simulate(scenario)

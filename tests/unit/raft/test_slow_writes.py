@@ -1,5 +1,7 @@
 """What a core does while its write is in progress, and what waits for the end of it."""
 
+import pytest
+
 from tests.unit.raft.support import (
     SETTINGS,
     THREE,
@@ -237,3 +239,23 @@ def test_the_first_acknowledgement_has_the_status():
     raft.step(1, AppendEntries(1, 0, 0, tuple(entries(1)), 0))
     ((_, reply),) = begin_write(raft).messages
     assert reply.status == FollowerStatus(0, 1)
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+def test_a_candidate_waits_for_a_slow_voter_unless_another_has_rejected_it(is_rejected):
+    raft = server()
+    time_out(raft)
+    raft.step(2, RequestVoteReply(1, True, pre_vote=True))
+    drain_ready(raft)
+    if is_rejected:
+        raft.step(3, RequestVoteReply(1, False))
+    raft.tick(raft.state.now + SETTINGS.election_timeout // 2)
+    raft.step(2, RequestVoteReply(1, True))
+    assert raft.state.role is (Role.PRE_CANDIDATE if is_rejected else Role.LEADER)
+
+
+def test_a_leader_forgets_the_status_of_a_follower_that_has_been_rolled_back():
+    raft = leader()
+    raft.step(2, AppendEntriesReply(raft.term, True, 0, status=FollowerStatus(1, 9000)))
+    raft.step(2, AppendEntriesReply(raft.term, True, 0))
+    assert raft.state.progress[2].status is None

@@ -42,6 +42,7 @@ Form = Any
 CLOCK = {
     "now",
     "election_deadline",
+    "vote_wait",
     "heartbeat_deadline",
     "transfer_deadline",
     "leader_contact",

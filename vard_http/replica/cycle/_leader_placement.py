@@ -111,7 +111,7 @@ class LeaderPlacement:
             led_seconds=now - self._leadership.elected_at,
             stalled_seconds=self._writer.stalled_seconds(),
             sustained_write_seconds=sustained(waits, RECENT_APPENDS),
-            quorum=len(self._raft.configuration.voters) // 2 + 1,
+            voters=len(self._raft.configuration.voters),
             was_transferred=self._leadership.was_transferred,
         )
 
