@@ -96,6 +96,15 @@ class Drill:
     def clears(self, *names):
         wait_until(lambda: self.findings().isdisjoint(names), interval=_POLL_SECONDS)
 
+    def wait_for_increase(self, metric):
+        """A phase can be shorter than a heartbeat interval, and so miss what heartbeats cause."""
+
+        def total():
+            return sum(value for name, value in self._scrape().items() if name.startswith(metric))
+
+        before = total()
+        wait_until(lambda: total() > before, interval=_POLL_SECONDS)
+
     @contextmanager
     def phase(self, *, firing=(), silent=(), minutes=PHASE_MINUTES):
         """Records the block. An alert is a name, with matchers as in `VardNoSpace,cause="disk"`."""

@@ -198,6 +198,7 @@ def test_members_die(api, tmp_path):
             for _ in range(5):
                 assert write(survivor, api)
             drill.finds("health.unreachable", "quorum.no-margin")
+            drill.wait_for_increase("etcd_network_peer_sent_failures_total")
         with drill.phase(firing=[*two_down, "VardFailedProposals"]):
             second.kill()
             assert not write(survivor, api)

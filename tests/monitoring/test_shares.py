@@ -151,7 +151,10 @@ def test_no_client_can_use_up_a_budget(budget, monkeypatch):
             status, body = exchange(server, case.modest)
     assert status == 200
     assert b"too many" not in body
-    _shares.log.warning.assert_called_once_with(mock.ANY, budget=budget, address=GREEDY)
+    first, *others = _shares.log.warning.call_args_list
+    assert first == mock.call(mock.ANY, budget=budget, address=GREEDY)
+    # The second client's read exceeds that budget too, which a late greedy request can notice.
+    assert not others or budget is Budget.READ_MEMORY
 
 
 @needs_second_address
