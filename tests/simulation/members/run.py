@@ -5,7 +5,9 @@ import os
 import tempfile
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
+import prometheus_client
 import pytest
 
 from tests.simulation.budgets import choose_budgets
@@ -35,6 +37,9 @@ EVENTS_PER_STEP = 800
 """A run with more has a member that spins. Most need under a tenth of that."""
 
 TRACE_LINES = 150
+
+MAX_SAMPLES = 4
+"""A metric with more is left out of /metrics."""
 
 SCRATCH = "/dev/shm" if os.path.isdir("/dev/shm") else None
 
@@ -98,6 +103,17 @@ def _report_like_older_members(patch):
     patch.setattr(members, "attributes", old_attributes)
 
 
+def _shorten_metrics(patch):
+    """Clients read only single values. The text of the others takes longer than 20 requests."""
+    generate = prometheus_client.generate_latest
+
+    def generate_short_families(collector):
+        short = [each for each in collector.collect() if len(each.samples) <= MAX_SAMPLES]
+        return generate(SimpleNamespace(collect=lambda: short))
+
+    patch.setattr(prometheus_client, "generate_latest", generate_short_families)
+
+
 @contextlib.contextmanager
 def simulated_world(profile, seed, schedule):
     """Yields the world, and a function that runs a coroutine on the clients' machine."""
@@ -120,6 +136,7 @@ def simulated_world(profile, seed, schedule):
 def run_members(profile, seed, steps, schedule, *, full_trace=False):
     """Raises SimulationFailed with the end of the trace, or with all of it."""
     with simulated_world(profile, seed, schedule) as (world, run):
+        _shorten_metrics(world.patch)
         system = world.system
         system.max_steps = EVENTS_PER_STEP * max(steps, 1000)
 

@@ -66,7 +66,7 @@ class World:
         self.is_forcing_standby = False
         self.fenced_at = None
         """The source's step when the last takeover began."""
-        self._patch = patch
+        self.patch = patch
         self.monitor = Monitor(self, patch)
         self.invariants = Invariants(self)
         self.api = Api()
@@ -183,7 +183,7 @@ class World:
         self.api = CheckedApi(self, TIMEOUT_SECONDS)
         for order in self.orders:
             for release in self.choices.releases:
-                order.install(self._patch, release)
+                order.install(self.patch, release)
 
     async def _begin_calm(self):
         """Until a cluster has formed, members rightly warn of absent peers."""

@@ -128,8 +128,22 @@ def _unwind(system):
             _exhaust(thread.throw, lambda thread=thread: thread.dead)
         disk.close_files(process)
     system.processes.clear()
+    _break_hidden_cycles()
     gc.collect()
     System.running = None
+
+
+def _break_hidden_cycles():
+    """The collector cannot follow a struct with `gc=False`, and would keep the whole run.
+
+    A member ends these cycles when it completes a request, which a killed one never does.
+    """
+    for each in gc.get_objects(generation=0):
+        match type(each).__name__:
+            case "PendingProposals":
+                each.clear()
+            case "Ticket":
+                each.flow = each.time_out = None
 
 
 def _exhaust(interrupt, has_ended):
