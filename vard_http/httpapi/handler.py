@@ -30,11 +30,12 @@ from vard_http.net.listeners import BoundSocket, serve
 from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import UrlError
 from vard_http.net.websocket import accept_headers, wants_websocket
+from vard_http.storage import StorageError
 from vard_http.util.logger import Logger
 from vard_http.v2.execution import StartWatch
 from vard_http.v2.keys import Get, KeysRequest, Watch, parse_keys_head
 from vard_http.v2.keys_handler import start_watch
-from vard_http.web.request import Credentials, Request, Response
+from vard_http.web.request import Credentials, Request, Response, message_response
 from vard_http.web.route_table import Route
 
 log = Logger("api")
@@ -173,9 +174,13 @@ class ClientHandler(RequestHandler):
         try:
             rejection = routing.check_body(route, head.method, request.body)
             response = rejection or await route.call(self._service, request)
-        except Exception:
-            log.exception("a request failed")
-            response = routing.internal_error()
+        except Exception as error:
+            # A handler that reads in slices can outlast the storage of a member that stops.
+            if isinstance(error, StorageError) and self._service.replica.is_halted:
+                response = message_response(503, "The member is stopping")
+            else:
+                log.exception("a request failed")
+                response = routing.internal_error()
         if is_streamed(response):
             await send_stream(self._service, response, writer)
         else:

@@ -1,10 +1,15 @@
 """Faults that seeds have found, each in a scenario that does not depend on its seed."""
 
 import asyncio
+from base64 import b64encode
 
+import pytest
+
+from tests.simulation.members.api import Failed
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import System
+from vard_http.httpapi import history_queries
 from vard_http.rejoin import repair
 
 
@@ -30,3 +35,30 @@ def test_reports_of_different_moments_do_not_advise_forcing(monkeypatch):
         run(world.site.until_serving())
     assert mixed
     assert not [line for line in world.system.lines if "--force-new-cluster" in line]
+
+
+def test_a_history_query_that_outlasts_its_member_logs_no_exception(monkeypatch):
+    read_when_idle = history_queries.read_when_storage_idle
+
+    async def read_until_closed(replica, read):
+        if read == replica.key_history.spans:
+            return await read_when_idle(replica, read)
+        world.hosts[0].terminate()
+        while True:
+            await asyncio.sleep(0)
+            await read_when_idle(replica, read)
+
+    async def query_and_stop():
+        await world.site.until_serving()
+        (host,) = world.site.hosts
+        await world.api.request(host, "PUT", "/v2/keys/a", "value=b")
+        query = {"api": 2, "key": b64encode(b"/a").decode()}
+        with pytest.raises(Failed):
+            await world.api.request(host, "POST", "/vard/history", query)
+        await asyncio.sleep(2)  # The simulator fails a run in which a member logs an exception.
+
+    monkeypatch.setattr(history_queries, "read_when_storage_idle", read_until_closed)
+    profile = "members:size=1,history_bytes=100000,budget_percent=0,kill"
+    with simulated_world(profile, 0, Schedule()) as (world, run):
+        world.site.start()
+        run(query_and_stop())
