@@ -36,7 +36,8 @@ class Failed(Exception):
 class Api:
     """A request reaches the member that runs on its host when it is made, or fails."""
 
-    def __init__(self, timeout_seconds=TIMEOUT_SECONDS):
+    def __init__(self, timeout_seconds=TIMEOUT_SECONDS, *, varies_calls=False):
+        self._connect = functools.partial(UnaryConnection, varies_calls=varies_calls)
         self._timeout_seconds = timeout_seconds
         self._http = HttpClient(None)
         self._channels = {}
@@ -77,9 +78,7 @@ class Api:
             async with asyncio.timeout(self._timeout_seconds):
                 connection = self._connections.get(member)
                 if connection is None or not connection.is_open:
-                    _, connection = await create_connection(
-                        UnaryConnection, host.address, 2379, None
-                    )
+                    _, connection = await create_connection(self._connect, host.address, 2379, None)
                     _require_same(host, member)
                     self._connections[member] = connection
                 if connection.is_open and connection.can_send(message):

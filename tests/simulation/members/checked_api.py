@@ -14,7 +14,7 @@ from vard_http.pb import messages as pb
 
 class CheckedApi(Api):
     def __init__(self, world, timeout_seconds):
-        super().__init__(timeout_seconds)
+        super().__init__(timeout_seconds, varies_calls=world.choices.varied_calls)
         self._world = world
 
     async def send(self, host, method, request, response_type, token):

@@ -10,6 +10,7 @@ from tests.simulation.members import drills, forks, nemesis, operator, standby
 from tests.simulation.members.clients import accounts, history, v2, v3, vard, watchers, workloads
 from tests.simulation.members.clients.tokens import idle_tokens
 from tests.simulation.members.clients.v2_accounts import v2_accounts
+from tests.simulation.members.damaged_wals import wal_drill
 from tests.simulation.members.focus import ANYTHING, TURNS
 from tests.simulation.members.hand_back import hand_back
 from tests.simulation.members.lost_sources import replace_source
@@ -39,6 +40,9 @@ WORKLOADS = (
     v3.observers,
     idle_tokens,
     salvage_drill,
+    wal_drill,
+    v3.invalid_requests,
+    v3.v3_reads,
 )
 
 FORKS = (*forks.FORKS, hand_back)
@@ -99,6 +103,8 @@ VARIANTS = {
     "fragment_bytes": (0, 100, 3000),
     "retained_revisions": (0, 0, 0, 0, 0, 30),
     "old_directories": (0,),
+    "old_kinds": (0,),
+    "varied_calls": (0, 1),
     "priorities": (0, 0, 0, 1),
     "unstable_bytes": (16 << 20, 16 << 20, 3000, 50_000),
 }
@@ -145,7 +151,7 @@ class Choices:
             self.catch_up_entries = 5000
         self.skew = self.skew_percent / 100
         self.turn_times = rng.choice(((20, 100), (20, 100, 2000)))
-        self.flags = self._choose_flags(rng)
+        self.flags = self._choose_flags(rng) | focus.flags
         self.keeps_history = (
             self.history_bytes > 1 << 20 and self.flags["history-retention"] == "1h"
         )

@@ -36,7 +36,7 @@ def image_of(host):
     return image
 
 
-def _from_image(world, image, command):
+def from_image(world, image, command):
     directory = new_path(world).parent
     path = new_path(world)
     write_image(directory, image)
@@ -49,11 +49,11 @@ async def online_backup(world, host, rng):
 
 
 async def offline_backup(world, host, rng):
-    return _from_image(world, image_of(host), "backup")
+    return from_image(world, image_of(host), "backup")
 
 
 async def salvage(world, host, rng):
-    return _from_image(world, image_of(host), "salvage")
+    return from_image(world, image_of(host), "salvage")
 
 
 async def etcd_snapshot(world, host, rng):
@@ -94,7 +94,7 @@ async def damaged_directory(world, host, rng):
     name = rng.choice(sorted(each for each in image if each.name in ("vard.db", "vard.db-wal")))
     image[name] = flip_a_bit(image[name], rng)
     with _may_notice_damage(world):
-        return _from_image(world, image, rng.choice(("backup", "salvage")))
+        return from_image(world, image, rng.choice(("backup", "salvage")))
 
 
 def bump_arguments(world, content):

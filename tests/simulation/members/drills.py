@@ -10,18 +10,21 @@ from tests.simulation.members.api import Failed
 from tests.simulation.members.clients.driver import rarely
 from tests.simulation.members.clients.v3 import read_everything
 from tests.simulation.members.commands import save
+from tests.simulation.members.oracle.chunks import check_chunk_sizes
 from tests.simulation.members.oracle.steps import Interval
 from tests.simulation.members.oracle.stores import summarize_state
 from tests.simulation.members.site import Site
 from tests.simulation.system.clock import SECOND
 from tests.simulation.system.disk import flip_a_bit
+from tests.simulation.system.releases import CURRENT
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.backup.errors import TransferError
 from vard_http.backup.history_tag import tag_of
+from vard_http.backup.places.address import locate
 from vard_http.backup.places.local import LocalDirectory
-from vard_http.backup.places.times import format_time
+from vard_http.backup.places.times import format_time, parse_time
 from vard_http.backup.places.transfer import Source
-from vard_http.backup.recovery.inspection import inspect_place
+from vard_http.backup.recovery.inspection import inspect_file, inspect_place
 from vard_http.backup.recovery.restore import read_place
 from vard_http.backup.recovery.target import Target
 from vard_http.pb._fences import is_hand_back_fence
@@ -34,6 +37,8 @@ from vard_http.statemachine.mvcc.log.commands import KIND_V3
 @rarely
 async def copy_drill(world, host, rng):
     content = await check_copy(world, host, rng.choice(copies.ALL), rng)
+    if rng.random() < 0.2:
+        _check_report(world, content)
     if rng.random() < 0.3 and not _is_fenced(world, content):
         bump = rng.choice(((), copies.bump_arguments(world, content)))
         revision = content.revision + (copies.BUMP if bump else 0)
@@ -46,6 +51,8 @@ async def check_copy(world, host, make, rng):
     is_on_disk = not replica or replica.applied <= replica.raft.state.log.durable_index
     content = await make(world, host, rng)
     steps = check_content(world, content)
+    if make is copies.online_backup and host.release is CURRENT:
+        check_chunk_sizes(content)
     if make is copies.etcd_snapshot:
         require_all(steps, [None, intervals[1].own])
     elif make in copies.COMPLETE and (is_on_disk or make is copies.online_backup):
@@ -153,6 +160,9 @@ def _restore_revision(world, cluster, branch, rng):
     for report in inspect_place(_source(world), cluster):
         is_good = report.verified and report.restorable
         require(is_good or not world.choices.calm, "good_backups_restore", report)
+        if report.kind == "backups":
+            _restore_singles(world, report, rng)
+            continue
         for listed in report.restorable:
             revision = rng.randint(listed.from_revision, listed.to_revision)
             content = _read(world, Target(revision), report.timeline or cluster)
@@ -160,6 +170,34 @@ def _restore_revision(world, cluster, branch, rng):
             require(
                 content.revision == revision, "restores_are_exact", (content.revision, revision)
             )
+
+
+def _restore_singles(world, report, rng):
+    """A scheduled backup is selected by its time, and may be refused only as ambiguous."""
+    for listed in rng.sample(report.restorable, min(2, len(report.restorable))):
+        try:
+            content = _read(world, Target(time_ns=parse_time(listed.to_time)), report.history)
+        except TransferError as error:
+            require("unless a clock has jumped" in str(error), "good_backups_restore", error)
+            continue
+        check_content(world, content)
+        require(content.revision == listed.to_revision, "restores_are_exact", listed)
+        world.count("single backup restored")
+
+
+def _check_report(world, content):
+    """`inspect` counts what a restore of that file has."""
+    path = save(world, content)
+    place, stored = locate(str(path))
+    report = inspect_file(Source(place, world.bucket.identities), stored)
+    _, step = check_content(world, content)
+    state = step.state
+    found = (report.revision, report.keys, report.leases, report.verified)
+    expected = (state.latest.number, len(state.latest.keys), len(state.leases), True)
+    require(found == expected, "good_backups_restore", report)
+    path.write_bytes(path.read_bytes()[:-1])
+    report = inspect_file(Source(place, world.bucket.identities), stored)
+    require(report.problems and not report.restorable, "damage_is_noticed", report)
 
 
 def _restore_time(world, cluster, branch, rng):

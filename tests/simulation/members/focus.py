@@ -4,6 +4,8 @@ A run with everything is slow, and its cluster is mostly down. A single member e
 requests in a processor second, and a cluster with few requests goes through the most repairs.
 """
 
+from collections.abc import Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 
@@ -17,6 +19,8 @@ class Focus(NamedTuple):
     action_shares: tuple = (0, 0.15)
     fork_shares: tuple = (0,)
     standby_shares: tuple = (0.5,)
+    flags: Mapping = MappingProxyType({})
+    """These replace the flags that the seed has chosen."""
 
 
 _ALONE = {"standby_size": (0,), "backup_minutes": (0,)}
@@ -31,10 +35,36 @@ _BUSY = {
 _QUIET = {"request_ms": (60, 120), "burst": (2, 4)}
 
 _V3 = Focus(
-    _ALONE | _BUSY | {"size": (1,), "fault_ms": (700,), "budget_percent": (10, 30, 60, 90)},
-    "v3_keys v3_watches leases compactions kill power_cut terminate",
-    client_shares=(0.3, 0.6),
+    _ALONE
+    | _BUSY
+    | {"size": (1,), "fault_ms": (700,), "budget_percent": (30, 60, 90), "json_percent": (20,)}
+    | {"varied_calls": (1,), "quota_bytes": (0,)},
+    "v3_keys v3_reads v3_watches json_watches range_streams invalid_requests leases compactions"
+    " kill power_cut terminate",
+    client_shares=(0.15, 0.4),
     fault_shares=(0, 0.1),
+)
+_OLD_KINDS = _V3._replace(
+    numbers=_V3.numbers | {"old_kinds": (1,), "keys": (8, 20), "duration_percent": (15,)},
+    always="v3_keys v3_watches leases accounts compactions kill",
+    client_shares=(0,),
+)
+_HISTORIES = _V3._replace(
+    numbers=_V3.numbers
+    | {"history_bytes": (1 << 26,), "burst": (8,), "routine_ms": (200,), "keys": (3, 8)}
+    | {"size": (1, 1, 3), "snapshot_count": (30, 100), "catch_up_entries": (1,)},
+    always="v3_keys v2_keys key_history compactions kill terminate outrun_follower",
+    client_shares=(0,),
+    flags={"history-retention": "1h"},
+)
+_FULL_STORES = Focus(
+    _ALONE
+    | {"size": (1, 1, 3), "quota_bytes": (300_000,), "quota_alarm": (0, 0, 0, 1), "burst": (4,)}
+    | {"request_ms": (10, 20), "duration_percent": (50,), "early_faults": (0,)},
+    "v3_keys v3_reads v3_watches leases",
+    client_shares=(0.1,),
+    fault_shares=(0, 0.1),
+    action_shares=(0,),
 )
 _V2 = _V3._replace(
     numbers=_V3.numbers | {"size": (1, 1, 3), "snapshot_count": (30, 100), "request_ms": (20,)},
@@ -54,20 +84,29 @@ _LEASES = Focus(
 )
 _SNAPSHOTS = Focus(
     _ALONE
-    | {"size": (3,), "snapshot_count": (10, 30), "catch_up_entries": (1,), "fault_ms": (700,)}
-    | {"duration_percent": (60,), "downtime_ms": (200,), "burst": (8,), "election_ms": (500,)},
-    "v3_keys v3_watches v2_keys v2_watches brief_partition kill power_cut",
-    fault_shares=(0, 0.1),
+    | {"size": (3,), "snapshot_count": (10, 30), "catch_up_entries": (1,)}
+    | {"duration_percent": (45,), "downtime_ms": (200,), "burst": (8,), "election_ms": (500,)}
+    | {"request_ms": (15, 25), "early_faults": (0,), "fault_ms": (400,)},
+    "v3_keys v3_watches v2_keys v2_watches leases compactions outrun_follower",
+    client_shares=(0, 0.15),
+    fault_shares=(0, 0, 0.05),
+    action_shares=(0,),
 )
 _REPAIRS = Focus(
     _ALONE | _QUIET | {"size": (2, 3, 3, 3, 5), "action_ms": (300, 700), "routine_ms": (1000,)},
     client_shares=(0, 0.1),
     action_shares=(0.3, 0.8),
 )
+_OLD_DISKS = _REPAIRS._replace(
+    numbers=_REPAIRS.numbers | {"size": (3,), "early_faults": (0,), "duration_percent": (70,)},
+    always="v3_keys return_old_disk wipe_disk start_copy",
+    fault_shares=(0, 0.1),
+    action_shares=(0,),
+)
 _FORKS = _REPAIRS._replace(
     numbers=_REPAIRS.numbers
     | {"size": (1, 3, 3), "backup_minutes": (0, 60), "catch_up_entries": (10, 5000, 5000)},
-    always="restart_all",
+    always="restart_all v3_reads",
     fault_shares=(0, 0, 0.15),
     action_shares=(0, 0.15),
     fork_shares=(0.4, 0.8),
@@ -88,12 +127,16 @@ _BACKUPS = Focus(
     fault_shares=(0, 0.1),
     fork_shares=(0, 0, 0.3),
 )
+_CONTINUOUS_BACKUPS = _BACKUPS._replace(numbers=_BACKUPS.numbers | {"continuous": (1,)})
+_SINGLE_BACKUPS = _BACKUPS._replace(
+    numbers=_BACKUPS.numbers | {"continuous": (0,), "backup_minutes": (0.02,)}
+)
 _SALVAGES = Focus(
     _ALONE
     | _QUIET
     | {"size": (1,), "old_directories": (1,), "snapshot_count": (30, 100, 100_000)}
     | {"drill_ms": (400,), "duration_percent": (40,), "early_faults": (0,), "quota_bytes": (0,)},
-    "v3_keys v2_keys leases salvage_drill power_cut",
+    "v3_keys v2_keys leases salvage_drill wal_drill power_cut",
     client_shares=(0.1,),
     fault_shares=(0,),
 )
@@ -116,6 +159,9 @@ _TAKEOVERS = Focus(
     fault_shares=(0, 0, 0.15, 0.3),
     action_shares=(0,),
     standby_shares=(0, 0.3),
+)
+_FORCED_TAKEOVERS = _TAKEOVERS._replace(
+    numbers=_STANDBY | {"duration_percent": (40,)}, always="v3_keys leases promote_by_force"
 )
 _LOST_SOURCES = _TAKEOVERS._replace(
     numbers=_STANDBY | {"size": (1,), "routine_ms": (3000,), "duration_percent": (40,)},
@@ -154,8 +200,9 @@ _UPGRADES = Focus(
 ANYTHING = Focus({}, "", (0.3, 0.6), (0.15, 0.3, 0.6), (0.15, 0.3, 0.6), (0, 0.3))
 
 TURNS = (
-    *(_V3, _FOLLOWING, _V2, _BACKUPS, _SNAPSHOTS, _FORKS, _PERMISSIONS, _TAKEOVERS),
-    *(_LEASES, _LOST_SOURCES, _SALVAGES, _HAND_BACKS, _V3, _FOLLOWING, _CALM, _BACKUPS),
-    *(_REPAIRS, _TAKEOVERS, _LOST_SOURCES, _UPGRADES, _BACKUPS, _FORKS, _LONE_FORKS, ANYTHING),
+    *(_V3, _FOLLOWING, _V2, _CONTINUOUS_BACKUPS, _SNAPSHOTS, _FORKS, _PERMISSIONS, _TAKEOVERS),
+    *(_LEASES, _LOST_SOURCES, _SALVAGES, _HAND_BACKS, _HISTORIES, _FORCED_TAKEOVERS, _CALM),
+    *(_SINGLE_BACKUPS, _V3, _FOLLOWING, _REPAIRS, _FULL_STORES, _TAKEOVERS, _LOST_SOURCES),
+    *(_UPGRADES, _CONTINUOUS_BACKUPS, _OLD_KINDS, _FORKS, _LONE_FORKS, ANYTHING, _OLD_DISKS),
     _SLOW_DISKS,
 )

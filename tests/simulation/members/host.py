@@ -15,6 +15,7 @@ from tests.simulation.system.releases import CURRENT
 VARD_PORT = 8000
 
 STAGED = "staged rows"
+RECEIVING = "receiving a snapshot"
 
 REMOVED = "the member has been permanently removed"
 
@@ -134,6 +135,8 @@ class Host(Machine):
         self.world.invariants.check(self, replica)
         if replica.mvcc.revisions.staged:
             self.world.moments.reach(self, STAGED)
+        if replica.v3.staged is not None:
+            self.world.moments.reach(self, RECEIVING)
         if replica._handler.is_inside_command and not replica.is_writing:
             # Unless a slice takes time, nothing can happen between two.
             self.process.pause(self.world.choices.slice_ms * SECOND // 1000)

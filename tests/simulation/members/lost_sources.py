@@ -83,6 +83,9 @@ async def _resume_and_check(world, standby, lost):
             raise Failed("another action has paused the standby")
         if status["state"] == "stopped":
             world.count("standby stopped")
+            with contextlib.suppress(Failed):
+                status = await ask(world, standby, "fence")
+                require(status["state"] == "stopped", "histories_never_mix", status)
             return
 
 

@@ -5,6 +5,8 @@ import sqlite3
 from contextlib import contextmanager
 from functools import partial
 
+from tests.simulation.members.clients.watchers import v2_watches, v3_watches
+from tests.simulation.members.host import RECEIVING
 from tests.simulation.system.clock import SECOND
 
 
@@ -141,11 +143,31 @@ async def partition(world, host, rng):
 
 
 async def brief_partition(world, host, rng):
+    await _cut_off_briefly(world, host, rng.uniform(0, 0.7))
+
+
+async def _cut_off_briefly(world, host, seconds):
     """The member falls behind, but its connections to clients stay."""
     for connection in list(world.system.network.connections):
         if connection.process is host.process and connection.other.process.machine in world.hosts:
             connection.reset()
-    await _block(world, _links([host], world.hosts), rng.uniform(0, 0.7))
+    await _block(world, _links([host], world.hosts), seconds)
+
+
+async def outrun_follower(world, host, rng):
+    """It needs a snapshot while it has watchers, and the transfer may be interrupted."""
+    followers = [each for each in world.site.hosts if each.replica and not each.replica.is_leader]
+    if not followers or world.system.network.blocked:
+        return
+    host = rng.choice(followers)
+    world.clients.start_on(host, (v2_watches, v3_watches), rng)
+    await asyncio.sleep(0.02)
+    await _cut_off_briefly(world, host, rng.uniform(0.2, 0.45))
+    if rng.random() < 0.5 and (receiver := await world.moments.until(RECEIVING, seconds=1)):
+        await asyncio.sleep(rng.choice((0, 0.001, 0.004)))
+        interrupt = rng.choice((kill, terminate, reset_connections, kill_leaders))
+        await interrupt(world, receiver, rng)
+        world.count("snapshot interrupted")
 
 
 async def split(world, host, rng):
@@ -229,4 +251,5 @@ FAULTS = (
     one_way,
     reset_connections,
     hang_disk,
+    outrun_follower,
 )

@@ -38,7 +38,8 @@ class Operator:
         self._is_changing_members = False
         self._is_using_standby = False
         self.backup = None
-        self.has_purged = False
+        self.purged = set()
+        """The prefixes whose key history may be gone."""
         self._has_forced = False
         self._forcing = None
 
@@ -289,8 +290,9 @@ class Operator:
         await site.disarm(*pb.AlarmType)
 
     async def purge_history(self, site, rng):
-        self.has_purged = True
-        query = {"prefix": b64encode(rng.choice((b"/tree", b"bulk/", b"w/a"))).decode()}
+        prefix = rng.choice((b"/tree/ab", b"/tree/ab", b"/tree", b"bulk/", b"w/a"))
+        self.purged.add(prefix)
+        query = {"prefix": b64encode(prefix).decode()}
         await self.world.api.request(site.any_host(), "POST", "/vard/history/purge", query)
 
     async def compact(self, site, rng):

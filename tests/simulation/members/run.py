@@ -16,6 +16,7 @@ from tests.simulation.members.backup_endings import AUDIT_SECONDS
 from tests.simulation.members.choices import Choices
 from tests.simulation.members.host import log_event
 from tests.simulation.members.invariants import Undetectable
+from tests.simulation.members.oracle import old_limits
 from tests.simulation.members.standby import SMALL_MESSAGE_BYTES
 from tests.simulation.members.world import World
 from tests.simulation.result import RunResult
@@ -27,6 +28,8 @@ from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.rejoin.report import ListedMember
 from vard_http.standby import local, verification
 from vard_http.statemachine import history_id, members
+from vard_http.statemachine.mvcc.log.batches import KIND_BATCH
+from vard_http.statemachine.mvcc.log.sliced_txn import KIND_TXN
 
 NAME = "members"
 
@@ -103,6 +106,19 @@ def _report_like_older_members(patch):
     patch.setattr(members, "attributes", old_attributes)
 
 
+def _propose_old_kinds(patch):
+    """As beside a member of 0.6, each write has an entry of its own, and a Txn has limits."""
+    attributes = members.attributes
+
+    def old_attributes(name, urls, kinds, *others):
+        return attributes(name, urls, set(kinds) - {KIND_BATCH, KIND_TXN}, *others)
+
+    patch.setattr(members, "attributes", old_attributes)
+    for name in ("MAX_KEYS", "MAX_VALUE_BYTES"):
+        limit = getattr(old_limits, name)
+        patch.setattr(f"vard_http.statemachine.mvcc.log.old_limits.{name}", limit)
+
+
 def _shorten_metrics(patch):
     """Clients read only single values. The text of the others takes longer than 20 requests."""
     generate = prometheus_client.generate_latest
@@ -128,6 +144,8 @@ def simulated_world(profile, seed, schedule):
             _choose_settings(patch, choices, release)
         if choices.old_reports:
             _report_like_older_members(patch)
+        if choices.old_kinds:
+            _propose_old_kinds(patch)
         System.running = clients = Process(Machine(system, "clients", "127.0.9.1"))
         world = World(system, choices, schedule, root, patch)
         yield world, lambda job: system.run(clients.create_task(job))

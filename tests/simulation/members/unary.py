@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import gzip
 import struct
 
 import hpack
@@ -22,12 +23,20 @@ _FRAME = struct.Struct(">IBI")  # The first number has 24 bits of length and 8 o
 _MESSAGE = struct.Struct(">?I")  # gRPC's prefix: whether it is compressed, and its length
 _RECEIVE_WINDOW = 1 << 30
 
+_COMPRESSED = ("grpc-encoding", "gzip")
+_LATE_END = "late end"
+_VARIANTS = (_COMPRESSED, ("grpc-timeout", "60S"), ("grpc-timeout", "60000m"), _LATE_END, None)
+"""A pair is a header. Their number is odd, because so are the IDs of the streams."""
+
+_GZIP_OVERHEAD_BYTES = 100
 MAX_REQUEST_BYTES = 16_000
 """A request must fit into one frame."""
 
 
 class UnaryConnection(asyncio.Protocol):
-    def __init__(self):
+    def __init__(self, *, varies_calls):
+        """With `varies_calls`, some are compressed, have a deadline, or end in their own frame."""
+        self._varies_calls = varies_calls
         self.is_open = True
         self._transport = None
         self._buffer = b""
@@ -37,7 +46,8 @@ class UnaryConnection(asyncio.Protocol):
         self._window = _DEFAULT_WINDOW
 
     def can_send(self, message):
-        return len(message) + _MESSAGE.size <= min(MAX_REQUEST_BYTES, self._window)
+        size = len(message) + _MESSAGE.size + self._varies_calls * _GZIP_OVERHEAD_BYTES
+        return size <= min(MAX_REQUEST_BYTES, self._window)
 
     async def call(self, path, token, message):
         """Returns the encoded response. Raises CallFailed."""
@@ -45,10 +55,17 @@ class UnaryConnection(asyncio.Protocol):
         done = asyncio.get_running_loop().create_future()
         body = bytearray()
         self._calls[stream] = done, body
-        data = _MESSAGE.pack(False, len(message)) + message
+        variant = _VARIANTS[stream % len(_VARIANTS)] if self._varies_calls else None
+        if variant == _COMPRESSED:
+            message = gzip.compress(message, 1, mtime=0)
+        data = _MESSAGE.pack(variant == _COMPRESSED, len(message)) + message
         self._window -= len(data)
-        head = _frame(_HEADERS, _END_HEADERS, stream, _encode_headers(path, token))
-        self._transport.write(head + _frame(_DATA, _END_STREAM, stream, data))
+        head = _frame(_HEADERS, _END_HEADERS, stream, _encode_headers(path, token, variant))
+        if variant == _LATE_END:
+            self._transport.write(head + _frame(_DATA, 0, stream, data))
+            self._transport.write(_frame(_DATA, _END_STREAM, stream, b""))
+        else:
+            self._transport.write(head + _frame(_DATA, _END_STREAM, stream, data))
         try:
             failure = await done
         finally:
@@ -56,8 +73,11 @@ class UnaryConnection(asyncio.Protocol):
                 self._transport.write(_frame(_RST_STREAM, 0, stream, _CANCEL.to_bytes(4)))
         if failure:
             raise failure
-        assert _MESSAGE.unpack_from(body) == (False, len(body) - _MESSAGE.size)
-        return bytes(body[_MESSAGE.size :])
+        is_compressed, length = _MESSAGE.unpack_from(body)
+        message = bytes(body[_MESSAGE.size :])
+        assert length == len(message)
+        assert variant == _COMPRESSED or not is_compressed
+        return gzip.decompress(message) if is_compressed else message
 
     def connection_made(self, transport):
         self._transport = transport
@@ -111,10 +131,12 @@ def _frame(kind, flags, stream, payload):
 
 
 @functools.lru_cache(1000)
-def _encode_headers(path, token):
+def _encode_headers(path, token, variant):
     fields = {":method": "POST", ":scheme": "http", ":authority": "member", ":path": path}
     fields["content-type"] = "application/grpc"
     if token:
         fields["token"] = token
+    if isinstance(variant, tuple):
+        fields |= [variant]
     literals = [hpack.NeverIndexedHeaderTuple(*each) for each in fields.items()]
     return hpack.Encoder().encode(literals, huffman=False)

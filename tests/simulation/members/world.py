@@ -10,7 +10,7 @@ from tests.simulation.members.backup_endings import check_final_backup, end_back
 from tests.simulation.members.backups import Bucket
 from tests.simulation.members.checked_api import CheckedApi
 from tests.simulation.members.clients.driver import Clients
-from tests.simulation.members.clients.history import check_past
+from tests.simulation.members.clients.history import check_histories, check_past
 from tests.simulation.members.clients.v3 import read_everything, stale_reads
 from tests.simulation.members.clients.watchers import watch_everything
 from tests.simulation.members.clients.workloads import probes
@@ -81,7 +81,7 @@ class World:
         self._remedy_seconds = choices.remedy_ms / 1000
         workloads = (_write_ledger, _check_ledger, *choices.workloads)
         permitted = [each for each in workloads if schedule.permits(("client", each.__name__))]
-        self._clients = Clients(self, permitted, choices.request_ms / 1000 * len(workloads))
+        self.clients = Clients(self, permitted, choices.request_ms / 1000 * len(workloads))
 
     def _make_site(self):
         flags = dict(self.choices.flags)
@@ -134,7 +134,7 @@ class World:
     def read_between_slices(self, host):
         """A random read would rarely arrive while a write is half applied."""
         if self.orders and host.is_serving and not host.is_copy and host.site is self.site:
-            self._clients.start_now(stale_reads, host)
+            self.clients.start_now(stale_reads, host)
 
     def count(self, event):
         self.system.counts[event] += 1
@@ -149,7 +149,7 @@ class World:
         if self.standby:
             asyncio.get_running_loop().call_later(choices.standby_delay, self.standby.start)
         remedies = self.spawn(self._apply_remedies())
-        self._clients.start()
+        self.clients.start()
         if not choices.early_faults:
             await self._in_time(self.site.until_serving())
         actors = [self.spawn(self._repeat("nemesis", choices.faults, choices.fault_ms))]
@@ -162,7 +162,7 @@ class World:
         await asyncio.sleep(seconds * choices.duration_percent / 100)
         for actor in actors:
             actor.cancel()
-        self._clients.stop()
+        self.clients.stop()
         self.is_ending = True
         if choices.calm:
             await asyncio.sleep(IDLE_SECONDS)
@@ -256,7 +256,7 @@ class World:
     async def _check_recovery(self, rng):
         if self.standby:
             await check_standby(self)
-        await self._clients.finish()
+        await self.clients.finish()
         await self._free_space()
         await self._until_expired()
         if self.standby:
@@ -291,6 +291,8 @@ class World:
         await watch_everything(self, host)
         for _ in range(2):
             await check_past(self, host, latest, rng)
+        _require_serving([host])
+        await check_histories(self, host, rng)
 
     async def _free_space(self):
         if self.choices.quota_bytes:

@@ -143,7 +143,8 @@ def _break_hidden_cycles():
             case "PendingProposals":
                 each.clear()
             case "Ticket":
-                each.flow = each.time_out = None
+                for field in each.__struct_fields__:
+                    setattr(each, field, None)
 
 
 def _exhaust(interrupt, has_ended):

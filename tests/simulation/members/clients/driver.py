@@ -4,6 +4,7 @@ They come in bursts. Requests then share log entries and overlap, and each costs
 """
 
 import asyncio
+import math
 
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
@@ -11,7 +12,13 @@ from tests.simulation.members.api import Failed
 
 def bursts(workload):
     """Marks a client of which many rounds may be unfinished. Of any other, only one is."""
-    workload.comes_in_bursts = True
+    workload.max_burst = math.inf
+    return workload
+
+
+def in_pairs(workload):
+    """Marks a client whose rounds last long, and that would otherwise have few."""
+    workload.max_burst = 2
     return workload
 
 
@@ -44,20 +51,29 @@ class Clients:
         world = self._world
         rng = world.system.stream(workload.__name__)
         unfinished = self._rounds[workload]
-        burst = world.choices.burst if hasattr(workload, "comes_in_bursts") else 1
+        burst = min(world.choices.burst, getattr(workload, "max_burst", 1))
         pause = world.choices.drill_ms / 1000 if hasattr(workload, "is_rare") else self._pause
         while True:
             await asyncio.sleep(rng.uniform(0, 2 * pause))
             if len(unfinished) < 2 * burst - 1:
                 for _ in range(rng.randint(1, burst)):
-                    unfinished.append(world.spawn(self._run_round(workload, rng)))
-                    unfinished[-1].add_done_callback(unfinished.remove)
+                    self._start_round(workload, rng)
 
     def start_now(self, workload, host):
         """Can be called from within a member."""
         if self._starters and (self._aimed is None or self._aimed.done()):
             loop = self._starters[0].get_loop()
             self._aimed = self._world.spawn(self._run_round(workload, loop.rng, host), loop)
+
+    def start_on(self, host, workloads, rng):
+        """Starts a round of each of these that the run has."""
+        for workload in filter(self._rounds.__contains__, workloads):
+            self._start_round(workload, rng, host)
+
+    def _start_round(self, workload, rng, host=None):
+        unfinished = self._rounds[workload]
+        unfinished.append(self._world.spawn(self._run_round(workload, rng, host)))
+        unfinished[-1].add_done_callback(unfinished.remove)
 
     async def _run_round(self, workload, rng, host=None):
         world = self._world

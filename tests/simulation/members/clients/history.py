@@ -8,9 +8,6 @@ from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.clients.v2 import choose_path
 from tests.simulation.members.oracle.steps import Interval
 
-RECENT_CHANGES = 5
-"""This many fit into the first page."""
-
 
 async def key_history(world, host, rng):
     if rng.random() < 0.3:
@@ -19,6 +16,15 @@ async def key_history(world, host, rng):
         await _check(world, host, 3, Requests(world, host, rng).key())
     else:
         await _check(world, host, 2, choose_path(rng).encode())
+
+
+async def check_histories(world, host, rng):
+    """Covers the rows that a member has packed, rewritten or loaded, which a run rarely reads."""
+    if key_history in world.choices.workloads:
+        requests = Requests(world, host, rng)
+        for _ in range(4):
+            await _check(world, host, 3, requests.key())
+            await _check(world, host, 2, choose_path(rng, (1, 1, 2)).encode())
 
 
 async def _check(world, host, api, key):
@@ -31,9 +37,11 @@ async def _check(world, host, api, key):
     if world.site is not world.source:
         return  # A standby that was seeded again has recorded differences in place of changes.
     require(found <= set(known), "history_is_exact", (key, found - set(known)))
-    is_kept = world.choices.keeps_history and not world.operator.has_purged
+    is_kept = world.choices.keeps_history and not key.startswith(tuple(world.operator.purged))
     if is_kept and not world.operator.has_forked:
-        due = set(known[:RECENT_CHANGES]) & set(changes_of(interval.own, key))
+        due = set(changes_of(interval.own, key))
+        if page["more"]:
+            due = {each for each in due if each >= min(found)}
         # A v2 refresh repeats a value, and need not be recorded.
         values = [value for _, value in known]
         missing = {number for number, value in due - found if value and values.count(value) == 1}

@@ -10,11 +10,13 @@ from tests.simulation.members.clients.accounts import choose_user
 from tests.simulation.members.clients.driver import all_rounds, bursts
 from tests.simulation.members.clients.requests import LEASE_IDS, Requests
 from tests.simulation.members.oracle import plain
+from tests.simulation.model.keys import parts_of
 from tests.simulation.model.state import NO_END, kind_of
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
 LONG_TTL = 1000
+READS_AT_ONCE = 30
 
 
 async def _send(world, host, request, rng):
@@ -33,12 +35,28 @@ async def v3_keys(world, host, rng):
     """A read right after a write, on another member, is the most likely to be stale."""
     requests = Requests(world, host, rng)
     (make,) = rng.choices((requests.put, requests.delete, requests.txn), (4, 1, 3))
-    write = make()
-    if rng.random() < 0.01 and make != requests.txn:
-        write.key = b""
-    await _send(world, host, write, rng)
+    await _send(world, host, make(), rng)
     for _ in range(3):
         await _send(world, world.site.any_host(), requests.range(), rng)
+
+
+async def invalid_requests(world, host, rng):
+    """Each lacks a key, at any depth."""
+
+    async def send(make):
+        request = make()
+        if parts := parts_of(request):
+            rng.choice(parts).key = b""
+            await _send(world, host, request, rng)
+
+    requests = Requests(world, host, rng)
+    await all_rounds(*map(send, (requests.put, requests.delete, requests.range, requests.txn)))
+
+
+async def v3_reads(world, host, rng):
+    """Reads that arrive together share their confirmation, and so cost the least to simulate."""
+    requests = Requests(world, host, rng)
+    await all_rounds(*[_send(world, host, requests.range(), rng) for _ in range(READS_AT_ONCE)])
 
 
 async def stale_reads(world, host, rng):
@@ -131,6 +149,10 @@ async def _lead(api, host, rng):
     await call(admin.ProclaimRequest(won.leader, b"second"))
     await call(admin.LeaderRequest(b"lock"))
     await call(admin.ResignRequest(won.leader))
+    late = rng.choice((admin.ProclaimRequest(won.leader, b"late"), admin.ProclaimRequest()))
+    with contextlib.suppress(Failed):
+        await call(late)
+        require(False, "lock_held_once", f"{late} succeeds")
 
 
 async def _observe(world, host, proclamation, rng):

@@ -9,7 +9,7 @@ import msgspec
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.clients.accounts import choose_user
-from tests.simulation.members.clients.driver import all_rounds
+from tests.simulation.members.clients.driver import all_rounds, in_pairs
 from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.clients.v2 import choose_path
 from tests.simulation.members.oracle.plain import watch_response_from_json
@@ -41,6 +41,7 @@ async def _on_two_members(watch, world, host, rng):
     await all_rounds(*[watch(world, each, rng) for each in (host, world.site.any_host())])
 
 
+@in_pairs
 async def v3_watches(world, host, rng):
     await _on_two_members(_watch_v3, world, host, rng)
 
@@ -63,7 +64,7 @@ async def _watch_v3(world, host, rng):
             for _ in range(rng.choice((10, 30))):
                 if host.member is member and not world.is_ending:
                     await call.send(_choose_request(stream, Requests(world, host, rng), rng))
-                    await asyncio.sleep(rng.choice((0, 0, 0, 0.005, 0.1, 0.5)))
+                    await asyncio.sleep(rng.choice((0, 0, 0, 0.005, 0.05, 0.3)))
             latest = stream.state.latest
             await _wait_until(lambda: stream.has_delivered(latest), receiver)
             while stream.lacks_progress(latest) and not receiver.done():
@@ -89,12 +90,18 @@ async def watch_everything(world, host):
 def _choose_request(stream, requests, rng):
     if rng.random() < 0.25:
         return pb.WatchRequest(progress_request=pb.WatchProgressRequest())
-    if len(stream.watchers) > rng.randrange(8):
-        watch_id = rng.choice(list(stream.watchers))
+    active = [number for number, each in stream.watchers.items() if not each.is_cancelled]
+    if len(active) > rng.randrange(8):
+        watch_id = rng.choice(active)
         stream.watchers[watch_id].is_cancelled = True
+        stream.cancelled_ids.add(watch_id)
         return pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id))
     create = requests.watch()
-    create.watch_id = rng.choice((0, rng.getrandbits(40)))
+    # A small ID is often in use, or next to be assigned.
+    small = rng.choice([0, *{*range(8)} - stream.cancelled_ids])
+    create.watch_id = rng.choice((0, 0, rng.getrandbits(40), small))
+    if rng.random() < 0.05:
+        create.range_end = requests.key()  # The range may be empty.
     stream.creating(create)
     return pb.WatchRequest(create_request=create)
 
@@ -128,6 +135,7 @@ async def _lines(response):
             yield line
 
 
+@in_pairs
 async def v2_watches(world, host, rng):
     await _on_two_members(_watch_v2, world, host, rng)
 
@@ -142,7 +150,7 @@ async def _watch_v2(world, host, rng):
     target = f"/v2/keys{path}?wait=true&recursive={recursive}"
     receive = rng.choice((_poll, _stream))
     with _receiving(receive(world, host, host.member, target, watch)) as receiver:
-        end = asyncio.get_running_loop().time() + rng.uniform(0, 6)
+        end = asyncio.get_running_loop().time() + rng.uniform(0, 3)
         clock = asyncio.get_running_loop().time
         await _wait_until(lambda: (clock() > end or world.is_ending) and not watch.is_due, receiver)
 
@@ -155,7 +163,7 @@ async def _poll(world, host, member, target, watch):
             raise Failed("the member has ended the watch")
         if (event := parse(body)) == _HISTORY_CLEARED:
             behind = member.replica.machine.store.index - watch.seen
-            has_reason = behind > world.choices.v2_events or world.operator.has_purged
+            has_reason = behind > world.choices.v2_events or world.operator.purged
             require(has_reason, "watch_complete", body)
             return
         watch.received(event)

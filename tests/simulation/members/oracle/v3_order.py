@@ -4,6 +4,7 @@ import contextlib
 from collections import Counter
 
 from tests.simulation.durability import require
+from tests.simulation.members.oracle import old_limits
 from tests.simulation.members.oracle.lease_times import LeaseTimes
 from tests.simulation.members.oracle.plain import key_value
 from tests.simulation.members.oracle.steps import Order, Step, running_host
@@ -106,6 +107,8 @@ class V3Order(Order):
 
     def _execute(self, step, request, user):
         with contextlib.suppress(Rejected):
+            if self.world.choices.old_kinds:
+                old_limits.check(step.state, request)
             state, response = v3.execute(step.state, request, user)
             if state is not step.state:
                 self._check_origin(step.state, request, user)

@@ -7,6 +7,7 @@ import bcrypt
 from msgspec.structs import replace
 
 from tests.simulation.durability import Violation, require
+from tests.simulation.members.oracle import old_limits
 from tests.simulation.members.oracle.steps import Interval
 from tests.simulation.model import accounts, keys, permissions, v3
 from tests.simulation.model.state import Rejected, kind_of, response, without
@@ -108,6 +109,11 @@ class V3Call:
             return has_alarm or self._world.may_lack_space
         if text == v3.NO_SPACE and self._world.may_lack_space:
             return v3.needs_space(request)
+        if text in (old_limits.TOO_MANY_KEYS, old_limits.TOO_MANY_VALUES):
+            self._world.count("old limit exceeded")
+            states = (step.state for step in self._interval.steps(stale=True))
+            found = (_rejection(old_limits.check, state, request) for state in states)
+            return self._world.choices.old_kinds and text in found
         if text == self._validation_error() or text in self._authorizations(stale=stale):
             return True
         if not v3.knows(request):

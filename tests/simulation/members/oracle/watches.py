@@ -6,11 +6,13 @@ from tests.simulation.durability import require
 from tests.simulation.members.oracle.plain import key_value
 from tests.simulation.members.oracle.steps import Interval
 from tests.simulation.members.oracle.v3_responses import V3Call
-from tests.simulation.model.state import selects
+from tests.simulation.model.state import NO_END, selects
 from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import decode
 
 _ALL_WATCHERS = -1
+_EMPTY_RANGE = "mvcc: watcher range is empty"
+_DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
 
 
 class _Watcher:
@@ -33,12 +35,16 @@ class _Watcher:
 class WatchStream:
     def __init__(self, order, host, token):
         self.watchers = {}
+        self.cancelled_ids = set()
+        """A cancellation that crosses a compaction would hit a later watcher with its ID."""
         self._order = order
         self._host = host
         self._token = token
         self._interval = Interval(order, host)
         self._creating = deque()
         self._progress = 0
+        self._compacted_ids = set()
+        """As in etcd, they stay taken until they are cancelled."""
 
     @property
     def state(self):
@@ -72,11 +78,14 @@ class WatchStream:
         watcher = self.watchers.get(response.watch_id)
         if watcher is None:
             require(response.canceled, "watch_complete", f"nobody waits for {response}")
+            self._compacted_ids.discard(response.watch_id)
         elif response.canceled:
             is_compacted = watcher.next < response.compact_revision <= self.state.compacted
             require(is_compacted or watcher.is_cancelled, "watch_complete", response)
             self._order.world.count("watch compacted" if is_compacted else "watch cancelled")
             del self.watchers[response.watch_id]
+            if response.compact_revision:
+                self._compacted_ids.add(response.watch_id)
         else:
             require(response.events or watcher.request.progress_notify, "watch_complete", response)
             self._check_size(watcher, response)
@@ -97,16 +106,26 @@ class WatchStream:
 
     def _created(self, response):
         request, call, earliest = self._creating.popleft()
+        if response.cancel_reason in (_EMPTY_RANGE, _DUPLICATE_ID):
+            require(response.cancel_reason == self._objection(request), "watch_complete", response)
+            return
         if response.canceled:
             require("rpc error" in response.cancel_reason, "watch_complete", response)
-            call.rejected(response.cancel_reason)
+            if self._objection(request) != _EMPTY_RANGE:  # It needs permissions for both ends.
+                call.rejected(response.cancel_reason)
             return
         call.responded({})
         revision = response.header.revision
         is_right = earliest <= revision <= self.state.latest.number
-        is_right &= request.watch_id in (0, response.watch_id)
+        is_right &= request.watch_id in (0, response.watch_id) and not self._objection(request)
         require(is_right and response.watch_id not in self.watchers, "watch_complete", response)
         self.watchers[response.watch_id] = _Watcher(request, revision)
+
+    def _objection(self, request):
+        if request.range_end not in (b"", NO_END) and request.range_end <= request.key:
+            return _EMPTY_RANGE
+        is_taken = request.watch_id in {*self.watchers, *self._compacted_ids}
+        return _DUPLICATE_ID if request.watch_id and is_taken else None
 
     def _check_events(self, watcher, events, end):
         """A response, even one without events, promises that nothing up to `end` is missing."""
