@@ -7,6 +7,7 @@ queues short, and a large budget keeps work from being sliced.
 from random import Random
 
 from tests.simulation.members import drills, forks, nemesis, operator, standby
+from tests.simulation.members.altered_events import alter_event
 from tests.simulation.members.clients import accounts, history, v2, v3, vard, watchers, workloads
 from tests.simulation.members.clients.tokens import idle_tokens
 from tests.simulation.members.clients.v2_accounts import v2_accounts
@@ -46,7 +47,7 @@ WORKLOADS = (
 )
 
 FORKS = (*forks.FORKS, hand_back)
-STANDBY_ACTIONS = (*standby.ACTIONS, *operator.TAKEOVERS, replace_source)
+STANDBY_ACTIONS = (*standby.ACTIONS, *operator.TAKEOVERS, replace_source, alter_event)
 
 _DISTURBANCES = {*operator.ACTIONS, standby.interrupt_staging, operator.Operator.change_release}
 

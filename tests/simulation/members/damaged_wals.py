@@ -1,5 +1,6 @@
 """Tears, damages and loses a member's WAL, in copies of its directory."""
 
+from contextlib import suppress
 from pathlib import Path
 
 from tests.simulation.durability import require
@@ -7,6 +8,7 @@ from tests.simulation.members.clients.driver import rarely
 from tests.simulation.members.commands import new_path
 from tests.simulation.members.copies import from_image, image_of
 from tests.simulation.members.drills import check_content, require_all
+from tests.simulation.members.salvages import NO_LOSS, salvage
 from tests.simulation.system.disk import flip_a_bit, write_image
 from vard_http.backup.errors import TransferError
 from vard_http.storage import StorageError
@@ -67,6 +69,11 @@ def _check_damage(world, image, ends, rng):
         except (TransferError, StorageError):
             world.count("damage noticed")
         else:
+            require_all(check_content(world, content), intact)
+    with suppress(TransferError, StorageError):
+        with world.system.unchecked():
+            content = salvage(world, rng.choice(damaged), allow_gaps=rng.random() < 0.3)
+        if NO_LOSS in content.notes:
             require_all(check_content(world, content), intact)
 
 

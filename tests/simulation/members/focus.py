@@ -74,13 +74,23 @@ _V2 = _V3._replace(
 _PERMISSIONS = Focus(
     _ALONE
     | _BUSY
-    | {"size": (1, 3), "burst": (8, 16), "routine_ms": (300,), "token_seconds": (1, 1, 300)},
+    | {"size": (1, 1, 3), "burst": (16,), "routine_ms": (600,), "token_seconds": (1, 1, 300)}
+    | {
+        "duration_percent": (25,),
+        "request_ms": (6,),
+        "keys": (3, 8),
+        "quota_bytes": (0,),
+        "value_bytes": (10,),
+    },
     "accounts v3_keys v3_watches leases maintenance administration idle_tokens kill",
+    client_shares=(0.1,),
+    fault_shares=(0, 0.1),
 )
 _LEASES = Focus(
     _ALONE | {"size": (3,), "fault_ms": (2000,), "burst": (4, 8), "routine_ms": (1000,)},
     "leases lease_holders keepalive_streams locks observers"
     " pause_leader isolate_leader hang_leader_disk move_leader",
+    client_shares=(0, 0.1),
 )
 _SNAPSHOTS = Focus(
     _ALONE
@@ -169,6 +179,10 @@ _LOST_SOURCES = _TAKEOVERS._replace(
     client_shares=(0, 0.1),
     standby_shares=(0,),
 )
+_ALTERED_EVENTS = _LOST_SOURCES._replace(
+    numbers=_LOST_SOURCES.numbers | {"duration_percent": (20,), "action_ms": (400,)},
+    always="v3_keys alter_event",
+)
 _HAND_BACKS = Focus(
     _ALONE
     | _QUIET
@@ -204,5 +218,5 @@ TURNS = (
     *(_LEASES, _LOST_SOURCES, _SALVAGES, _HAND_BACKS, _HISTORIES, _FORCED_TAKEOVERS, _CALM),
     *(_SINGLE_BACKUPS, _V3, _FOLLOWING, _REPAIRS, _FULL_STORES, _TAKEOVERS, _LOST_SOURCES),
     *(_UPGRADES, _CONTINUOUS_BACKUPS, _OLD_KINDS, _FORKS, _LONE_FORKS, ANYTHING, _OLD_DISKS),
-    _SLOW_DISKS,
+    *(_SLOW_DISKS, _ALTERED_EVENTS),
 )

@@ -28,7 +28,11 @@ from vard_http.statemachine.mvcc import snapshot
 WAIT_SECONDS = 3
 
 _ERRORS = (Refused, OSError, *CALL_ERRORS)
-_MISTAKES = ("", "", "", "spares a member", "fails", "disarms", "is killed", "omits a member")
+_STARTS_EMPTY = "restores nothing"
+_MISTAKES = (
+    *("", "", "", "spares a member", "fails", "disarms", "is killed", "omits a member"),
+    _STARTS_EMPTY,
+)
 
 
 async def hand_back(operator, site, rng):
@@ -96,7 +100,7 @@ class _HandBack:
         with mock.patch.object(snapshot, "without_hand_back_fence", dict):
             path = self._journal.snapshot
             check_content(self._world, read_snapshot_file(path, path.parent, skip_hash_check=False))
-            for host in self._etcd.hosts:
+            for host in self._etcd.hosts if self._mistake != _STARTS_EMPTY else ():
                 self._etcd.restore(host, path)
         for host in self._etcd.hosts[self._mistake == "omits a member" :]:
             host.start()
@@ -131,7 +135,7 @@ class _HandBack:
     @property
     def _is_released(self):
         state = self._state(self._etcd)
-        return state and self._fence not in state.alarms
+        return state and self._fence not in state.alarms and self._mistake != _STARTS_EMPTY
 
     def _check_etcd(self):
         if not self._is_released:

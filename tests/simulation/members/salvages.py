@@ -14,6 +14,8 @@ from vard_http.backup.errors import TransferError
 from vard_http.backup.salvage import salvage_member
 from vard_http.storage import StorageError
 
+NO_LOSS = "no loss was found"
+
 _DATABASE = Path("vard.db")
 _PAGE_BYTES = 4096
 
@@ -22,18 +24,18 @@ _PAGE_BYTES = 4096
 async def salvage_drill(world, host, rng):
     """Without consent to gaps, or without a note of one, it has a state that the member has had."""
     image = _checkpointed(world, image_of(host))
-    intact = check_content(world, _salvage(world, image, allow_gaps=False))
+    intact = check_content(world, salvage(world, image, allow_gaps=False))
     for _ in range(3):
         damaged = {_DATABASE: _damage(image[_DATABASE], rng)}
         try:
-            content = _salvage(world, damaged, allow_gaps=False)
+            content = salvage(world, damaged, allow_gaps=False)
         except (TransferError, StorageError):
             world.count("damage noticed")
             with suppress(TransferError, StorageError), world.system.unchecked():
-                read_backup(save(world, _salvage(world, damaged, allow_gaps=True)))
+                read_backup(save(world, salvage(world, damaged, allow_gaps=True)))
             continue
         steps = check_content(world, content)
-        if "no loss was found" in content.notes:
+        if NO_LOSS in content.notes:
             require_all(steps, intact)
 
 
@@ -53,7 +55,7 @@ def _damage(content, rng):
     return content[:start] + rng.choice((bytes(_PAGE_BYTES), flip_a_bit(page, rng))) + content[end:]
 
 
-def _salvage(world, image, *, allow_gaps):
+def salvage(world, image, *, allow_gaps):
     directory = new_path(world).parent
     write_image(directory, image)
     return salvage_member(directory, new_path(world).parent, allow_gaps=allow_gaps)

@@ -1,0 +1,55 @@
+"""A source's watch reports another value than the source has, as bugs of etcd have done."""
+
+import asyncio
+import contextlib
+
+from msgspec.structs import replace
+
+from tests.simulation.durability import require
+from tests.simulation.members.api import Failed
+from tests.simulation.members.standby import ask
+from vard_http.pb import messages as pb
+from vard_http.standby import events
+
+_KEY = b"altered"
+
+
+async def alter_event(operator, site, rng):
+    """A standby with the wrong value must find that out, and then refuse a takeover."""
+    world = operator.world
+    if world.choices.mixed_releases:
+        raise Failed("the last release has its own code")
+    with operator.using_standby() as standby:
+        if (await ask(world, standby, "progress"))["state"] != "following":
+            raise Failed("the standby is not ready")
+        world.standby = None
+        world.end_monitoring()
+    change_of = events.change_of
+
+    def altered(kv, position):
+        return change_of(replace(kv, value=b"wrong") if kv.key == _KEY else kv, position)
+
+    world.patch.setattr(events, "change_of", altered)
+    await world.retry(lambda: world.site.call("KV/Put", pb.PutRequest(_KEY, b"right")))
+    await world.retry(lambda: _verify(world, standby, rng))
+    standby.stop()
+
+
+async def _verify(world, standby, rng):
+    await ask(world, standby, "resume")  # Another action may have paused it.
+    await asyncio.sleep(0.1)
+    read = await standby.call("KV/Range", pb.RangeRequest(_KEY, serializable=True))
+    if not read.kvs:
+        raise Failed("the standby lags")
+    if b"wrong" not in read.kvs[0]:
+        return  # It has got the key in a snapshot.
+    with contextlib.suppress(Failed):
+        status = await ask(world, standby, rng.choice(("verify", "hash")))
+        read = await standby.call("KV/Range", pb.RangeRequest(_KEY, serializable=True))
+        require(b"wrong" not in read.kvs[0], "differences_are_noticed", status)
+    if (await ask(world, standby, "progress"))["state"] != "stopped":
+        raise Failed("the standby has yet to compare the key")
+    with contextlib.suppress(Failed):
+        status = await ask(world, standby, "fence")
+        require(status["state"] == "stopped", "differences_are_noticed", status)
+    world.count("altered event noticed")
