@@ -44,6 +44,7 @@ WORKLOADS = (
     wal_drill,
     v3.invalid_requests,
     v3.v3_reads,
+    watchers.v2_past_events,
 )
 
 FORKS = (*forks.FORKS, hand_back)

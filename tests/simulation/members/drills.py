@@ -266,6 +266,8 @@ def check_content(world, content):
     applier = V3Applier(MemoryRows())
     machine = ServerMachine((applier,))
     machine.restore(each for each in content.chunks() if (chunk_kind(each) or KIND_V3) == KIND_V3)
+    if applier.store.is_standby and world.site is not world.source:
+        raise Failed("a damaged copy has a state from before the promotion", is_rejection=True)
     return (world.v2.step_of_store(machine.store), world.v3.check_values(applier.store))
 
 

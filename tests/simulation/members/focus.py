@@ -46,7 +46,7 @@ _V3 = Focus(
 )
 _OLD_KINDS = _V3._replace(
     numbers=_V3.numbers | {"old_kinds": (1,), "keys": (8, 20), "duration_percent": (15,)},
-    always="v3_keys v3_watches leases accounts compactions kill",
+    always="v3_keys v3_reads v3_watches leases accounts compactions kill",
     client_shares=(0,),
 )
 _HISTORIES = _V3._replace(
@@ -68,7 +68,7 @@ _FULL_STORES = Focus(
 )
 _V2 = _V3._replace(
     numbers=_V3.numbers | {"size": (1, 1, 3), "snapshot_count": (30, 100), "request_ms": (20,)},
-    always="v2_keys v2_watches v2_accounts vard_requests key_history kill",
+    always="v2_keys v2_watches v2_past_events v2_accounts vard_requests key_history kill",
     client_shares=(0,),
 )
 _PERMISSIONS = Focus(
@@ -87,7 +87,7 @@ _PERMISSIONS = Focus(
     fault_shares=(0, 0.1),
 )
 _LEASES = Focus(
-    _ALONE | {"size": (3,), "fault_ms": (2000,), "burst": (4, 8), "routine_ms": (1000,)},
+    _ALONE | {"size": (3,), "fault_ms": (2000,), "burst": (4, 8), "routine_ms": (300,)},
     "leases lease_holders keepalive_streams locks observers"
     " pause_leader isolate_leader hang_leader_disk move_leader",
     client_shares=(0, 0.1),
@@ -97,19 +97,20 @@ _SNAPSHOTS = Focus(
     | {"size": (3,), "snapshot_count": (10, 30), "catch_up_entries": (1,)}
     | {"duration_percent": (45,), "downtime_ms": (200,), "burst": (8,), "election_ms": (500,)}
     | {"request_ms": (15, 25), "early_faults": (0,), "fault_ms": (400,)},
-    "v3_keys v3_watches v2_keys v2_watches leases compactions outrun_follower",
+    "v3_keys v3_reads v3_watches v2_keys v2_watches v2_past_events leases compactions"
+    " outrun_follower",
     client_shares=(0, 0.15),
     fault_shares=(0, 0, 0.05),
     action_shares=(0,),
 )
 _REPAIRS = Focus(
-    _ALONE | _QUIET | {"size": (2, 3, 3, 3, 5), "action_ms": (300, 700), "routine_ms": (1000,)},
+    _ALONE | _QUIET | {"size": (2, 3, 3, 3, 5), "action_ms": (300, 700), "routine_ms": (300,)},
     client_shares=(0, 0.1),
     action_shares=(0.3, 0.8),
 )
 _OLD_DISKS = _REPAIRS._replace(
     numbers=_REPAIRS.numbers | {"size": (3,), "early_faults": (0,), "duration_percent": (70,)},
-    always="v3_keys return_old_disk wipe_disk start_copy",
+    always="v3_keys v3_reads return_old_disk wipe_disk start_copy",
     fault_shares=(0, 0.1),
     action_shares=(0,),
 )
@@ -133,7 +134,7 @@ _BACKUPS = Focus(
     | {"size": (1, 1, 3), "standby_size": (0,), "backup_minutes": (0.05, 0.05, 60)}
     | {"drill_ms": (600,), "downtime_ms": (200,), "skew_percent": (0,), "fault_ms": (2000,)}
     | {"duration_percent": (70,)},
-    "v3_keys v2_keys leases copy_drill kill",
+    "v3_keys v3_reads v2_keys leases copy_drill kill",
     fault_shares=(0, 0.1),
     fork_shares=(0, 0, 0.3),
 )
@@ -145,7 +146,8 @@ _SALVAGES = Focus(
     _ALONE
     | _QUIET
     | {"size": (1,), "old_directories": (1,), "snapshot_count": (30, 100, 100_000)}
-    | {"drill_ms": (400,), "duration_percent": (40,), "early_faults": (0,), "quota_bytes": (0,)},
+    | {"drill_ms": (400,), "duration_percent": (40,), "early_faults": (0,), "quota_bytes": (0,)}
+    | {"budget_percent": (30, 60, 90)},
     "v3_keys v2_keys leases salvage_drill wal_drill power_cut",
     client_shares=(0.1,),
     fault_shares=(0,),
@@ -165,13 +167,14 @@ _FOLLOWING = Focus(
 )
 _TAKEOVERS = Focus(
     _STANDBY,
-    "v3_keys leases take_over",
+    "v3_keys v3_reads leases take_over",
     fault_shares=(0, 0, 0.15, 0.3),
     action_shares=(0,),
     standby_shares=(0, 0.3),
 )
 _FORCED_TAKEOVERS = _TAKEOVERS._replace(
-    numbers=_STANDBY | {"duration_percent": (40,)}, always="v3_keys leases promote_by_force"
+    numbers=_STANDBY | {"duration_percent": (40,)},
+    always="v3_keys v3_reads leases promote_by_force",
 )
 _LOST_SOURCES = _TAKEOVERS._replace(
     numbers=_STANDBY | {"size": (1,), "routine_ms": (3000,), "duration_percent": (40,)},
@@ -188,7 +191,7 @@ _HAND_BACKS = Focus(
     | _QUIET
     | {"size": (1, 1, 3), "action_ms": (200,), "routine_ms": (2000,)}
     | {"duration_percent": (60,)},
-    "v3_keys leases accounts hand_back",
+    "v3_keys v3_reads leases accounts hand_back",
     client_shares=(0,),
     fault_shares=(0, 0, 0.15),
     action_shares=(0,),
@@ -197,17 +200,17 @@ _SLOW_DISKS = Focus(
     _ALONE
     | {"size": (3, 3, 3, 5), "snapshot_count": (10, 30), "fault_ms": (700, 1500)}
     | {"burst": (4, 8), "request_ms": (40, 80), "routine_ms": (300,), "duration_percent": (70,)},
-    "v3_keys v2_keys v3_watches compactions hang_disk hang_leader_disk slow_disk",
+    "v3_keys v3_reads v2_keys v3_watches compactions hang_disk hang_leader_disk slow_disk",
     client_shares=(0.15,),
 )
 _CALM = Focus(
     {"calm": (1,), "size": (1, 3, 3), "duration_percent": (40,)},
-    "v3_keys v3_watches",
+    "v3_keys v3_reads v3_watches",
     client_shares=(0.6,),
 )
 _UPGRADES = Focus(
     {"mixed_releases": (1,), "size": (1, 3, 3), "burst": (4, 8), "duration_percent": (70,)},
-    "v3_keys",
+    "v3_keys v3_reads",
     action_shares=(0.15, 0.3),
 )
 

@@ -9,7 +9,7 @@ import msgspec
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.clients.accounts import choose_user
-from tests.simulation.members.clients.driver import all_rounds, in_pairs
+from tests.simulation.members.clients.driver import all_rounds, bursts, in_pairs
 from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.clients.v2 import choose_path
 from tests.simulation.members.oracle.plain import watch_response_from_json
@@ -155,18 +155,36 @@ async def _watch_v2(world, host, rng):
         await _wait_until(lambda: (clock() > end or world.is_ending) and not watch.is_due, receiver)
 
 
+@bursts
+async def v2_past_events(world, host, rng):
+    """A watcher that keeps up rarely makes a member search its history."""
+    path = choose_path(rng, (0, 1, 1, 2, 2))
+    recursive = rng.random() < 0.5
+    watch = V2Watch(world.v2, host, path, recursive=recursive)
+    watch.seen = max(0, host.replica.machine.store.index - rng.randrange(100))
+    if watch.is_due:
+        target = f"/v2/keys{path}?wait=true&recursive={recursive}"
+        await _poll_once(world, host, host.member, target, watch)
+        world.count("checked operation")
+
+
 async def _poll(world, host, member, target, watch):
-    while host.member is member:
-        query = f"{target}&waitIndex={watch.seen + 1}"
-        body = await world.client.request(host, "GET", query, allow=[400])
-        if not body:
-            raise Failed("the member has ended the watch")
-        if (event := parse(body)) == _HISTORY_CLEARED:
-            behind = member.replica.machine.store.index - watch.seen
-            has_reason = behind > world.choices.v2_events or world.operator.purged
-            require(has_reason, "watch_complete", body)
-            return
-        watch.received(event)
+    while host.member is member and await _poll_once(world, host, member, target, watch):
+        pass
+
+
+async def _poll_once(world, host, member, target, watch):
+    """Returns False if the next event is no longer known."""
+    query = f"{target}&waitIndex={watch.seen + 1}"
+    body = await world.client.request(host, "GET", query, allow=[400])
+    if not body:
+        raise Failed("the member has ended the watch")
+    if (event := parse(body)) == _HISTORY_CLEARED:
+        behind = member.replica.machine.store.index - watch.seen
+        require(behind > world.choices.v2_events or world.operator.purged, "watch_complete", body)
+        return False
+    watch.received(event)
+    return True
 
 
 async def _stream(world, host, member, target, watch):
