@@ -5,7 +5,9 @@ import os
 import tempfile
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
+import prometheus_client
 import pytest
 
 from tests.simulation.budgets import choose_budgets
@@ -14,6 +16,7 @@ from tests.simulation.members.backup_endings import AUDIT_SECONDS
 from tests.simulation.members.choices import Choices
 from tests.simulation.members.host import log_event
 from tests.simulation.members.invariants import Undetectable
+from tests.simulation.members.oracle import old_limits
 from tests.simulation.members.standby import SMALL_MESSAGE_BYTES
 from tests.simulation.members.world import World
 from tests.simulation.result import RunResult
@@ -25,6 +28,8 @@ from vard_http.config.model import MAX_REQUEST_BYTES
 from vard_http.rejoin.report import ListedMember
 from vard_http.standby import local, verification
 from vard_http.statemachine import history_id, members
+from vard_http.statemachine.mvcc.log.batches import KIND_BATCH
+from vard_http.statemachine.mvcc.log.sliced_txn import KIND_TXN
 
 NAME = "members"
 
@@ -35,6 +40,9 @@ EVENTS_PER_STEP = 800
 """A run with more has a member that spins. Most need under a tenth of that."""
 
 TRACE_LINES = 150
+
+MAX_SAMPLES = 4
+"""A metric with more is left out of /metrics."""
 
 SCRATCH = "/dev/shm" if os.path.isdir("/dev/shm") else None
 
@@ -98,6 +106,30 @@ def _report_like_older_members(patch):
     patch.setattr(members, "attributes", old_attributes)
 
 
+def _propose_old_kinds(patch):
+    """As beside a member of 0.6, each write has an entry of its own, and a Txn has limits."""
+    attributes = members.attributes
+
+    def old_attributes(name, urls, kinds, *others):
+        return attributes(name, urls, set(kinds) - {KIND_BATCH, KIND_TXN}, *others)
+
+    patch.setattr(members, "attributes", old_attributes)
+    for name in ("MAX_KEYS", "MAX_VALUE_BYTES"):
+        limit = getattr(old_limits, name)
+        patch.setattr(f"vard_http.statemachine.mvcc.log.old_limits.{name}", limit)
+
+
+def _shorten_metrics(patch):
+    """Clients read only single values. The text of the others takes longer than 20 requests."""
+    generate = prometheus_client.generate_latest
+
+    def generate_short_families(collector):
+        short = [each for each in collector.collect() if len(each.samples) <= MAX_SAMPLES]
+        return generate(SimpleNamespace(collect=lambda: short))
+
+    patch.setattr(prometheus_client, "generate_latest", generate_short_families)
+
+
 @contextlib.contextmanager
 def simulated_world(profile, seed, schedule):
     """Yields the world, and a function that runs a coroutine on the clients' machine."""
@@ -112,6 +144,8 @@ def simulated_world(profile, seed, schedule):
             _choose_settings(patch, choices, release)
         if choices.old_reports:
             _report_like_older_members(patch)
+        if choices.old_kinds:
+            _propose_old_kinds(patch)
         System.running = clients = Process(Machine(system, "clients", "127.0.9.1"))
         world = World(system, choices, schedule, root, patch)
         yield world, lambda job: system.run(clients.create_task(job))
@@ -120,6 +154,7 @@ def simulated_world(profile, seed, schedule):
 def run_members(profile, seed, steps, schedule, *, full_trace=False):
     """Raises SimulationFailed with the end of the trace, or with all of it."""
     with simulated_world(profile, seed, schedule) as (world, run):
+        _shorten_metrics(world.patch)
         system = world.system
         system.max_steps = EVENTS_PER_STEP * max(steps, 1000)
 
