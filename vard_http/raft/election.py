@@ -19,6 +19,9 @@ def handle_timeout(state: State) -> None:
         # A campaign could send nothing before that write ends, and would discard the previous one.
         state.leader_id = NOBODY
         state.reset_election_deadline()
+    elif state.role is Role.CANDIDATE and state.now < state.vote_deadline:
+        state.retry_election_soon()
+        _request_votes(state, state.current_term)
     else:
         campaign(state, pre_vote=state.settings.pre_vote)
 
@@ -33,13 +36,19 @@ def campaign(state: State, *, pre_vote: bool, transfer: bool = False) -> None:
         term = state.current_term
     if transfer:
         state.transfer_term = term
+    _request_votes(state, term, pre_vote=pre_vote, transfer=transfer)
+    # A sole voter wins with its own vote.
+    count_votes(state)
+
+
+def _request_votes(
+    state: State, term: int, *, pre_vote: bool = False, transfer: bool = False
+) -> None:
     log = state.log
     request = RequestVote(term, log.last_index, log.last_term, pre_vote, transfer)
     for node in state.configuration.voters:
         if node != state.me:
             state.send(node, request)
-    # A sole voter wins with its own vote.
-    count_votes(state)
 
 
 def handle_request_vote(state: State, candidate: int, m: RequestVote) -> None:
@@ -53,8 +62,12 @@ def handle_request_vote(state: State, candidate: int, m: RequestVote) -> None:
         and (m.transfer or not state.lease_holds())
     )
     if granted and m.pre_vote:
-        # A pre-vote is about a future term, and granting it changes no state.
+        # A pre-vote is about a future term, and granting it changes no durable state.
         granted = m.term > state.current_term
+        if granted and state.role is Role.PRE_CANDIDATE:
+            # A voter with a slow disk grants both pre-votes at once, so that the two servers would
+            # split the votes in every term.
+            state.become_follower(state.current_term, NOBODY)
     if granted and not m.pre_vote:
         # Only a granted vote restarts the timer, or a candidate that cannot win would block others.
         state.voted_for = candidate
@@ -74,7 +87,7 @@ def handle_request_vote_reply(state: State, voter: int, m: RequestVoteReply) -> 
         state.votes_received.add(voter)
         count_votes(state)
     elif relevant and not m.pre_vote:
-        state.record_rejected_vote()
+        state.vote_deadline = 0  # The votes may be split, which only a new term resolves.
 
 
 def count_votes(state: State) -> None:

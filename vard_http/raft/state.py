@@ -148,8 +148,8 @@ class State:
         self.queued_chunks: deque[tuple[int, msg.InstallSnapshot]] = deque()
 
         self.election_deadline = 0
-        self.vote_wait = 0
-        """This much of a candidate's timeout holds only while no voter has rejected it."""
+        self.vote_deadline = 0
+        """Until then, a candidate whose timer fires asks again instead of starting a new term."""
         self.heartbeat_deadline = 0
         # These schedule the flush of deferred messages (see replication.py).
         self.flush_deadline = NEVER
@@ -277,11 +277,6 @@ class State:
         limit = _MAX_VOTE_WAIT_TIMEOUTS * self.settings.election_timeout
         self.election_deadline += min((1 + _WRITES_PER_VOTE) * write_ms, limit)
 
-    def record_rejected_vote(self) -> None:
-        """Shortens the campaign, because the votes may be split."""
-        self.election_deadline -= self.vote_wait
-        self.vote_wait = 0
-
     def lease_holds(self) -> bool:
         """Returns whether this server has heard from a leader within the minimum election timeout.
 
@@ -339,10 +334,8 @@ class State:
         self.votes_received = {self.me}
         if self.settings.pre_vote:
             self.retry_election_soon()
-            # A quorum has just responded, but a slow disk can delay one of its votes. A new term
-            # would only discard that vote.
-            self.vote_wait = _MAX_VOTE_WAIT_TIMEOUTS * self.settings.election_timeout
-            self.election_deadline += self.vote_wait
+            # A slow disk can delay a vote, which a new term would only discard.
+            self.vote_deadline = self.now + _MAX_VOTE_WAIT_TIMEOUTS * self.settings.election_timeout
         else:
             # Without a pre-vote we may be unable to win, and each attempt ends the campaigns of the
             # others. Wait a full timeout.

@@ -415,3 +415,18 @@ def test_a_leader_whose_disk_hangs_hands_over_although_it_cannot_reach_one_voter
         assert max(latencies.gets) < 2
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_two_fast_members_do_not_split_the_vote_of_a_slow_one(seed):
+    async def scenario(world):
+        leader = await start(world)
+        slow, down, *fast = (host for host in world.hosts if host is not leader)
+        down.stop()
+        set_sync(slow, 0.9)
+        await load(world, 2, rate=10, hosts=fast)
+        leader.stop()
+        await asyncio.sleep(7)
+        assert leader_of(world) is not leader
+
+    simulate(scenario, PROFILE.replace("size=3", "size=5"), seed)

@@ -259,3 +259,20 @@ def test_a_leader_forgets_the_status_of_a_follower_that_has_been_rolled_back():
     raft.step(2, AppendEntriesReply(raft.term, True, 0, status=FollowerStatus(1, 9000)))
     raft.step(2, AppendEntriesReply(raft.term, True, 0))
     assert raft.state.progress[2].status is None
+
+
+def test_a_waiting_candidate_asks_again_and_gives_up_after_four_timeouts():
+    raft = server()
+    time_out(raft)
+    raft.step(2, RequestVoteReply(1, True, pre_vote=True))
+    drain_ready(raft)
+    started = raft.state.now
+    while raft.state.role is Role.CANDIDATE:
+        asked = raft.state.now
+        time_out(raft)
+        (ready,) = drain_ready(raft)
+        is_pre_vote = raft.state.role is Role.PRE_CANDIDATE
+        request = RequestVote(1 + is_pre_vote, 0, 0, is_pre_vote)
+        assert ready.messages == [(2, request), (3, request)]
+        assert raft.state.now - asked <= SETTINGS.election_timeout // 2
+    assert 4 <= (raft.state.now - started) / SETTINGS.election_timeout <= 4.5

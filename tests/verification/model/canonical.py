@@ -42,7 +42,7 @@ Form = Any
 CLOCK = {
     "now",
     "election_deadline",
-    "vote_wait",
+    "vote_deadline",
     "heartbeat_deadline",
     "transfer_deadline",
     "leader_contact",

@@ -274,7 +274,8 @@ class _Step:
         state = self.raft.state
         match kind:
             case "timeout":
-                return state.election_deadline
+                # Before that, a candidate only repeats requests, which the network can delay.
+                return max(state.election_deadline, state.vote_deadline)
             case "heartbeat":
                 return state.heartbeat_deadline
             case "silence":
