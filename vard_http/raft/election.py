@@ -64,9 +64,9 @@ def handle_request_vote(state: State, candidate: int, m: RequestVote) -> None:
     if granted and m.pre_vote:
         # A pre-vote is about a future term, and granting it changes no durable state.
         granted = m.term > state.current_term
-        if granted and state.role is Role.PRE_CANDIDATE:
+        if granted and state.is_repeating_pre_vote:
             # A voter with a slow disk grants both pre-votes at once, so that the two servers would
-            # split the votes in every term.
+            # split the votes in every term. A first attempt goes on, as it is usually about to win.
             state.become_follower(state.current_term, NOBODY)
     if granted and not m.pre_vote:
         # Only a granted vote restarts the timer, or a candidate that cannot win would block others.

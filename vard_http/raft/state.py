@@ -114,6 +114,8 @@ class State:
         self.leader_id = NOBODY
         self.leader_contact = now
         self.votes_received: set[int] = set()
+        self.is_repeating_pre_vote = False
+        """True for a pre-candidate whose previous pre-vote has timed out."""
         self.progress: dict[int, Progress] = {}
         self.reads = ReadQueue()
         self.receiving: IncomingSnapshot | None = None
@@ -290,6 +292,7 @@ class State:
 
     def _set_role(self, role: Role) -> None:
         self.role = role
+        self.is_repeating_pre_vote = False
         # A plain attribute, because every message and every cycle tests it.
         self.is_leader = role is Role.LEADER
 
@@ -320,7 +323,9 @@ class State:
 
     def become_pre_candidate(self) -> None:
         """Starts a pre-vote, without changing the term or the vote (thesis 9.6)."""
+        is_repeating = self.role is Role.PRE_CANDIDATE
         self._set_role(Role.PRE_CANDIDATE)
+        self.is_repeating_pre_vote = is_repeating
         self.leader_id = NOBODY
         self.votes_received = {self.me}
         self.retry_election_soon()

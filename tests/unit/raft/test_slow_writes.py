@@ -276,3 +276,12 @@ def test_a_waiting_candidate_asks_again_and_gives_up_after_four_timeouts():
         assert ready.messages == [(2, request), (3, request)]
         assert raft.state.now - asked <= SETTINGS.election_timeout // 2
     assert 4 <= (raft.state.now - started) / SETTINGS.election_timeout <= 4.5
+
+
+@pytest.mark.parametrize(("attempts", "role"), [(1, Role.PRE_CANDIDATE), (2, Role.FOLLOWER)])
+def test_a_pre_candidate_gives_way_only_after_its_first_attempt(attempts, role):
+    raft = server()
+    for _ in range(attempts):
+        time_out(raft)
+    raft.step(2, RequestVote(1, 0, 0, pre_vote=True))
+    assert raft.state.role is role

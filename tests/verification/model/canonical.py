@@ -165,6 +165,7 @@ def state(s: State, names: Names) -> Form:
         s.role.value,
         names[s.leader_id],
         s.lease_holds(),
+        s.is_repeating_pre_vote,
         nodes(tuple(s.votes_received), names),
         tuple(
             sorted((names[n], progress(p, names, s.now, timeout)) for n, p in s.progress.items())
