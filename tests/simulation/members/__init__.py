@@ -12,9 +12,9 @@ Clients and the operator reach it only through its ports, its log and its data d
 | `nemesis`, `moments` | inject the faults of machines and networks, and choose when |
 | `operator`, `forks`, `remedies` | makes mistakes, and follows the advice in the logs |
 | `backups`, `copies`, `drills` | a bucket, the kinds of backup, and their restores |
-| `backup_endings`, `salvages` | damage the backups and the members' files |
+| `backup_endings`, `salvages`, `damaged_wals` | damage the backups and the members' files |
 | `old_directories` | opens what earlier releases have written |
-| `standby`, `lost_sources` | disturb a standby, and compare it with its source |
+| `standby`, `lost_sources`, `altered_events` | disturb a standby, and compare it with its source |
 | `takeover`, `hand_back` | move the data to a standby, or to a stand-in for etcd |
 | `invariants` | checks the members from within, in every history |
 | `monitor`, `durable_log`, `theorems` | check each step of the first history |

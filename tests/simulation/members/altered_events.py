@@ -43,8 +43,12 @@ async def _verify(world, standby, rng):
         raise Failed("the standby lags")
     if b"wrong" not in read.kvs[0]:
         return  # It has got the key in a snapshot.
+    # Before a takeover, a large store is not compared again if that was done recently.
+    actions = (
+        ("verify", "hash") if world.choices.counts_as_large else ("verify", "check", "prepare")
+    )
     with contextlib.suppress(Failed):
-        status = await ask(world, standby, rng.choice(("verify", "hash")))
+        status = await ask(world, standby, rng.choice(actions))
         read = await standby.call("KV/Range", pb.RangeRequest(_KEY, serializable=True))
         require(b"wrong" not in read.kvs[0], "differences_are_noticed", status)
     if (await ask(world, standby, "progress"))["state"] != "stopped":

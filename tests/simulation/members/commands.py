@@ -10,9 +10,10 @@ from vard_http.backup.archive import write_archive
 
 
 def run_command(name, *arguments):
-    """Raises the error that the command line would print."""
-    with contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
-        getattr(command, name).main(list(map(str, arguments)), standalone_mode=False)
+    """Raises the error that the command line would print, or returns a status that it sets."""
+    output = io.TextIOWrapper(io.BytesIO(), "utf-8")
+    with contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
+        return getattr(command, name).main(list(map(str, arguments)), standalone_mode=False)
 
 
 def new_path(world):

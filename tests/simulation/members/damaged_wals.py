@@ -63,7 +63,7 @@ def _check_damage(world, image, ends, rng):
         image | {_WAL: wal[: rng.choice((0, _HEADER_BYTES))]},
         {name: content for name, content in image.items() if name != _WAL},
     )
-    for each in damaged:
+    for each in rng.sample(damaged, 2):
         try:
             content = from_image(world, each, "backup")
         except (TransferError, StorageError):

@@ -9,7 +9,7 @@ from tests.simulation.members import copies
 from tests.simulation.members.api import Failed
 from tests.simulation.members.clients.driver import rarely
 from tests.simulation.members.clients.v3 import read_everything
-from tests.simulation.members.commands import save
+from tests.simulation.members.commands import run_command, save
 from tests.simulation.members.oracle.chunks import check_chunk_sizes
 from tests.simulation.members.oracle.steps import Interval
 from tests.simulation.members.oracle.stores import summarize_state
@@ -18,6 +18,7 @@ from tests.simulation.system.clock import SECOND
 from tests.simulation.system.disk import flip_a_bit
 from tests.simulation.system.releases import CURRENT
 from tests.unit.statemachine.mvcc.rows import MemoryRows
+from vard_http.backup.continuous.pieces import SEGMENT, parse_piece
 from vard_http.backup.errors import TransferError
 from vard_http.backup.history_tag import tag_of
 from vard_http.backup.places.address import locate
@@ -240,14 +241,15 @@ def _restore_damaged(world, cluster, branch, rng):
     files = world.bucket.files
     path = directory / rng.choice((*files, files[-1])).relative_to(world.bucket.directory)
     targets = [Target(revision)]
-    if rng.random() < 0.7:
+    if rng.random() < 0.6:
         data = path.read_bytes()
         path.write_bytes(rng.choice((flip_a_bit(data, rng), data[: rng.randrange(len(data))])))
-        reports = inspect_place(_source(world, directory), "")
-        require(any(each.problems for each in reports), "damage_is_noticed", path.name)
+        require(_finds_problems(world, directory), "damage_is_noticed", path.name)
         targets.append(Target())  # Without a trace of a file, the newest state is an earlier one.
     else:
+        is_needed = _is_between_segments(directory, path)
         path.unlink()
+        require(not is_needed or _finds_problems(world, directory), "damage_is_noticed", path.name)
     for target in targets:
         try:
             content = read_place(
@@ -259,6 +261,26 @@ def _restore_damaged(world, cluster, branch, rng):
             require(content.revision >= revision, "restores_are_exact", path.name)
             require(target.revision in (None, content.revision), "restores_are_exact", path.name)
             check_content(world, content)
+
+
+def _finds_problems(world, directory):
+    return run_command("inspect", directory, "--identity", world.bucket.identity_file) == 1
+
+
+def _is_between_segments(directory, path):
+    """If so, only this file leads from a full backup to a later segment of the same chain."""
+    pieces = {each.name: parse_piece(each) for each in LocalDirectory(directory).files()}
+    lost = pieces.pop(path.relative_to(directory).as_posix(), None)
+    if lost is None or lost.kind != SEGMENT:
+        return False
+    own = [each for each in pieces.values() if each and each.timeline == lost.timeline]
+    segments = [each for each in own if each.kind == SEGMENT]
+    return (
+        all(each.chain == lost.chain for each in own)
+        and any(each.kind != SEGMENT and each.index <= lost.after for each in own)
+        and any(each.after >= lost.index for each in segments)
+        and not any(each.after < lost.index and each.index > lost.after for each in segments)
+    )
 
 
 def check_content(world, content):

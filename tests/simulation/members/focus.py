@@ -44,6 +44,9 @@ _V3 = Focus(
     client_shares=(0.15, 0.4),
     fault_shares=(0, 0.1),
 )
+_SMALL_BUDGETS = _V3._replace(
+    numbers=_V3.numbers | {"budget_percent": (90,), "keys": (20, 60), "duration_percent": (20,)}
+)
 _OLD_KINDS = _V3._replace(
     numbers=_V3.numbers | {"old_kinds": (1,), "keys": (8, 20), "duration_percent": (15,)},
     always="v3_keys v3_reads v3_watches leases accounts compactions kill",
@@ -101,6 +104,16 @@ _SNAPSHOTS = Focus(
     " outrun_follower",
     client_shares=(0, 0.15),
     fault_shares=(0, 0, 0.05),
+    action_shares=(0,),
+)
+_CONFLICTS = Focus(
+    _ALONE
+    | {"size": (3,), "append_bytes": (100,), "snapshot_count": (100_000,), "election_ms": (500,)}
+    | {"burst": (16,), "request_ms": (50,), "fault_ms": (300,), "downtime_ms": (50,)}
+    | {"duration_percent": (50,), "early_faults": (0,), "quota_bytes": (0,)},
+    "v2_keys v3_keys depose_leader",
+    client_shares=(0,),
+    fault_shares=(0,),
     action_shares=(0,),
 )
 _REPAIRS = Focus(
@@ -219,7 +232,15 @@ ANYTHING = Focus({}, "", (0.3, 0.6), (0.15, 0.3, 0.6), (0.15, 0.3, 0.6), (0, 0.3
 TURNS = (
     *(_V3, _FOLLOWING, _V2, _CONTINUOUS_BACKUPS, _SNAPSHOTS, _FORKS, _PERMISSIONS, _TAKEOVERS),
     *(_LEASES, _LOST_SOURCES, _SALVAGES, _HAND_BACKS, _HISTORIES, _FORCED_TAKEOVERS, _CALM),
-    *(_SINGLE_BACKUPS, _V3, _FOLLOWING, _REPAIRS, _FULL_STORES, _TAKEOVERS, _LOST_SOURCES),
+    *(
+        _SINGLE_BACKUPS,
+        _SMALL_BUDGETS,
+        _FOLLOWING,
+        _REPAIRS,
+        _FULL_STORES,
+        _TAKEOVERS,
+        _LOST_SOURCES,
+    ),
     *(_UPGRADES, _CONTINUOUS_BACKUPS, _OLD_KINDS, _FORKS, _LONE_FORKS, ANYTHING, _OLD_DISKS),
-    *(_SLOW_DISKS, _ALTERED_EVENTS),
+    *(_SLOW_DISKS, _ALTERED_EVENTS, _CONFLICTS),
 )

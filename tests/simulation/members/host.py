@@ -15,6 +15,7 @@ from tests.simulation.system.releases import CURRENT
 VARD_PORT = 8000
 
 STAGED = "staged rows"
+REPLICATING = "replicating several entries"
 RECEIVING = "receiving a snapshot"
 
 REMOVED = "the member has been permanently removed"
@@ -135,6 +136,8 @@ class Host(Machine):
         self.world.invariants.check(self, replica)
         if replica.mvcc.revisions.staged:
             self.world.moments.reach(self, STAGED)
+        if replica.is_leader and replica.raft.state.log.last_index > replica.commit_index + 3:
+            self.world.moments.reach(self, REPLICATING)
         if replica.v3.staged is not None:
             self.world.moments.reach(self, RECEIVING)
         if replica._handler.is_inside_command and not replica.is_writing:

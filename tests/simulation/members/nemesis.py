@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from tests.simulation.members.clients.watchers import v2_watches, v3_watches
-from tests.simulation.members.host import RECEIVING
+from tests.simulation.members.host import RECEIVING, REPLICATING
 from tests.simulation.system.clock import SECOND
 
 
@@ -170,6 +170,17 @@ async def outrun_follower(world, host, rng):
         world.count("snapshot interrupted")
 
 
+async def depose_leader(world, host, rng):
+    """Its followers have a part of its last write. It replaces the rest, and reads its log."""
+    leader = await world.moments.until(REPLICATING, seconds=1)
+    if leader is None or world.system.network.blocked:
+        return
+    await asyncio.sleep(rng.uniform(0, 0.001))
+    await _cut_off_briefly(world, leader, 2.2 * world.choices.election_ms / 1000)
+    await asyncio.sleep(0.3)
+    leader.kill()
+
+
 async def split(world, host, rng):
     hosts = rng.sample(world.hosts, len(world.hosts))
     half = len(hosts) // 2
@@ -252,4 +263,5 @@ FAULTS = (
     reset_connections,
     hang_disk,
     outrun_follower,
+    depose_leader,
 )

@@ -9,6 +9,9 @@ from tests.simulation.members.standby import SHORT_WAIT_SECONDS, ask, copied_wri
 from vard_http.pb.administration import AuthRoleAddRequest
 from vard_http.pb.messages import AlarmType
 
+LONG_FENCE_SECONDS = 1.2
+"""Each of a standby's polls runs in this time, and none may end an intact fence."""
+
 NOTICE_SECONDS = 1
 """Without faults, a standby notices a broken fence this soon."""
 
@@ -29,7 +32,7 @@ async def take_over(world, rng, *, is_careful=False):
     while state == "fencing" and (is_careful or rng.random() < 0.97):
         await asyncio.sleep(0.1)
         state = (await ask(world, standby, "progress"))["state"]
-    await asyncio.sleep(rng.choice((0, 0.4)))
+    await asyncio.sleep(LONG_FENCE_SECONDS if is_careful else rng.choice((0, 0.4)))
     if state != "drained" or (not is_careful and rng.random() < 0.25):
         await ask(world, standby, "abort")
         world.count("takeover aborted")

@@ -16,6 +16,8 @@ COMPACTED = "required revision has been compacted"
 FUTURE = "required revision is a future revision"
 NO_LEASE = "requested lease not found"
 
+MAX_TXN_OPERATIONS = 128
+
 # These are in the order of etcd's enums.
 _SORT_FIELDS = ("key", "version", "create_revision", "mod_revision", "value")
 _COMPARED_FIELDS = ("version", "create_revision", "mod_revision", "value", "lease")
@@ -47,8 +49,13 @@ def parts_of(request):
 
 def validate(request):
     """Makes the checks that need no state."""
+    if kind_of(request) == "Txn":
+        longest = max(map(len, (request.compare, request.success, request.failure)))
+        reject_if(longest > MAX_TXN_OPERATIONS, "too many operations in txn request")
     for part in parts_of(request):
         reject_if(not part.key, "key is not provided")
+        if kind_of(part) == "Range":
+            reject_if(part.sort_target >= len(_SORT_FIELDS), "invalid sort option")
         if kind_of(part) == "Put":
             reject_if(part.ignore_value and part.value, "value is provided")
             reject_if(part.ignore_lease and part.lease, "lease is provided")

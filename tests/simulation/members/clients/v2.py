@@ -46,6 +46,8 @@ def _choose_write(world, host, rng):
     by_value = {"prev_value": rng.choice(((old.value or "other")[:100], "other"))}
     by_index = {"prev_index": max(1, old.modified - rng.randrange(2))}
     condition = rng.choice((by_value, by_index, by_value | by_index))
+    if rng.random() < 0.03:
+        return Request("delete", choose_path(rng, (1,)), recursive=True)
     return rng.choice(
         (
             Request("set", path, value),

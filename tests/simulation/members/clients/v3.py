@@ -10,7 +10,7 @@ from tests.simulation.members.clients.accounts import choose_user
 from tests.simulation.members.clients.driver import all_rounds, bursts
 from tests.simulation.members.clients.requests import LEASE_IDS, Requests
 from tests.simulation.members.oracle import plain
-from tests.simulation.model.keys import parts_of
+from tests.simulation.model.keys import MAX_TXN_OPERATIONS, parts_of
 from tests.simulation.model.state import NO_END, kind_of
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
@@ -41,16 +41,23 @@ async def v3_keys(world, host, rng):
 
 
 async def invalid_requests(world, host, rng):
-    """Each lacks a key, at any depth."""
+    """A part at any depth lacks its key or has an unknown order, or a Txn is at its limit."""
 
     async def send(make):
         request = make()
         if parts := parts_of(request):
-            rng.choice(parts).key = b""
+            part = rng.choice(parts)
+            if kind_of(part) == "Range" and rng.random() < 0.5:
+                part.sort_target = len(pb.SortTarget)
+            else:
+                part.key = b""
             await _send(world, host, request, rng)
 
     requests = Requests(world, host, rng)
     await all_rounds(*map(send, (requests.put, requests.delete, requests.range, requests.txn)))
+    if rng.random() < 0.2:
+        compares = [pb.Compare(key=requests.key())] * (MAX_TXN_OPERATIONS + rng.randrange(2))
+        await _send(world, host, pb.TxnRequest(compares), rng)
 
 
 async def v3_reads(world, host, rng):

@@ -144,6 +144,9 @@ async def _watch_v2(world, host, rng):
     if not host.is_serving or host.replica.is_standby:
         return
     path = choose_path(rng, (0, 0, 1, 2))
+    if rng.random() < 0.5:  # It then also gets the removal of a directory above it.
+        nodes = world.v2.step_of(host.replica).state.nodes
+        path = rng.choice([each for each in sorted(nodes) if each.count("/") > 2] or [path])
     recursive = rng.random() < 0.7
     watch = V2Watch(world.v2, host, path, recursive=recursive)
     watch.seen = max(0, host.replica.machine.store.index - rng.randrange(-2, 20))

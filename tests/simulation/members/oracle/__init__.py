@@ -11,6 +11,7 @@ was current at some moment between the request and the response.
 | `stores` | reads the server's stores in the model's terms |
 | `plain` | converts responses to the model's form |
 | `v2_responses`, `v3_responses` | check one response |
+| `chunks`, `old_limits` | check the sizes of a snapshot's chunks, and the limits of old Txns |
 | `lease_times` | checks when leases end |
 | `standby` | checks a standby's status and data against its source |
 | `watches` | checks a stream of events |
