@@ -6,10 +6,14 @@ second history, and `invariants` goes on alone. It does not know the last releas
 
 import functools
 
+import greenlet
+
 from tests.simulation.checker import Checker
 from tests.simulation.durability import require
 from tests.simulation.members.durable_log import DurableLog
 from tests.simulation.members.theorems import Theorems
+from tests.simulation.system.process import System
+from tests.simulation.system.threads import Thread
 from tests.unit.storage.in_memory import MemoryDatabase
 from vard_http.raft import AppendEntriesReply, Recovered
 from vard_http.raft.messages import RequestVoteReply
@@ -145,7 +149,10 @@ class _Probe:
             try:
                 append(entries, hard_state)
             except StorageFailed:
-                self._has_failed = True
+                if isinstance(greenlet.getcurrent(), Thread):  # The loop goes on until it gets the outcome.
+                    System.running.call_soon(self._record_failure)
+                else:
+                    self._record_failure()
                 raise
             self._log.append(entries, hard_state)
             self._after_write(hard_state)
@@ -165,6 +172,9 @@ class _Probe:
         replica.transport.send = observed_send
         self._host.process.after_callback = self._after_callback
         self._host.process.after_transaction = self._after_transaction
+
+    def _record_failure(self):
+        self._has_failed = True
 
     def _guard_the_writing_connection(self):
         """Cycles run during the storage thread's jobs, and must leave its connection alone."""
