@@ -142,6 +142,8 @@ def _break_hidden_cycles():
         match type(each).__name__:
             case "PendingProposals":
                 each.clear()
+            case "LargeResponse":
+                vars(each).clear()
             case "Ticket":
                 for field in each.__struct_fields__:
                     setattr(each, field, None)
