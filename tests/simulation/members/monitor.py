@@ -149,7 +149,8 @@ class _Probe:
             try:
                 append(entries, hard_state)
             except StorageFailed:
-                if isinstance(greenlet.getcurrent(), Thread):  # The loop goes on until it gets the outcome.
+                # The loop goes on until it gets the outcome from the storage thread.
+                if isinstance(greenlet.getcurrent(), Thread):
                     System.running.call_soon(self._record_failure)
                 else:
                     self._record_failure()
