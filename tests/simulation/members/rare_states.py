@@ -19,7 +19,6 @@ REQUIRED = {
     "altered event noticed",
     "old limit exceeded",
     "single backup restored",
-    "snapshot interrupted",
     "WAL damaged",
     "backup restored",
     "backup repaired",

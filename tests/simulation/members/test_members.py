@@ -19,6 +19,13 @@ SLICED_CHANGES = (
 )
 REJOINS = "members:size=3,auto_rejoin=1,action_ms=500,request_ms=100,wipe_disk,v3_keys"
 UPGRADES = "members:size=3,mixed_releases=1,action_ms=500,request_ms=100,v3_keys"
+NARROW_PROFILES = (
+    "members:size=3,auto_rejoin=0,action_ms=500,request_ms=200,remove_member",
+    "members:size=1,standby_size=1,action_ms=500,request_ms=200,alter_event",
+    "members:size=1,backup_minutes=60,continuous=0,drill_ms=700,request_ms=200,v3_keys",
+    "members:size=1,old_kinds=1,keys=20,request_ms=100,burst=4,v3_keys",
+)
+"""Each reaches a state that the batch meets only a few times, and so could miss after a change."""
 
 
 @pytest.mark.smoke
@@ -34,6 +41,7 @@ def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
     # Few seeds choose all that puts a change of the members behind a sliced entry.
     runs += [play(SLICED_CHANGES, seed, SHORT_STEPS) for seed in range(3)]
     runs += [play(profile, 0, STEPS) for profile in (REJOINS, UPGRADES)]
+    runs += [play(profile, seed, STEPS) for profile in NARROW_PROFILES for seed in range(2)]
     runs.append(play(ALL_FAULTS, 0, STEPS))  # Most seeds have few kinds.
     assert sum(run.acknowledged for run in runs) > 4 * len(runs)
     assert rare_states.unreached(runs) == []
