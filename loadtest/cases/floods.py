@@ -7,7 +7,7 @@ from loadtest.cases.v3 import FLAGS
 from loadtest.cluster import V2_FLAGS
 from loadtest.conditions import slow_cluster
 from loadtest.results import Measurement
-from loadtest.workloads import workloads
+from loadtest.workloads import WorkloadFailed, workloads
 
 MIN_SECONDS = 8.0
 """The modest client needs this long to send enough requests for a p90."""
@@ -35,6 +35,8 @@ def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
         with slow_cluster(bench.server, server_flags, bench.data) as (cluster, conditions):
             conditions.set(bench.sync_ms)
             result = workloads().run(cell, cluster, max(bench.seconds, MIN_SECONDS), flags)
+        if not result.p90_ms:
+            raise WorkloadFailed(f"no request of the modest client succeeded: {result.first_error}")
         measurement = bench.measurement(row, result.p90_ms)
         measurement.p99_ms = result.p99_ms
         measurement.errors = result.errors

@@ -131,6 +131,9 @@ func resetCounters() {
 func finalResult() result {
 	resultLock.Lock()
 	defer resultLock.Unlock()
+	if len(latencies) == 0 {
+		return outcome // A flood has taken its percentiles from the modest client's process.
+	}
 	outcome.P50Ms = percentileMs(latencies, 50)
 	outcome.P90Ms = percentileMs(latencies, 90)
 	outcome.P99Ms = percentileMs(latencies, 99)
