@@ -30,7 +30,6 @@ from vard_http.net.listeners import BoundSocket, serve
 from vard_http.net.tls import TlsContexts
 from vard_http.net.urls import UrlError
 from vard_http.net.websocket import accept_headers, wants_websocket
-from vard_http.storage import StorageError
 from vard_http.util.logger import Logger
 from vard_http.v2.execution import StartWatch
 from vard_http.v2.keys import Get, KeysRequest, Watch, parse_keys_head
@@ -174,9 +173,9 @@ class ClientHandler(RequestHandler):
         try:
             rejection = routing.check_body(route, head.method, request.body)
             response = rejection or await route.call(self._service, request)
-        except Exception as error:
+        except Exception:
             # A handler that reads in slices can outlast the storage of a member that stops.
-            if isinstance(error, StorageError) and self._service.replica.is_halted:
+            if self._service.replica.is_halted:
                 response = message_response(503, "The member is stopping")
             else:
                 log.exception("a request failed")
