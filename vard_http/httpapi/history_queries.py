@@ -167,21 +167,34 @@ async def stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIt
 
     Only v2's are in the order of their revisions. The compactions that stored v3's took the rows in
     memory before the older ones on disk.
+
+    Raises HistoryUnavailable if a v2 change after `query.then` has expired.
     """
     history = replica.key_history
     directory = query.key.rstrip(b"/") + b"/"
     first, end = key_range(query)
 
     def read(span: Span) -> list[Change]:
-        if query.api == V3 and query.below and end == _NO_END:
+        if query.api == V2:
+            return history.read_with_expired(span, V2, first, end)
+        if query.below and end == _NO_END:
             changes = history.read(span)
             return [change for change in changes if change.api == query.api and change.key >= first]
         return history.read(span, query.api, first, end)
 
+    # Clocks differ, so a change can expire before an earlier one, whose value only it holds.
+    expired_keys: set[bytes] = set()
     for span in reversed(await read_when_storage_idle(replica, history.spans)):
         for change in await read_when_storage_idle(replica, partial(read, span)):
-            # In v2, /ab is in the range of the prefix /a, but is not below it.
-            if query.api == V3 or change.key == query.key or change.key.startswith(directory):
+            if query.api == V3:
+                yield change
+            elif change.key != query.key and not change.key.startswith(directory):
+                continue  # /ab is in the range of the prefix /a, but is not below it.
+            elif change.at < history.expired_before:
+                if query.then is not None and change.revision > query.then:
+                    raise HistoryUnavailable(_BEGINS_AT.format(change.revision))
+                expired_keys.add(change.key)
+            elif change.key not in expired_keys:
                 yield change
         await asyncio.sleep(0)
 

@@ -251,7 +251,10 @@ class SqliteKeyHistory:
     def _is_hidden(self, change: Change) -> bool:
         """Returns whether a change is of an excluded key, too old or purged."""
         # A span is deleted only when its last change is too old.
-        if change.key.startswith(self.excluded) or change.at < self.expired_before:
+        return change.at < self.expired_before or self._is_excluded_or_purged(change)
+
+    def _is_excluded_or_purged(self, change: Change) -> bool:
+        if change.key.startswith(self.excluded):
             return True
         return bool(self.purges) and any(purge.covers(change) for purge in self.purges)
 
@@ -362,12 +365,16 @@ class SqliteKeyHistory:
     def read(self, span: Span, api: int = 0, first: bytes = b"", end: bytes = b"") -> list[Change]:
         if not api:
             return list(self._visible(reversed(self._stored(span))))
+        return list(self._visible(self.read_with_expired(span, api, first, end)))
+
+    def read_with_expired(self, span: Span, api: int, first: bytes, end: bytes) -> list[Change]:
+        """Works like `read`, and includes the changes that are too old but still stored."""
         where = "number BETWEEN ? AND ? AND api = ?"
         where += " AND CAST(key AS BLOB) >= ? AND CAST(key AS BLOB) < ? ORDER BY number DESC"
         packed = self._read_packed(span)[::-1]
         rows = self._select(where, (*_before(packed, span), api, first, end))
         matching = (change for change in packed if change.api == api and first <= change.key < end)
-        return list(self._visible((*matching, *rows)))
+        return list(filterfalse(self._is_excluded_or_purged, (*matching, *rows)))
 
     def _stored(self, span: Span) -> list[Change]:
         """Returns all changes of a span in order, including the hidden ones."""

@@ -1,7 +1,8 @@
 """Faults that seeds have found, each in a scenario that does not depend on its seed."""
 
 import asyncio
-from base64 import b64encode
+import json
+from base64 import b64decode, b64encode
 
 import pytest
 
@@ -62,3 +63,31 @@ def test_a_history_query_that_outlasts_its_member_logs_no_exception(monkeypatch)
     with simulated_world(profile, 0, Schedule()) as (world, run):
         world.site.start()
         run(query_and_stop())
+
+
+def test_a_change_that_expires_before_an_earlier_one_ends_the_history_of_its_key():
+    async def put(host, value):
+        body = await world.api.request(host, "PUT", "/v2/keys/a", f"value={value}")
+        return json.loads(body)["node"]["modifiedIndex"]
+
+    async def scenario():
+        await world.site.until_serving()
+        (host,) = world.site.hosts
+        await asyncio.sleep(1)
+        first = await put(host, "1")
+        host.clock.date -= 7200 * 10**9
+        second = await put(host, "2")
+        host.clock.date += 7200 * 10**9
+        third = await put(host, "3")
+        await asyncio.sleep(3)
+        query = {"api": 2, "key": b64encode(b"/a").decode()}
+        page = json.loads(await world.api.request(host, "POST", "/vard/history", query))
+        found = [(each["revision"], b64decode(each["value"])) for each in page["changes"]]
+        assert found == [(third, b"3"), (second, b"2")]
+        with pytest.raises(Failed, match=f"it begins at {second}"):
+            await world.api.request(host, "POST", "/vard/history", query | {"then": first})
+
+    profile = "members:size=1,history_bytes=100000,budget_percent=0,v2_events=1,kill"
+    with simulated_world(profile, 0, Schedule()) as (world, run):
+        world.site.start()
+        run(scenario())
