@@ -119,7 +119,7 @@ def test_a_copy_shares_nothing_that_changes() -> None:
 @pytest.mark.parametrize(
     ("kind", "seen"),
     [
-        (State, 29 + len(canonical.CLOCK | canonical.CONSTANT | canonical.TRANSIENT) + 1),
+        (State, 30 + len(canonical.CLOCK | canonical.CONSTANT | canonical.TRANSIENT) + 1),
         (Log, 6 + 2),
         (Progress, 19 + 2),
     ],

@@ -162,7 +162,9 @@ NODE = (
             "linearizable",
             "output_correct",
             "acknowledged_writes_kept",
-            "TypeError",  # The request has got the outcome of the other API.
+            # With these, the request has got the outcome of another kind of request.
+            "TypeError",
+            "AttributeError",
         ),
     ),
     caught(
