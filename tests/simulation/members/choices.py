@@ -12,7 +12,8 @@ from tests.simulation.members.clients import accounts, history, v2, v3, vard, wa
 from tests.simulation.members.clients.tokens import idle_tokens
 from tests.simulation.members.clients.v2_accounts import v2_accounts
 from tests.simulation.members.damaged_wals import wal_drill
-from tests.simulation.members.focus import ANYTHING, TURNS
+from tests.simulation.members.focus import focus_of
+from tests.simulation.members.focus.base import ANYTHING
 from tests.simulation.members.hand_back import hand_back
 from tests.simulation.members.lost_sources import replace_source
 from tests.simulation.members.salvages import salvage_drill
@@ -130,7 +131,7 @@ class Choices:
         if words:
             fixed = {"auto_resize": 0, "quota_bytes": 0, "quota_alarm": 0, "continuous": 1} | fixed
         rng = Random(f"{seed} choices")
-        focus = ANYTHING if words else TURNS[seed % len(TURNS)]
+        focus = ANYTHING if words else focus_of(seed)
         for name, values in NUMBERS.items():
             setattr(self, name, fixed.get(name, rng.choice(focus.numbers.get(name, values))))
         for name, values in VARIANTS.items():

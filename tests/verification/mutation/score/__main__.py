@@ -1,10 +1,12 @@
 """Draws mutants, and prints which of them the simulator finds within a budget of new seeds."""
 
 import argparse
+import itertools
 import random
 import sys
 
-from tests.verification.mutation.score.draw import draw
+from tests.simulation.members.focus import AREAS, area_of
+from tests.verification.mutation.score.draw import PACKAGES, draw
 from tests.verification.mutation.score.trial import Trial
 
 
@@ -14,11 +16,17 @@ def main():
     parser.add_argument("--count", type=int, default=100, help="mutants (default: 100)")
     parser.add_argument("--seconds", type=int, default=120, help="processor time (default: 120)")
     parser.add_argument("--group", type=int, default=25, help="mutants in one run (default: 25)")
+    narrow = parser.add_argument_group("to improve one part; the result is not the score")
+    narrow.add_argument("--only", nargs="+", default=PACKAGES, help="folders or files of mutants")
+    narrow.add_argument("--area", choices=AREAS, help="takes only the seeds of this area")
     options = parser.parse_args()
     sys.stdout.reconfigure(line_buffering=True)
-    mutants = draw(options.seed, options.count)
+    mutants = draw(options.seed, options.count, options.only)
     trial = Trial(mutants)
-    failures = trial.fill_budget(options.seed, options.seconds)
+    seeds = (
+        seed for seed in itertools.count(options.seed) if options.area in (None, area_of(seed))
+    )
+    failures = trial.fill_budget(seeds, options.seconds)
     print(f"draw {options.seed}: each mutant gets {len(trial.seeds)} seeds from that number on")
     for seed, failure in failures.items():
         print(f"seed {seed} fails without a mutant: {failure}")

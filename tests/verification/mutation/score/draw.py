@@ -36,9 +36,10 @@ class Mutant(NamedTuple):
         return f"{self.path}:{self.line} {self.function}: `{self.before}` -> `{self.after}`"
 
 
-def draw(seed, count):
+def draw(seed, count, places=PACKAGES):
     """Takes at most one from a function, so that any of them can be applied together."""
-    paths = sorted(path for package in PACKAGES for path in (_ROOT / package).rglob("*.py"))
+    roots = {_ROOT / place for place in places}
+    paths = sorted(path for path in _ROOT.rglob("*.py") if roots & {path, *path.parents})
     candidates = [
         (path.relative_to(_ROOT).as_posix(), number, *change)
         for path in paths
@@ -46,7 +47,7 @@ def draw(seed, count):
     ]
     Random(seed).shuffle(candidates)
     drawn = {}
-    while len(drawn) < count:
+    while candidates and len(drawn) < count:
         path, number, function, old, new = candidates.pop()
         mutant = Mutant(path, function.name, old.lineno, number, ast.unparse(old), ast.unparse(new))
         drawn.setdefault(function, mutant)

@@ -41,16 +41,16 @@ class Trial:
         play(_WARM_UP, 0, 100)
         gc.freeze()
 
-    def fill_budget(self, seed, seconds):
-        """Takes the seeds from this one on. Returns the failures without a mutant, by seed."""
+    def fill_budget(self, seeds, seconds):
+        """Takes seeds from an iterator. Returns the failures without a mutant, by seed."""
         failures = {}
         while sum(self.seeds.values()) < seconds:
+            seed = next(seeds)
             outcome = self._run(seed, [])
             if outcome.failure:
                 failures[seed] = outcome.failure
             else:
                 self.seeds[seed] = outcome.seconds
-            seed += 1
         return failures
 
     def find(self, group):

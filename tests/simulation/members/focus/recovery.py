@@ -1,0 +1,58 @@
+"""Runs about backups, restores, forced starts and repairs."""
+
+from tests.simulation.members.focus.base import ALONE, QUIET, Focus
+
+_REPAIRS = Focus(
+    ALONE | QUIET | {"size": (2, 3, 3, 3, 5), "action_ms": (300, 700), "routine_ms": (300,)},
+    client_shares=(0, 0.1),
+    action_shares=(0.3, 0.8),
+)
+_OLD_DISKS = _REPAIRS._replace(
+    numbers=_REPAIRS.numbers | {"size": (3,), "early_faults": (0,), "duration_percent": (70,)},
+    always="v3_keys v3_reads return_old_disk wipe_disk start_copy",
+    fault_shares=(0, 0.1),
+    action_shares=(0,),
+)
+_FORKS = _REPAIRS._replace(
+    numbers=_REPAIRS.numbers
+    | {"size": (1, 3, 3), "backup_minutes": (0, 60), "catch_up_entries": (10, 5000, 5000)},
+    always="restart_all v3_reads",
+    fault_shares=(0, 0, 0.15),
+    action_shares=(0, 0.15),
+    fork_shares=(0.4, 0.8),
+)
+_LONE_FORKS = _FORKS._replace(
+    numbers=_FORKS.numbers | {"size": (1,), "backup_minutes": (60,), "early_faults": (0,)},
+    always="lose_all_disks delete_open_files",
+    fault_shares=(0,),
+    action_shares=(0,),
+    fork_shares=(0, 0.3),
+)
+_BACKUPS = Focus(
+    QUIET
+    | {"size": (1, 1, 3), "standby_size": (0,), "backup_minutes": (0.05, 0.05, 60)}
+    | {"drill_ms": (600,), "downtime_ms": (200,), "skew_percent": (0,), "fault_ms": (2000,)}
+    | {"duration_percent": (70,)},
+    "v3_keys v3_reads v2_keys leases copy_drill kill",
+    fault_shares=(0, 0.1),
+    fork_shares=(0, 0, 0.3),
+)
+_CONTINUOUS_BACKUPS = _BACKUPS._replace(numbers=_BACKUPS.numbers | {"continuous": (1,)})
+_SINGLE_BACKUPS = _BACKUPS._replace(
+    numbers=_BACKUPS.numbers | {"continuous": (0,), "backup_minutes": (0.02,)}
+)
+_SALVAGES = Focus(
+    ALONE
+    | QUIET
+    | {"size": (1,), "old_directories": (1,), "snapshot_count": (30, 100, 100_000)}
+    | {"drill_ms": (400,), "duration_percent": (40,), "early_faults": (0,), "quota_bytes": (0,)}
+    | {"budget_percent": (30, 60, 90)},
+    "v3_keys v2_keys leases salvage_drill wal_drill power_cut",
+    client_shares=(0.1,),
+    fault_shares=(0,),
+)
+
+TURNS = (
+    *(_CONTINUOUS_BACKUPS, _FORKS, _SALVAGES, _SINGLE_BACKUPS, _REPAIRS),
+    *(_CONTINUOUS_BACKUPS, _FORKS, _LONE_FORKS, _OLD_DISKS),
+)
