@@ -58,6 +58,10 @@ class SliceScheduler:
         scheduler._client = address
         return scheduler
 
+    def close(self) -> None:
+        """Runs no further slice, of any client. Whoever awaits one has to be cancelled."""
+        self._queues.is_closed = True
+
     def is_waiting(self, address: str) -> bool:
         """Returns whether slices of this client wait for their turn."""
         return self._queues.is_waiting(address)
@@ -106,8 +110,11 @@ class _Queues:
         """These steps wait for rows that have not been requested yet."""
         self._scheduled = False
         self._fetching = False
+        self.is_closed = False
 
     def add(self, client: Hashable, step: Step, pause: Pause = Pause.SLICE) -> None:
+        if self.is_closed:
+            return
         if isinstance(pause, Fetch):
             self._fetches.add(client, (pause, step))
             if not self._fetching:
@@ -134,6 +141,8 @@ class _Queues:
 
     def _fetch(self) -> None:
         """Requests the rows of the first waiting steps."""
+        if self.is_closed:
+            return
         taken = []
         size = 0
         while self._fetches and size < MAX_FETCH_BYTES:
@@ -160,6 +169,8 @@ class _Queues:
             self._fetch()
 
     def _run(self) -> None:
+        if self.is_closed:
+            return
         deadline = self._clock() + MAX_RUN_SECONDS
         while self._ready:
             step = self._ready.take()

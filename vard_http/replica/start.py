@@ -160,6 +160,10 @@ class ServerReplica(Replica[ServerMachine]):
         self.transport.register_claim(self.history_guard.claim)
         super().start()
 
+    async def stop(self) -> None:
+        self.slices.close()  # A read of the member's own would outlast the storage.
+        await super().stop()
+
     @cached_property
     def slices(self) -> SliceScheduler:
         """Runs all long reads of the v3 store, whichever API has asked for them."""

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from base64 import b64decode, b64encode
+from functools import partial
 
 import pytest
 
@@ -11,7 +12,9 @@ from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import System
 from vard_http.httpapi import history_queries
+from vard_http.pb import messages as pb
 from vard_http.rejoin import repair
+from vard_http.statemachine.mvcc.keys.readers import Fetch, Pause
 
 
 def test_reports_of_different_moments_do_not_advise_forcing(monkeypatch):
@@ -91,3 +94,31 @@ def test_a_change_that_expires_before_an_earlier_one_ends_the_history_of_its_key
     with simulated_world(profile, 0, Schedule()) as (world, run):
         world.site.start()
         run(scenario())
+
+
+@pytest.mark.parametrize("is_fetched", [False, True])
+def test_no_slice_runs_after_its_member_has_closed_the_storage(is_fetched):
+    """The catch-up of watchers belongs to no request, so no disconnect ends it."""
+
+    def read_forever(replica):
+        slices.append(next(replica.storage.revisions.summaries(0)))
+        world.hosts[0].clock.offset += 1000  # The slice has taken a millisecond.
+        pause = Fetch([0], 1) if is_fetched else Pause.SLICE
+        replica.slices.schedule(partial(read_forever, replica), pause)
+
+    async def scenario():
+        await world.site.until_serving()
+        (host,) = world.site.hosts
+        for _ in range(30):
+            await world.api.call(host, "KV/Put", pb.PutRequest(b"a", b"b"))
+        await asyncio.sleep(1)
+        host.process.call_soon(read_forever, host.replica)
+        await asyncio.sleep(0.01)
+        host.terminate()
+        await asyncio.sleep(2)  # The simulator fails a run in which a member logs an exception.
+
+    slices = []
+    with simulated_world("members:size=1,snapshot_count=10,kill", 0, Schedule()) as (world, run):
+        world.site.start()
+        run(scenario())
+    assert slices
