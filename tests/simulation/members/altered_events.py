@@ -16,9 +16,14 @@ _KEY = b"altered"
 
 async def alter_event(operator, site, rng):
     """A standby with the wrong value must find that out, and then refuse a takeover."""
-    world = operator.world
-    if world.choices.mixed_releases:
+    if operator.world.choices.mixed_releases:
         raise Failed("the last release has its own code")
+    with operator.changing_members():  # No restore may replace the source meanwhile.
+        await _alter_and_verify(operator, rng)
+
+
+async def _alter_and_verify(operator, rng):
+    world = operator.world
     with operator.using_standby() as standby:
         if (await ask(world, standby, "progress"))["state"] != "following":
             raise Failed("the standby is not ready")
