@@ -17,6 +17,9 @@ from vard_http.pb.protobuf import decode, encode
 TIMEOUT_SECONDS = 10
 PASSWORD = "secret"
 
+_SMALL_WINDOW = ChannelSettings(window_bytes=2000)
+"""A stream whose client pauses then meets backpressure after a few responses."""
+
 _ROOT = ("Authorization", "Basic cm9vdDpzZWNyZXQ=")  # root:secret
 _NEEDS_LOGIN = ("user name is empty", "invalid auth token", "revision of auth store is old")
 _MAY_HAVE_AN_EFFECT = ("context deadline", "too many requests", "for learner", "not capable")
@@ -38,6 +41,7 @@ class Api:
 
     def __init__(self, timeout_seconds=TIMEOUT_SECONDS, *, varies_calls=False):
         self._connect = functools.partial(UnaryConnection, varies_calls=varies_calls)
+        self._settings = _SMALL_WINDOW if varies_calls else ChannelSettings()
         self._timeout_seconds = timeout_seconds
         self._http = HttpClient(None)
         self._channels = {}
@@ -101,7 +105,7 @@ class Api:
             async with asyncio.timeout(self._timeout_seconds):
                 channel = self._channels.get(member)
                 if channel is None or not channel.is_open:
-                    channel = await Channel.open(host.client_url, ChannelSettings())
+                    channel = await Channel.open(host.client_url, self._settings)
                     _require_same(host, member)
                     self._channels[member] = channel
                 async with channel.stream(_path(method), response_type, metadata=metadata) as call:

@@ -39,13 +39,27 @@ class CheckedApi(Api):
 
         await self._checked(host, request, token, send, plain.from_json)
 
-    async def range_stream(self, host, request, user):
+    async def slow_range(self, host, request, user, pause_seconds):
+        """Writes and compactions go on while the response waits for its client."""
+        token = host.site.tokens.get(user)
+
+        async def send():
+            async with self.stream(host, "KV/Range", pb.RangeResponse, token) as call:
+                await call.send(request, last=True)
+                await asyncio.sleep(pause_seconds)
+                (response,) = [each async for each in call]
+            return response
+
+        await self._checked(host, request, token, send)
+
+    async def range_stream(self, host, request, user, pause_seconds):
         """Its pieces add up to Range's response."""
         token = host.site.tokens.get(user)
 
         async def send():
             async with self.stream(host, "KV/RangeStream", pb.RangeStreamResponse, token) as call:
                 await call.send(request, last=True)
+                await asyncio.sleep(pause_seconds)
                 pieces = [each.range_response async for each in call]
             pieces[-1].kvs = [kv for each in pieces for kv in each.kvs]
             return pieces[-1]

@@ -25,7 +25,16 @@ _RECEIVE_WINDOW = 1 << 30
 
 _COMPRESSED = ("grpc-encoding", "gzip")
 _LATE_END = "late end"
-_VARIANTS = (_COMPRESSED, ("grpc-timeout", "60S"), ("grpc-timeout", "60000m"), _LATE_END, None)
+_SPLIT = "split"
+_VARIANTS = (
+    _COMPRESSED,
+    ("grpc-timeout", "60S"),
+    ("grpc-timeout", "60000m"),
+    ("hasleader", "true"),
+    _LATE_END,
+    _SPLIT,
+    None,
+)
 """A pair is a header. Their number is odd, because so are the IDs of the streams."""
 
 _GZIP_OVERHEAD_BYTES = 100
@@ -35,7 +44,7 @@ MAX_REQUEST_BYTES = 16_000
 
 class UnaryConnection(asyncio.Protocol):
     def __init__(self, *, varies_calls):
-        """With `varies_calls`, some are compressed, have a deadline, or end in their own frame."""
+        """With `varies_calls`, some are compressed, have metadata, or take several frames."""
         self._varies_calls = varies_calls
         self.is_open = True
         self._transport = None
@@ -61,9 +70,10 @@ class UnaryConnection(asyncio.Protocol):
         data = _MESSAGE.pack(variant == _COMPRESSED, len(message)) + message
         self._window -= len(data)
         head = _frame(_HEADERS, _END_HEADERS, stream, _encode_headers(path, token, variant))
-        if variant == _LATE_END:
-            self._transport.write(head + _frame(_DATA, 0, stream, data))
-            self._transport.write(_frame(_DATA, _END_STREAM, stream, b""))
+        if variant in (_LATE_END, _SPLIT):
+            cut = stream % len(data) if variant == _SPLIT else len(data)
+            self._transport.write(head + _frame(_DATA, 0, stream, data[:cut]))
+            self._transport.write(_frame(_DATA, _END_STREAM, stream, data[cut:]))
         else:
             self._transport.write(head + _frame(_DATA, _END_STREAM, stream, data))
         try:

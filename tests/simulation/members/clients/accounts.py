@@ -1,17 +1,23 @@
 """Changes users and roles while the other clients act as those users."""
 
 import asyncio
+import contextlib
+from functools import partial
 
 from tests.simulation.durability import require
-from tests.simulation.members.api import PASSWORD
-from tests.simulation.members.clients.driver import bursts
+from tests.simulation.members.api import PASSWORD, Failed
+from tests.simulation.members.clients.driver import all_rounds, bursts
+from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.oracle.steps import Interval
 from tests.simulation.model.state import NO_END, kind_of
 from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
 from vard_http.pb.messages import AlarmAction, AlarmRequest, AlarmType
 
 USERS = ("ann", "bob")
 ROLES = ("red", "blue")
+
+_LONG_TTL = 1000
 
 _RANGES = ((b"w", NO_END), (b"w/", b"w/b"), (b"w/b", b"w0"), (b"w/a", b""), (b"w/c", NO_END))
 """Some adjoin. No two begin alike, because etcd's result would then depend on their order."""
@@ -62,6 +68,27 @@ async def accounts(world, host, rng):
 
 
 async def administration(world, host, rng):
+    await all_rounds(_administer(world, host, rng), _share_lease(world, host, rng))
+
+
+async def _share_lease(world, host, rng):
+    """A member remembers whether a user may touch all keys of a lease, while these change."""
+    call = partial(world.client.call, host)
+    lease = await call("Lease/LeaseGrant", pb.LeaseGrantRequest(_LONG_TTL))
+    keys = [Requests(world, host, rng).key() for _ in range(4)]
+    for key, lease_id in (*((each, lease.ID) for each in keys), *((each, 0) for each in keys)):
+        await call("KV/Put", pb.PutRequest(key, lease=lease_id))
+        query = pb.LeaseTimeToLiveRequest(lease.ID, keys=True)
+        renewal = pb.LeaseKeepAliveRequest(lease.ID)
+        with contextlib.suppress(Failed):
+            await all_rounds(
+                *(call("Lease/LeaseTimeToLive", query, user=user) for user in USERS),
+                *(call("Lease/LeaseKeepAlive", renewal, user=user) for user in USERS),
+            )
+    await call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(lease.ID))
+
+
+async def _administer(world, host, rng):
     """None of these changes anything, and each needs the role root."""
     method, request = rng.choice(
         (

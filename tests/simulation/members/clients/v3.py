@@ -8,7 +8,7 @@ from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.clients.accounts import choose_user
 from tests.simulation.members.clients.driver import all_rounds, bursts
-from tests.simulation.members.clients.requests import LEASE_IDS, Requests
+from tests.simulation.members.clients.requests import LEASE_IDS, PREFIX_END, Requests
 from tests.simulation.members.oracle import plain
 from tests.simulation.model.keys import MAX_TXN_OPERATIONS, parts_of
 from tests.simulation.model.state import NO_END, kind_of
@@ -76,10 +76,17 @@ async def stale_reads(world, host, rng):
 
 async def range_streams(world, host, rng):
     read = Requests(world, host, rng).range()
+    if rng.random() < 0.5:
+        read.key, read.range_end = b"w/", PREFIX_END
     simple = pb.RangeRequest(read.key, read.range_end, read.limit, read.revision)
     simple.keys_only = read.keys_only
     simple.count_only = read.count_only
-    await world.client.range_stream(host, simple, choose_user(world, rng))
+    user = choose_user(world, rng)
+    pause_seconds = rng.choice((0, 0.01, 0.1))
+    await all_rounds(
+        world.client.range_stream(host, simple, user, pause_seconds),
+        world.client.slow_range(host, read, user, pause_seconds),
+    )
 
 
 async def compactions(world, host, rng):

@@ -15,6 +15,7 @@ from tests.simulation.members.clients.v2 import choose_path
 from tests.simulation.members.oracle.plain import watch_response_from_json
 from tests.simulation.members.oracle.v2_responses import V2Watch, parse
 from tests.simulation.members.oracle.watches import WatchStream
+from tests.simulation.members.websocket import watch_by_websocket
 from tests.simulation.model.state import NO_END
 from vard_http.pb import messages as pb
 
@@ -59,7 +60,11 @@ async def _watch_v3(world, host, rng):
     member = host.member
     token = host.site.tokens.get(choose_user(world, rng))
     stream = WatchStream(world.v3, host, token)
-    async with world.client.stream(host, "Watch/Watch", pb.WatchResponse, token) as call:
+    if rng.randrange(100) < world.choices.json_percent:
+        opening = watch_by_websocket(host, token)
+    else:
+        opening = world.client.stream(host, "Watch/Watch", pb.WatchResponse, token)
+    async with opening as call:
         with _receiving(receive()) as receiver:
             for _ in range(rng.choice((10, 30))):
                 if host.member is member and not world.is_ending:

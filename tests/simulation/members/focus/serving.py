@@ -30,12 +30,15 @@ _HISTORIES = _V3._replace(
 )
 _FULL_STORES = Focus(
     ALONE
-    | {"size": (1, 1, 3), "quota_bytes": (300_000,), "quota_alarm": (0, 0, 0, 1), "burst": (4,)}
+    | {"size": (1, 1, 3), "quota_bytes": (300_000,), "quota_alarm": (0,), "burst": (4,)}
     | {"request_ms": (10, 20), "duration_percent": (50,), "early_faults": (0,)},
     "v3_keys v3_reads v3_watches leases",
     client_shares=(0.1,),
     fault_shares=(0, 0.1),
     action_shares=(0,),
+)
+_ALARMS = _FULL_STORES._replace(
+    numbers=_FULL_STORES.numbers | {"quota_alarm": (1,), "duration_percent": (20,)}
 )
 _V2 = _V3._replace(
     numbers=_V3.numbers | {"size": (1, 1, 3), "snapshot_count": (30, 100), "request_ms": (20,)},
@@ -52,6 +55,7 @@ _PERMISSIONS = Focus(
         "keys": (3, 8),
         "quota_bytes": (0,),
         "value_bytes": (10,),
+        "budget_percent": (30, 60),
     },
     "accounts v3_keys v3_watches leases maintenance administration idle_tokens kill",
     client_shares=(0.1,),
@@ -92,7 +96,7 @@ _SLOW_DISKS = Focus(
     client_shares=(0.15,),
 )
 _CALM = Focus(
-    {"calm": (1,), "size": (1, 3, 3), "duration_percent": (40,)},
+    {"calm": (1,), "size": (1, 3, 3), "duration_percent": (40,), "varied_calls": (0,)},
     "v3_keys v3_reads v3_watches",
     client_shares=(0.6,),
 )
@@ -105,4 +109,5 @@ _UPGRADES = Focus(
 TURNS = (
     *(_V3, _V2, _SNAPSHOTS, _PERMISSIONS, _LEASES, _HISTORIES, _CALM),
     *(_SMALL_BUDGETS, _FULL_STORES, _UPGRADES, _OLD_KINDS, ANYTHING, _SLOW_DISKS, _CONFLICTS),
+    _ALARMS,
 )
