@@ -259,7 +259,9 @@ class _Probe:
         row = connection.execute("SELECT value FROM fact WHERE name = ?", (name,)).fetchone()
         applied = int.from_bytes(row[0][:_INDEX_BYTES]) if row else 0
         (last,) = connection.execute("SELECT ifnull(max(last), 0) FROM log").fetchone()
-        given = self._given_rows.setdefault(name, applied)
+        if name not in self._given_rows:  # A later snapshot may get the name of an earlier one.
+            self._given_rows = {name: applied}
+        given = self._given_rows[name]
         require(
             applied <= max(last, given, self._replica.raft.snapshot_index),
             "rows_follow_the_log",

@@ -13,6 +13,7 @@ from pathlib import Path
 from tests.simulation.durability import Violation
 from tests.simulation.members import takeover
 from tests.simulation.members.api import PASSWORD, Failed
+from tests.simulation.members.copies import image_of
 from tests.simulation.system.disk import read_image
 from tests.simulation.system.releases import CURRENT, last_release
 from vard_http.pb import administration as admin
@@ -69,7 +70,7 @@ class Operator:
 
     async def damage_disk(self, site, rng):
         host = site.any_host()
-        image = read_image(host.directory)
+        image = image_of(host)
         image[Path("vard.db")] = image[Path("vard.db")][:5000]
         self._replace_disk(site, host, image)
 
