@@ -23,7 +23,13 @@ from vard_http.backup.places.transfer import Source
 from vard_http.backup.recovery.catalog import Timeline
 from vard_http.backup.recovery.replay import Replay, temporary_replay
 from vard_http.backup.recovery.target import Target, describe_state
-from vard_http.backup.recovery.write_times import Cut, count_until, cut_records, write_time
+from vard_http.backup.recovery.write_times import (
+    Cut,
+    WriteTime,
+    count_until,
+    cut_records,
+    write_time,
+)
 from vard_http.backup.status import progress_bar
 from vard_http.statemachine import ServerMachine
 from vard_http.util import clocks
@@ -96,10 +102,14 @@ class Rebuild:
     def _find_time(self, machine: ServerMachine, wanted_ns: int) -> Cut:
         """Raises TransferError unless the files show which state was current at that time."""
         pieces = self._timeline.pieces
-        times_ns = [piece.time_ns for piece in pieces]
         for piece in reversed(pieces):
             if piece.time_ns == wanted_ns:  # `inspect` lists these, whatever the clocks did.
                 return Cut(piece.index, wanted_ns, is_exact=True, is_witnessed=True)
+        return self._search(machine, [piece.time_ns for piece in pieces], wanted_ns)
+
+    def _search(self, machine: ServerMachine, times_ns: list[int], wanted_ns: int) -> Cut:
+        """`times_ns` says for each piece until when its state was current."""
+        pieces = self._timeline.pieces
         now_ns = clocks.time_ns()
         count = count_until(times_ns, wanted_ns, now_ns)
         if count is None:
@@ -114,15 +124,43 @@ class Rebuild:
                 self.damage[segment] = str(error)
                 continue
             records = records[before.index - segment.after :]
-            span_ns = (before.time_ns, max(segment.time_ns, times_ns[count]))
-            if cut := cut_records(machine, records, span_ns, wanted_ns, now_ns):
-                is_complete = cut.index == segment.index and header.complete_ns >= wanted_ns
-                return replace(cut, is_witnessed=cut.is_witnessed or is_complete)
-            raise self._clock_jump(wanted_ns)
+            span_ns = (times_ns[count - 1], max(segment.time_ns, times_ns[count]))
+            cut = cut_records(machine, records, span_ns, wanted_ns, now_ns)
+            if cut is None:
+                raise self._clock_jump(wanted_ns)
+            if cut.index < segment.index:
+                return cut
+            # A leader that was paused dates its last files after its successor's first writes.
+            write = self._first_write_of_successor(machine, segment, records[-1].term)
+            if write is None or not write.is_exact or write.time_ns > wanted_ns:
+                return replace(
+                    cut, is_witnessed=cut.is_witnessed or header.complete_ns >= wanted_ns
+                )
+            corrected_ns = [
+                min(time_ns, write.time_ns) if piece.index <= segment.index else time_ns
+                for piece, time_ns in zip(pieces, times_ns, strict=True)
+            ]
+            return self._search(machine, corrected_ns, wanted_ns)
         if count < len(pieces) and pieces[count].index == before.index:
             return Cut(before.index, before.time_ns, is_exact=True, is_witnessed=False)
         route = plan_route(pieces[:count], lambda piece: piece not in self.damage)
         raise self._unreachable(route[-1]) if route else self._too_early()
+
+    def _first_write_of_successor(
+        self, machine: ServerMachine, last: Piece, term: int
+    ) -> WriteTime | None:
+        """Returns the next write after `last`, if a leader after that of `term` has stored it."""
+        for segment in self._segments_after(last):
+            try:
+                _, records = load_segment(self._source, segment)
+            except (*_UNUSABLE, KeyNeeded):
+                return None
+            if records[-1].term == term:
+                return None
+            for record in records:
+                if record.index > last.index and (write := write_time(machine, record)):
+                    return write
+        return None
 
     def _time_of(self, replay: Replay, full: Piece, last: Piece) -> int:
         if self._cut is not None:
