@@ -8,7 +8,7 @@ import msgspec
 from tests.simulation.durability import require
 from tests.simulation.members.api import Api, Failed
 from tests.simulation.members.oracle import plain
-from tests.simulation.members.oracle.v3_responses import V3Call
+from tests.simulation.members.oracle.v3_responses import INVALID_TOKEN, V3Call
 from vard_http.pb import messages as pb
 
 
@@ -16,6 +16,15 @@ class CheckedApi(Api):
     def __init__(self, world, timeout_seconds):
         super().__init__(timeout_seconds, varies_calls=world.choices.varied_calls)
         self._world = world
+
+    async def call(self, *arguments, **options):
+        """A short token can expire on one member while the final checks visit the others."""
+        try:
+            return await super().call(*arguments, **options)
+        except Failed as error:
+            if not (self._world.is_ending and str(error).endswith(INVALID_TOKEN)):
+                raise
+        return await super().call(*arguments, **options)
 
     async def send(self, host, method, request, response_type, token):
         send = super().send

@@ -45,6 +45,14 @@ async def _follow_advice(world, site, host):
     elif any(text in advice for text in _ADD):
         await site.add(host)
         world.count("remedy: add")
+    elif "no member of --initial-cluster leads" in advice and _has_outdated_list(host):
+        host.kill()  # It starts again with the current list.
+        world.count("remedy: list all members")
+
+
+def _has_outdated_list(host):
+    listed = host.member.config.initial_cluster if host.member else None
+    return listed is not None and any(each.name not in listed for each in host.site.hosts)
 
 
 async def _tidy_up(world, site, replica):
