@@ -266,7 +266,11 @@ class SqliteRevisions:
 
         The log must have their entries by the next transaction, or get them in it.
         """
-        self._holds_changes = True
+        if not self._holds_changes:
+            self._holds_changes = True
+            # What was set while the store was loaded may have functions too.
+            self._held_metadata = self._pending_metadata
+            self._pending_metadata = {}
         self._release_rows()
         if self._held_metadata:
             # A function would otherwise be called in the storage thread, on a later state.

@@ -271,3 +271,26 @@ def test_a_full_disk_only_delays_a_truncation(storage, kept):
     storage.write_slice()
     assert list(SqliteRevisions(storage._database, 0).read(0)) == rows
     assert stored.kvs([each.number for each in rows]) == [each.kv for each in rows]
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_stored_metadata_describes_the_stored_rows_and_nothing_held(opened, seed):
+    """Changes before the first release are those of a start, which replays the stored log."""
+    rng = random.Random(seed)
+    stored = SqliteRevisions(opened, CACHE_BYTES)
+    applied = 0
+    released = None
+    for action in rng.choices(("apply", "release", "write"), (2, 1, 1), k=12):
+        if action == "apply":
+            applied += 1
+            stored.add([row(applied, applied + 1)])
+            stored.set_metadata("state", lambda: b"%d" % applied)  # noqa: B023
+        elif action == "release":
+            stored.release()
+            released = applied
+        else:
+            rng.choice((stored.write_slice, stored.clean_up))()
+            restarted = SqliteRevisions(opened, CACHE_BYTES)
+            expected = applied if released is None else released
+            assert len(list(restarted.read(0))) == expected
+            assert int(restarted.metadata().get("state", 0)) == expected
