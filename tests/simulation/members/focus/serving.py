@@ -90,9 +90,10 @@ _CONFLICTS = Focus(
 )
 _SLOW_DISKS = Focus(
     ALONE
-    | {"size": (3, 3, 3, 5), "snapshot_count": (10, 30), "fault_ms": (700, 1500)}
+    | {"size": (3, 3, 3, 5), "snapshot_count": (10, 30, 100_000), "fault_ms": (400, 700)}
     | {"burst": (4, 8), "request_ms": (40, 80), "routine_ms": (300,), "duration_percent": (70,)},
-    "v3_keys v3_reads v2_keys v3_watches compactions hang_disk hang_leader_disk slow_disk",
+    "v3_keys v3_reads v2_keys v3_watches compactions hang_disk hang_leader_disk slow_disk"
+    " terminate power_cut",
     client_shares=(0.15,),
 )
 _CALM = Focus(
