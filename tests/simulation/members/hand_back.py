@@ -1,7 +1,7 @@
 """What `vardctl standby hand-back` does, with an operator's --switch that may be wrong.
 
-A restored cluster that has kept the fence stands in for etcd. No client moves to it, so the old
-cluster can serve again afterwards.
+This is sound under any fault. A run without faults goes through `standby/hand_backs.py` instead,
+which also explains what stands in for etcd.
 """
 
 import asyncio
@@ -9,25 +9,21 @@ import contextlib
 from unittest import mock
 
 from tests.simulation.durability import require
-from tests.simulation.members.api import PASSWORD, Failed
+from tests.simulation.members.api import Failed
 from tests.simulation.members.commands import new_path
 from tests.simulation.members.drills import check_content
-from tests.simulation.members.site import Site
+from tests.simulation.members.standby import drill, hand_backs
 from vard_http.backup.recovery.restore import read_snapshot_file
-from vard_http.dial.tls import Tls
 from vard_http.pb.messages import AlarmType
 from vard_http.standby._hand_back.journal import Journal, Step
-from vard_http.standby._hand_back.members import CALL_ERRORS
 from vard_http.standby._hand_back.move import Move
 from vard_http.standby._hand_back.preparation import prepare
 from vard_http.standby.errors import Refused
-from vard_http.standby.source import Source
 from vard_http.standby.tasks import first_of
 from vard_http.statemachine.mvcc import snapshot
 
 WAIT_SECONDS = 3
 
-_ERRORS = (Refused, OSError, *CALL_ERRORS)
 _STARTS_EMPTY = "restores nothing"
 _MISTAKES = (
     *("", "", "", "spares a member", "fails", "disarms", "is killed", "omits a member"),
@@ -38,7 +34,10 @@ _MISTAKES = (
 async def hand_back(operator, site, rng):
     world = operator.world
     async with operator.forking(site):
-        etcd = Site(world, "e", "127.0.5", rng.choice((1, 1, 3)), {"election-timeout": 500})
+        if drill.is_alone(world, hand_back) and len(site.hosts) == 1:
+            await drill.run_cases(world, rng, hand_backs.fill, hand_backs.CASES)
+            return
+        etcd = hand_backs.new_etcd(world, rng.choice((1, 1, 3)))
         try:
             await _HandBack(world, site, etcd, rng).run()
         finally:
@@ -56,7 +55,7 @@ class _HandBack:
         self._rng = rng
         self._mistake = rng.choice(_MISTAKES)
         self._journal = Journal(new_path(world))
-        self._source = Source([host.client_url for host in old.hosts], Tls(), "root", PASSWORD)
+        self._source = hand_backs.source_of(old)
         self._fence = None
         self._has_switched = False
 
@@ -65,12 +64,12 @@ class _HandBack:
         urls = [host.client_url for host in self._etcd.hosts[: self._rng.choice((1, 3))]]
         try:
             record, _ = await prepare(self._source, urls, self._journal.snapshot)
-        except _ERRORS as error:
+        except hand_backs.ERRORS as error:
             raise Failed(f"{error}") from None
         world.system.trace("operator", f"the switch {self._mistake or 'is right'}")
         self._fence = (AlarmType.CORRUPT, record.fence)
         seconds = self._rng.uniform(0, 1) ** 3 if self._mistake == "is killed" else None
-        with contextlib.suppress(*_ERRORS):
+        with contextlib.suppress(*hand_backs.ERRORS):
             async with asyncio.timeout(seconds):
                 await first_of(self._move(record), self._watch())
         await first_of(self._recover(), self._watch())
@@ -114,7 +113,7 @@ class _HandBack:
         while (record := self._journal.read()) and record.step is not Step.DONE:
             try:
                 await self._new_move(record).conclude(1, prefers_undo=True)
-            except _ERRORS as error:
+            except hand_backs.ERRORS as error:
                 self._world.system.trace("operator", f"the hand-back is unfinished: {error}")
                 await asyncio.sleep(0.1)
                 if self._journal.read().step is Step.RELEASING:

@@ -8,7 +8,7 @@ from tests.simulation.members import copies
 from tests.simulation.members.api import Failed
 from tests.simulation.members.forks import restore_all
 from tests.simulation.members.oracle.stores import summarize_state, summarize_store
-from tests.simulation.members.standby import ask, copied_writes
+from tests.simulation.members.standby.queries import ask, copied_writes
 from tests.simulation.model.state import EMPTY
 from tests.simulation.system.disk import read_image
 

@@ -5,12 +5,11 @@ import contextlib
 
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
-from tests.simulation.members.standby import SHORT_WAIT_SECONDS, ask, copied_writes
+from tests.simulation.members.standby.link import cut_off
+from tests.simulation.members.standby.promotion import conclude, retire
+from tests.simulation.members.standby.queries import SHORT_WAIT_SECONDS, ask, copied_writes
 from vard_http.pb.administration import AuthRoleAddRequest
 from vard_http.pb.messages import AlarmType
-
-LONG_FENCE_SECONDS = 1.2
-"""Each of a standby's polls runs in this time, and none may end an intact fence."""
 
 NOTICE_SECONDS = 1
 """Without faults, a standby notices a broken fence this soon."""
@@ -23,8 +22,6 @@ async def take_over(world, rng, *, is_careful=False):
     for action in rng.choice(((), ("check", "prepare"))):
         await ask(world, standby, action)
     world.fenced_at = world.v3.source
-    if not is_careful and rng.random() < 0.15:
-        await _keep_v2_keys(world)
     wait_seconds = 0 if is_careful else rng.choice((0, 0, 0, 0, SHORT_WAIT_SECONDS))
     state = (await ask(world, standby, "fence", wait_seconds=wait_seconds))["state"]
     if wait_seconds:
@@ -32,7 +29,7 @@ async def take_over(world, rng, *, is_careful=False):
     while state == "fencing" and (is_careful or rng.random() < 0.97):
         await asyncio.sleep(0.1)
         state = (await ask(world, standby, "progress"))["state"]
-    await asyncio.sleep(LONG_FENCE_SECONDS if is_careful else rng.choice((0, 0.4)))
+    await asyncio.sleep(rng.choice((0, 0.4)))
     if state != "drained" or (not is_careful and rng.random() < 0.25):
         await ask(world, standby, "abort")
         world.count("takeover aborted")
@@ -46,12 +43,12 @@ async def take_over(world, rng, *, is_careful=False):
         await _finish_too_early(world, rng)
     if not _is_fenced(world):
         raise Failed("a fence that is removed just before the stop is a documented limit")
-    _retire(source)
+    retire(source)
     while state == "drained":
         await asyncio.sleep(0.3)
         with contextlib.suppress(Failed):
             state = (await ask(world, standby, "finish"))["state"]
-    _conclude(world, state, world.ledger.acknowledged_before(float("inf")))
+    conclude(world, state, world.ledger.acknowledged_before(float("inf")))
 
 
 def _is_fenced(world):
@@ -60,32 +57,11 @@ def _is_fenced(world):
     return any(kind == AlarmType.CORRUPT for kind, _ in world.v3.source.state.alarms)
 
 
-@contextlib.contextmanager
-def _cut_off(world, hosts):
-    """The standby then gets no response from these, which proves nothing."""
-    pairs = {(one.address, other.address) for one in hosts for other in world.standby.hosts}
-    links = pairs | {pair[::-1] for pair in pairs}
-    world.system.network.blocked |= links
-    try:
-        yield
-    finally:
-        world.system.network.blocked -= links
-
-
-async def _keep_v2_keys(world):
-    """A standby does not copy them, so only the operator may give them up."""
-    await world.api.request(world.site.any_host(), "PUT", "/v2/keys/left-behind", "value=")
-    before = await ask(world, world.standby, "progress")
-    status = await ask(world, world.standby, "fence", discard_v2=False)
-    is_begun = before["state"] == "following" and status["state"] in ("fencing", "drained")
-    require(not is_begun or world.choices.is_disturbed, "takeovers_are_exact", "v2 keys are left")
-
-
 async def _break_fence(world, rng):
     """The standby notices that by itself, or at least does not vouch for a fence it cannot see."""
     source = world.site
     is_cut_off = rng.random() < 0.3
-    with _cut_off(world, source.hosts if is_cut_off else ()):
+    with cut_off(world, source.hosts if is_cut_off else ()):
         if rng.random() < 0.3:
             await source.call("Auth/RoleAdd", AuthRoleAddRequest(f"late-{rng.getrandbits(32)}"))
         else:
@@ -105,7 +81,7 @@ async def _finish_too_early(world, rng):
     for host in world.site.hosts:
         if host is not spared:
             host.kill()
-    with _cut_off(world, [spared] if rng.random() < 0.3 else ()), contextlib.suppress(Failed):
+    with cut_off(world, [spared] if rng.random() < 0.3 else ()), contextlib.suppress(Failed):
         await ask(world, world.standby, "finish")
     await asyncio.sleep(rng.uniform(0, 0.2))
 
@@ -119,7 +95,7 @@ async def promote_by_force(world, rng):
         return
     copied = await copied_writes(standby)
     world.is_forcing_standby = True
-    _retire(world.site)
+    retire(world.site)
     state = None
     while state is None:
         await asyncio.sleep(0.3)
@@ -128,22 +104,4 @@ async def promote_by_force(world, rng):
         except Failed as error:
             if "never had a complete copy" in str(error):
                 state = "seeding"
-    _conclude(world, state, copied)
-
-
-def _retire(source):
-    source.is_retired = True
-    source.stop()
-
-
-def _conclude(world, state, inherited):
-    """Moves the clients to the standby, or else starts the source again."""
-    if state != "promoted":
-        world.site.is_retired = False
-        world.site.start()
-        raise Failed(f"the standby is {state}")
-    world.operator.inherited = inherited
-    world.end_monitoring()
-    world.site = world.standby
-    world.standby = None
-    world.count("standby promoted")
+    conclude(world, state, copied)

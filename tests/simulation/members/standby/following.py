@@ -2,42 +2,18 @@
 
 import asyncio
 import contextlib
-import json
 
-from msgspec.structs import replace
-
-from tests.simulation.durability import require
 from tests.simulation.members import nemesis
 from tests.simulation.members.api import Failed
 from tests.simulation.members.clients.history import check_past
 from tests.simulation.members.clients.v3 import read_everything
 from tests.simulation.members.host import STAGED
-from tests.simulation.members.ledger import ALL_KEYS, numbers_in
-from tests.simulation.members.oracle.standby import check_status, differences
+from tests.simulation.members.oracle.standby import differences
+from tests.simulation.members.standby.queries import SHORT_WAIT_SECONDS, ask, copied_writes
 from vard_http.pb import messages as pb
 
 SMALL_MESSAGE_BYTES = 100_000
 """With `small_buffers`, a standby receives no larger message."""
-
-SHORT_WAIT_SECONDS = 1
-"""The standby itself has to end a takeover with this deadline."""
-
-
-async def ask(world, standby, action, **options):
-    query = {"action": action, "discard_v2": True, "accept_accounts": True, **options}
-    asked_at = world.system.scheduler.now
-    status = json.loads(await world.api.request(standby.any_host(), "POST", "/vard/standby", query))
-    if world.orders and standby is world.standby:
-        check_status(world, status, asked_at)
-        world.count("checked operation")
-    if action == "abort":
-        require(status["state"] not in ("fencing", "drained"), "aborts_take_effect", status)
-    return status
-
-
-async def copied_writes(standby):
-    """Returns the numbers of the ledger."""
-    return numbers_in(await standby.call("KV/Range", replace(ALL_KEYS, serializable=True)))
 
 
 def _standby_of(world):

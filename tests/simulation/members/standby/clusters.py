@@ -1,0 +1,138 @@
+"""Cases that need three members in the source, or in the standby."""
+
+import asyncio
+import contextlib
+
+from tests.simulation.durability import require
+from tests.simulation.members.site import Site
+from tests.simulation.members.standby import link
+from tests.simulation.members.standby.link import CLIENT_PORT, DROPPED, PEER_PORT, REFUSED
+from vard_http.pb import messages as pb
+
+_ELECTION_SECONDS = 15
+
+
+def _followers(site):
+    return [host for host in site.hosts if host.is_serving and host not in site.leaders]
+
+
+async def _followed(drill):
+    url = (await drill.until_following())["source"]
+    return next(host for host in drill.source.hosts if host.client_url == url)
+
+
+@contextlib.asynccontextmanager
+async def other_cluster_at(world, host):
+    """As if the machine had been reinstalled, and had founded a cluster of its own."""
+    host.stop()
+    subnet = host.address.rpartition(".")[0]
+    site = Site(world, "x", subnet, 0, {})
+    while (other := site.new_host()).address != host.address:
+        continue
+    other.directory = other.flags["data-dir"] = world.root / "reinstalled"
+    other.flags["initial-cluster-token"] = "reinstalled"
+    site.hosts.append(other)
+    site.configure("new")
+    site.start()
+    await site.until_serving()
+    yield site
+    other.set_disk({})
+
+
+async def _until_writable(drill):
+    await drill.world.retry(lambda: drill.send(pb.PutRequest(b"elected")))
+
+
+async def reinstall_followed_member(drill):
+    """That is no reason to stop following, but its clients would outlive a takeover."""
+    host = await _followed(drill)
+    async with other_cluster_at(drill.world, host):
+        await _until_writable(drill)
+        await drill.until_equal()
+        await drill.require_refusal("fence")
+    await drill.start(drill.source)
+
+
+async def hide_members(drill):
+    """A member that is silent may be running, and so may a majority that refuses."""
+    followed = await _followed(drill)
+    others = [host for host in drill.source.hosts if host is not followed]
+    silent = {(others[0].address, CLIENT_PORT): DROPPED}
+    refusing = {(host.address, CLIENT_PORT): REFUSED for host in others}
+    with link.short_timeouts():
+        for destinations in (silent, refusing):
+            with link.redirecting(drill.standby.hosts, destinations):
+                await drill.require_refusal("fence")
+
+
+async def spare_member(drill):
+    """It was down at the fence, and then is the only one that runs."""
+    followed = await _followed(drill)
+    spared = next(host for host in _followers(drill.source) if host is not followed)
+    spared.stop()
+    await drill.fence()
+    drill.source.stop()
+    spared.start()
+    await drill.until(lambda: spared.replica, "liveness")
+    with link.short_timeouts():
+        await drill.require_no_promotion()
+        await drill.require_no_promotion(source_isolated=True)
+        await drill.require_refusal("force", "abort")
+        await drill.fence()  # A stop that has cost the source its quorum may be completed.
+        silent = {(spared.address, CLIENT_PORT): DROPPED, (spared.address, PEER_PORT): REFUSED}
+        with link.redirecting(drill.standby.hosts, silent):
+            await drill.require_no_promotion()
+    await drill.start(drill.source)
+    await drill.world.retry(lambda: drill.ask("abort"))
+    await drill.until_aborted(_ELECTION_SECONDS)
+
+
+SOURCE_CASES = (reinstall_followed_member, hide_members, spare_member)
+
+
+async def lose_follower(drill):
+    """Nobody would serve its address, or could remove the fence if it led."""
+    host = drill.rng.choice(_followers(drill.standby))
+    host.stop()
+    await drill.require_refusal("fence")
+    urls = host.flags.pop("standby-of")
+    await drill.start(drill.standby)
+    await drill.require_refusal("fence")
+    host.stop()
+    host.flags["standby-of"] = urls
+    await drill.write(3)
+    await drill.start(drill.standby)
+    await drill.compare_values()
+
+
+async def _replace_leader(drill):
+    old = drill.leader
+    old.stop()
+    await drill.until(lambda: drill.standby.leaders, "liveness", _ELECTION_SECONDS)
+    await drill.start(drill.standby)
+
+
+async def lose_leader_when_drained(drill):
+    """The next one keeps the fence, and checks it."""
+    await drill.fence()
+    await _replace_leader(drill)
+    await drill.until_drained()
+    await drill.source.disarm(pb.AlarmType.CORRUPT)
+    await drill.until_aborted()
+
+
+async def lose_leader_and_source(drill):
+    """Each member reports the lag, although no leader has seen the source since."""
+    with link.cut_off(drill.world, drill.source.hosts):
+        await drill.write(0)
+        await asyncio.sleep(1.3)
+        for host in drill.standby.hosts:
+            await drill.ask("status", host=host)
+        await _replace_leader(drill)
+        for host in drill.standby.hosts:
+            status = await drill.ask("status", host=host)
+            require(not status["healthy"], "status_is_true", status)
+    await drill.until_equal(_ELECTION_SECONDS)
+
+
+STANDBY_CASES = (lose_follower, lose_leader_when_drained, lose_leader_and_source)

@@ -1,0 +1,237 @@
+"""Cases in which the source does not continue the standby's history, so that it must stop.
+
+The standby has several checks for that. Each case leaves as few as possible a chance to notice.
+"""
+
+import asyncio
+import contextlib
+from unittest import mock
+
+from msgspec.structs import replace
+
+from tests.simulation.durability import require
+from tests.simulation.members.oracle.stores import summarize_store
+from tests.simulation.members.standby import link
+from tests.simulation.members.standby.clusters import other_cluster_at
+from tests.simulation.system.disk import read_image
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+from vard_http.pb.protobuf import decode, encode
+from vard_http.standby import takeover, verification
+
+# The source's responses differ from the copy.
+
+
+@contextlib.contextmanager
+def _expecting_a_stop(drill):
+    """The oracle would call that a false alarm."""
+    with mock.patch.object(drill.world, "standby", None):
+        yield
+
+
+def _other_hash():
+    return link.altering(admin.HashKVResponse, lambda read: replace(read, hash=read.hash ^ 1))
+
+
+@contextlib.contextmanager
+def _other_key(drill):
+    """One key, on any page of the comparison, has another value or is missing."""
+    key = drill.rng.choice([min, max, drill.rng.choice])(sorted(drill.state.latest.keys))
+    is_missing = drill.rng.random() < 0.5
+
+    def alter(page):
+        kvs = [decode(pb.KeyValue, each) for each in page.kvs]
+        others = [each for each in kvs if each.key != key]
+        wrong = [replace(each, value=b"wrong") for each in kvs if each.key == key]
+        return replace(page, kvs=[*map(encode, others if is_missing else others + wrong)])
+
+    with _other_hash(), link.altering(pb.RangeResponse, alter):
+        yield
+
+
+async def _require_stop(drill, guarantee):
+    status = await drill.until_status(guarantee, state="stopped")
+    require(not status["healthy"], "status_is_true", status)
+    await drill.require_refusal("fence")
+
+
+async def _compare_by(drill, actions):
+    """Without an action, the standby has to compare by itself."""
+    for action in actions:
+        with _expecting_a_stop(drill), _other_key(drill):
+            if action:
+                await drill.require_refusal(action)
+            else:
+                await drill.write(0)
+            await _require_stop(drill, "differences_are_noticed")
+        with _expecting_a_stop(drill):
+            await drill.ask("resume")
+            if action == "hash":
+                await drill.ask(action)  # Only another hash ends the report of the last.
+        await drill.until_following()
+
+
+async def _compare_regularly(drill):
+    with mock.patch.multiple(verification, MIN_INTERVAL_SECONDS=0.1, COMPARISON_INTERVAL_SECONDS=0):
+        async with drill.paused():
+            await asyncio.sleep(0.01)  # This ends the long wait for the next comparison.
+        await drill.until_following()
+        await _compare_by(drill, (None,))
+
+
+async def differ_in_small_store(drill):
+    with drill.sized(is_large=False):
+        await _compare_by(drill, ("verify", "check", "prepare", "fence"))
+        await _compare_regularly(drill)
+
+
+async def differ_in_large_store(drill):
+    with drill.sized(is_large=True):
+        await _compare_by(drill, ("verify", "hash"))
+        with mock.patch.object(takeover, "COMPARISON_VALID_SECONDS", 0):
+            await _compare_by(drill, ("check", "fence"))
+        await _compare_regularly(drill)
+
+
+async def differ_in_past_values(drill):
+    """That is no reason to stop, but a takeover must wait until the source has compacted."""
+    with _expecting_a_stop(drill), drill.sized(is_large=False):
+        with _other_hash():
+            await drill.require_refusal("fence")
+            await drill.until_status("status_is_true", 0, state="following", healthy=False)
+        with drill.sized(is_large=True):
+            await drill.ask("verify")
+            await drill.require_refusal("fence")
+            await drill.write(0)
+            await drill.compact()
+            await drill.until(
+                lambda: drill.leader.replica.mvcc.revisions.compacted == drill.state.compacted,
+                "the_standby_is_exact",
+            )
+            await drill.ask("verify")
+    await drill.until_following()
+
+
+CASES = (differ_in_small_store, differ_in_large_store, differ_in_past_values)
+
+# The source goes back, and then has another history.
+
+
+def _put(key, value=b""):
+    return pb.PutRequest(b"fork/" + key, value)
+
+
+def _delete(key):
+    return pb.DeleteRangeRequest(b"fork/" + key)
+
+
+_COMPACT = "compact"
+
+_COMMON = (_put(b"a"), _put(b"b"), _put(b"c"))
+_LOST = (_put(b"a", b"lost"), _put(b"new"), _delete(b"b"))
+"""The standby has these, and the source's disk from before them returns."""
+
+_OTHER_VALUE = (_put(b"a", b"other"), *_LOST[1:])
+_OTHER_KEY = (_LOST[0], _put(b"other"), _LOST[2])
+
+_ANY_SIZE = (
+    _LOST[:2],
+    (*_OTHER_VALUE, _COMPACT),
+    (*_OTHER_VALUE, _put(b"c"), _COMPACT),
+    (*_OTHER_KEY, _put(b"other"), _COMPACT),
+    (_put(b"c"), _put(b"new"), _LOST[2], _delete(b"new"), _put(b"c"), _COMPACT),
+)
+"""The source is behind, has compacted the standby's revision, or has to send a snapshot."""
+
+_LARGE = (
+    (*_LOST[:2], _put(b"b")),
+    (*_LOST[:2], _delete(b"c")),
+    (*_OTHER_KEY, _delete(b"other")),
+    (_put(b"c"), *_LOST[1:], _put(b"a")),
+)
+"""Without a hash, the standby has only its last revision and the next events to go by."""
+
+
+async def _set_disk(drill, site, image):
+    (host,) = site.hosts
+    site.reverts += 1
+    host.set_disk(image)
+    await drill.start(site)
+
+
+def _image_of(site):
+    (host,) = site.hosts
+    return read_image(host.directory)
+
+
+async def _send(drill, requests):
+    for request in requests:
+        await (drill.compact() if request is _COMPACT else drill.send(request))
+
+
+async def _resume_and_require_stop(drill):
+    store = drill.leader.replica.mvcc
+    kept = summarize_store(store)
+    await drill.ask("resume")
+    await _require_stop(drill, "histories_never_mix")
+    require(summarize_store(store) == kept, "histories_never_mix", "the standby's data has changed")
+
+
+async def _save_paused(drill):
+    await drill.until_equal()
+    await asyncio.sleep(1)  # The standby records its source's term.
+    await drill.ask("pause")
+    return _image_of(drill.standby)
+
+
+async def lose_source(drill):
+    world = drill.world
+    world.end_monitoring()
+    world.operator.has_forked = True
+    world.operator.inherited = await world.ledger.check(drill.source.any_host())
+    await _send(drill, _COMMON)
+    before = _image_of(drill.source)
+    await _send(drill, _LOST)
+    original = _image_of(drill.source)
+    paused = await _save_paused(drill)
+    world.standby = None
+
+    async def fork(requests, *, is_large):
+        world.system.trace("operator", f"the source goes back, and gets {requests}")
+        await _set_disk(drill, drill.source, before)
+        await _send(drill, requests)
+        with drill.sized(is_large=is_large):
+            await _resume_and_require_stop(drill)
+
+    forks = [
+        (_OTHER_VALUE, False),
+        *((each, True) for each in _LARGE),
+        *((each, drill.rng.random() < 0.5) for each in _ANY_SIZE),
+    ]
+    for requests, is_large in forks:
+        await fork(requests, is_large=is_large)
+        await _set_disk(drill, drill.standby, paused)
+    async with other_cluster_at(world, drill.source.hosts[0]) as other:
+        for _ in range(3):
+            await other.call("KV/Put", _put(b"other"))
+        await _resume_and_require_stop(drill)
+    await fork(_OTHER_VALUE, is_large=True)  # After a stop, all keys are compared.
+
+    # The remedy works. Then only the compaction or the term shows that the source has gone back.
+    await _set_disk(drill, drill.source, original)
+    await drill.ask("resume")
+    await drill.compact()
+    await _save_paused(drill)
+    await _set_disk(drill, drill.source, original)
+    await _resume_and_require_stop(drill)
+    await drill.compact()
+    compacted = _image_of(drill.source)
+    for _ in range(2):
+        drill.source.stop()
+        await drill.start(drill.source)
+    await drill.ask("resume")
+    await _save_paused(drill)
+    await _set_disk(drill, drill.source, compacted)
+    await _resume_and_require_stop(drill)
+    drill.standby.stop()
+    world.count("standby stopped")

@@ -1,0 +1,292 @@
+"""Takes a standby through a series of cases, in a run in which nothing else happens.
+
+Beside random faults, a refusal or an abort proves nothing, and few runs reach a given situation.
+Here each case sets its situation up, and knows the outcome. The seed chooses their order, their
+data and all timing. A case begins and ends with a standby that follows.
+"""
+
+import asyncio
+import contextlib
+from unittest import mock
+
+from tests.simulation.durability import require
+from tests.simulation.members.api import Failed
+from tests.simulation.members.clients.driver import all_rounds
+from tests.simulation.members.clients.requests import Requests
+from tests.simulation.members.clients.v3 import LONG_TTL, read_everything
+from tests.simulation.members.oracle.standby import differences
+from tests.simulation.members.standby import link
+from tests.simulation.members.standby.queries import ask
+from tests.simulation.model.state import kind_of
+from vard_http.pb import messages as pb
+from vard_http.standby import differences as settings
+from vard_http.standby import follower, governor, reconciler, verification
+
+NEVER_MS = 10**12
+"""As `routine_ms`, this leaves a run without the operator's routine."""
+
+PATIENCE_SECONDS = 8
+"""Without faults, a standby does within this time whatever it does by itself."""
+
+_TURN_TIMES = (20, 100)
+"""In microseconds. With slower members, each case would have to allow for far more time."""
+
+_SAVINGS = (
+    (reconciler, "POLL_SECONDS", 0.3),
+    (reconciler, "_MAX_REST_SECONDS", 0),
+    (reconciler, "_IDLE_ACCOUNTS_SECONDS", 3),
+    (governor, "REST_FACTOR", 0),
+    (follower, "RETRY_SECONDS", 0.05),
+    (follower, "MAX_LOGIN_RETRY_SECONDS", 0.2),
+    (governor, "MIN_BACKOFF_SECONDS", 0.1),
+    (settings, "_MAX_PROBED_BYTES", 0),
+    (settings, "_MAX_PROBED_OPERATIONS", 0),
+)
+"""Shorter waits, and no probing of the source's limits, which costs more than all other checks."""
+
+
+def action(name, cases, last=None):
+    """Returns an action of the operator. `last` is a case after which the standby is gone."""
+
+    async def act(operator, site, rng):
+        if not is_alone(operator.world, act):
+            raise Failed("a drill needs a run of its own")
+        with operator.using_standby():
+            await run_cases(operator.world, rng, _begin, cases, last)
+
+    act.__name__ = name
+    return act
+
+
+def is_alone(world, only_action):
+    choices = world.choices
+    has_routine = choices.routine and choices.routine_ms < NEVER_MS
+    return choices.actions == [only_action] and not (choices.faults or has_routine)
+
+
+async def run_cases(world, rng, first, cases, last=None):
+    for module, constant, value in _SAVINGS:
+        world.patch.setattr(module, constant, value)
+    world.choices.turn_times = _TURN_TIMES
+    for host in world.hosts:
+        host.turn_times = _TURN_TIMES
+    while not world.is_ending:  # noqa: ASYNC110
+        await asyncio.sleep(0.05)
+    await world.clients.finish()
+    drill = Drill(world, rng)
+    with link.without_metrics(drill.source):
+        for case in filter(None, (first, *rng.sample(cases, len(cases)), last)):
+            await run_case(world, case, drill)
+
+
+async def run_case(world, case, drill):
+    world.system.trace("operator", case.__name__)
+    try:
+        await case(drill)
+    except Failed as error:
+        require(False, "calm_requests_succeed", f"{case.__name__}: {error}")
+    world.count("drilled case")
+
+
+async def _begin(drill):
+    await drill.standby.until_serving()
+    await drill.write(8)
+    await drill.until_equal()
+
+
+async def call(site, request):
+    """Logs in if necessary, and waits for an election."""
+    kind = kind_of(request)
+    if kind.startswith("Auth"):
+        method = "Auth/" + kind.replace("AuthUser", "User").replace("AuthRole", "Role")
+    elif kind.startswith("Lease"):
+        method = f"Lease/{kind}"
+    elif kind.startswith("Member"):
+        method = f"Cluster/{kind}"
+    else:
+        method = {"Alarm": "Maintenance/Alarm", "Compaction": "KV/Compact"}.get(kind, f"KV/{kind}")
+    try:
+        return await site.call(method, request)
+    except Failed as error:
+        if not needs_login(error):
+            raise
+    return await site.call(method, request)
+
+
+def needs_login(error):
+    texts = ("user name is empty", "auth token", "auth store", "authentication is not enabled")
+    return any(text in str(error) for text in texts)
+
+
+def alarm(action, kind, member):
+    return pb.AlarmRequest(pb.AlarmAction[action], member, kind)
+
+
+class Drill:
+    def __init__(self, world, rng):
+        self.world = world
+        self.rng = rng
+        self.source = world.site
+        self.standby = world.standby
+
+    @property
+    def state(self):
+        """The model's state of the source."""
+        return self.world.v3.source.state
+
+    @property
+    def leader(self):
+        """The standby's."""
+        return max(self.standby.leaders, key=lambda host: host.replica.term)
+
+    @property
+    def fences(self):
+        return {member for kind, member in self.state.alarms if kind == pb.AlarmType.CORRUPT}
+
+    # The source
+
+    async def send(self, *requests):
+        """Returns the last response."""
+        for request in requests:
+            response = await call(self.source, request)
+        return response
+
+    async def write(self, count):
+        """Sends this many random writes at once, and then one that is sure to add a revision."""
+
+        async def send_one():
+            requests = Requests(self.world, self.source.any_host(), self.rng)
+            (make,) = self.rng.choices((requests.put, requests.delete, requests.txn), (4, 1, 2))
+            with contextlib.suppress(Failed):
+                await self.send(make())
+
+        await all_rounds(*[send_one() for _ in range(count)])
+        await self.send(pb.PutRequest(b"last", self.rng.randbytes(4)))
+
+    async def grant(self):
+        """Returns the ID of a new lease that outlasts the run."""
+        return (await self.send(pb.LeaseGrantRequest(LONG_TTL + self.rng.randrange(100)))).ID
+
+    async def grant_again(self, lease):
+        ttl = self.state.leases[lease].ttl + 1
+        await self.send(pb.LeaseRevokeRequest(lease), pb.LeaseGrantRequest(ttl, lease))
+
+    async def compact(self):
+        await self.send(pb.CompactionRequest(self.state.latest.number))
+
+    async def start(self, site, hosts=None):
+        for host in hosts or site.hosts:
+            host.start()
+        await self.until(
+            lambda: site.leaders and all(host.is_serving for host in hosts or site.hosts),
+            "liveness",
+            seconds=20,
+        )
+
+    # The standby
+
+    async def ask(self, action, **options):
+        return await ask(self.world, self.standby, action, **options)
+
+    async def try_to(self, action, **options):
+        """Returns None if the standby refuses, or says that it was interrupted."""
+        try:
+            return await self.ask(action, **options)
+        except Failed as error:
+            if not str(error).startswith(("status 409", "status 503")):
+                raise
+            self.world.system.trace("operator", f"{action}: {error}")
+            return None
+
+    async def require_refusal(self, *actions, **options):
+        for action in actions:
+            status = await self.try_to(action, **options)
+            require(status is None, "unsafe_actions_are_refused", f"{action}: {status}")
+
+    async def until(self, condition, guarantee, seconds=PATIENCE_SECONDS):
+        deadline = self.world.seconds + seconds
+        while not condition():
+            require(self.world.seconds < deadline, guarantee, f"not within {seconds} s")
+            await asyncio.sleep(0.02)
+
+    async def until_status(self, guarantee, seconds=PATIENCE_SECONDS, **fields):
+        deadline = self.world.seconds + seconds
+        while True:
+            status = await self.ask("status")
+            if all(status[name] == value for name, value in fields.items()):
+                return status
+            require(self.world.seconds < deadline, guarantee, f"{status} lacks {fields}")
+            await asyncio.sleep(0.05)
+
+    async def until_following(self, seconds=PATIENCE_SECONDS):
+        name = "the_standby_keeps_following"
+        return await self.until_status(name, seconds, state="following", healthy=True)
+
+    def _differences(self):
+        running = (host for host in self.standby.hosts if host.replica)
+        return [name for host in running for name in differences(self.world, host.replica)]
+
+    async def until_equal(self, seconds=PATIENCE_SECONDS):
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while self._differences():  # noqa: ASYNC110
+                    await asyncio.sleep(0.02)
+        require(not self._differences(), "the_standby_is_exact", self._differences())
+        await self.until_following(seconds)
+
+    async def compare_values(self):
+        """`until_equal` reads no values, and no past revisions."""
+        await self.until_equal()
+        try:
+            await read_everything(self.world, self.standby.any_host(), self.state)
+        except Failed as error:
+            if not needs_login(error):
+                raise
+
+    @contextlib.asynccontextmanager
+    async def paused(self):
+        await self.ask("pause")
+        yield
+        await self.ask("resume")
+
+    @contextlib.contextmanager
+    def without_warnings(self):
+        """A standby recovers from most of its own errors by connecting again, and logs that."""
+        self.world.is_calm = True
+        yield
+        self.world.is_calm = False
+
+    @contextlib.contextmanager
+    def sized(self, *, is_large):
+        """A large store is compared by pages of keys instead of a hash."""
+        hashed_bytes = 0 if is_large else 1 << 30
+        with mock.patch.multiple(verification, MAX_HASHED_BYTES=hashed_bytes, _PAGE_KEYS=3):
+            yield
+
+    # Takeovers
+
+    async def fence(self, **options):
+        await self.ask("fence", **options)
+        await self.until_drained()
+
+    async def until_drained(self):
+        """From here on, a promotion must lose nothing."""
+        await self.until_status("intact_fences_hold", state="drained")
+        require(len(self.fences) == 1, "one_cluster_serves", "the drained source has no fence")
+        different = differences(self.world, self.leader.replica)
+        require(not different, "takeovers_are_exact", different)
+
+    async def until_aborted(self, seconds=PATIENCE_SECONDS):
+        status = await self.until_status("broken_fences_abort", seconds, state="following")
+        require(status["abort_reason"], "status_is_true", status)
+        require(not self.fences, "aborts_take_effect", "the source is still fenced")
+        await self.until_equal()
+
+    async def abort(self):
+        await self.ask("abort")
+        await self.until_aborted()
+
+    async def require_no_promotion(self, **options):
+        """`invariants` notices a promotion, because the operator has not retired the source."""
+        status = await self.try_to("finish", **options)
+        require(not status or status["state"] != "promoted", "one_cluster_serves", status)

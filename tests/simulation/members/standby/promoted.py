@@ -1,0 +1,83 @@
+"""Cases that end with a promotion, and what must hold after it."""
+
+import asyncio
+from unittest import mock
+
+from tests.simulation.durability import require
+from tests.simulation.members.api import PASSWORD
+from tests.simulation.members.oracle.standby import differences
+from tests.simulation.members.standby import link
+from tests.simulation.members.standby.drill import call
+from tests.simulation.members.standby.promotion import conclude, retire
+from tests.simulation.members.standby.queries import ask, copied_writes
+from vard_http.pb import messages as pb
+from vard_http.standby import supervision
+
+_TAKEOVER_PORT = 2479
+
+
+async def promote(drill):
+    """The world's final checks then require the short lease to expire."""
+    world = drill.world
+    world.patch.setattr(supervision, "OLD_SOURCE_POLL_SECONDS", 0.2)
+    lease = await drill.send(pb.LeaseGrantRequest(3))
+    await drill.send(pb.PutRequest(b"expires", lease=lease.ID))
+    world.fenced_at = world.v3.source
+    await drill.fence()
+    require(not _listening(drill), "one_cluster_serves", "the standby has the source's address")
+    retire(drill.source)
+    status = await drill.ask("finish", source_isolated=drill.rng.random() < 0.3)
+    conclude(world, status["state"], world.ledger.acknowledged_before(float("inf")))
+    await _check_promoted(drill)
+    if len(drill.standby.hosts) == 1:
+        await _fail_back(drill)
+
+
+async def force(drill):
+    """Clients may have seen revisions that the standby knows of, but lacks."""
+    world = drill.world
+    copied = await copied_writes(drill.standby)
+    with link.altering(pb.WatchResponse, lambda _: None):
+        for _ in range(4):
+            await drill.write(0)
+        await drill.until_status("status_is_true", source_revision=drill.state.latest.number)
+        world.is_forcing_standby = True
+        retire(drill.source)
+    status = await drill.ask("force", bump_revision=1)
+    conclude(world, status["state"], copied)
+    await _check_promoted(drill)
+
+
+def _listening(drill):
+    ports = drill.world.system.network.ports
+    return [host for host in drill.standby.hosts if (host.address, _TAKEOVER_PORT) in ports]
+
+
+async def _check_promoted(drill):
+    await drill.until(lambda: _listening(drill) == drill.standby.hosts, "liveness")
+    await call(drill.standby, pb.PutRequest(b"promoted"))
+    await drill.require_refusal("abort", "pause", "resume")
+    for action in ("fence", "finish", "force"):
+        status = await drill.ask(action)
+        require(status["state"] == "promoted" and status["healthy"], "status_is_true", status)
+
+
+async def _fail_back(drill):
+    """The old source comes back by mistake, and then as the standby of the promoted cluster."""
+    world = drill.world
+    old = drill.source
+    (host,) = old.hosts
+    old.is_retired = False
+    await drill.start(old)
+    await drill.until_status("status_is_true", old_source=host.client_url, healthy=False)
+    old.stop()
+    host.flags |= {"standby-of": drill.leader.client_url, "standby-user": f"root:{PASSWORD}"}
+    await drill.start(old)
+    await call(drill.standby, pb.PutRequest(b"followed back"))
+    with mock.patch.object(world, "source", drill.standby):
+        await drill.until(lambda: not differences(world, host.replica), "the_standby_is_exact")
+    await drill.until_status("status_is_true", healthy=True)
+    await asyncio.sleep(0.1)
+    status = await ask(world, old, "progress")
+    require(status["state"] == "following", "the_standby_keeps_following", status)
+    retire(old)
