@@ -40,7 +40,11 @@ __all__ = [
 ACTIONS = (
     *following.ACTIONS,
     action("copying_drill", (*copying.CASES, *accounts.CASES)),
-    action("divergence_drill", divergence.CASES, last=divergence.lose_source),
+    action(
+        "divergence_drill",
+        (*divergence.CASES, promoted.follow_by_mistake),
+        last=divergence.lose_source,
+    ),
     action("takeover_drill", (*fences.CASES, *stops.CASES), last=promoted.promote),
     action("source_members_drill", clusters.SOURCE_CASES, last=promoted.force),
     action("standby_members_drill", clusters.STANDBY_CASES, last=promoted.promote),

@@ -2,11 +2,15 @@
 
 import asyncio
 import contextlib
+import json
 
 from tests.simulation.durability import require
 from tests.simulation.members.site import Site
 from tests.simulation.members.standby import link
+from tests.simulation.members.standby.accounts import add_users
 from tests.simulation.members.standby.link import CLIENT_PORT, DROPPED, PEER_PORT, REFUSED
+from vard_http.dial.http import HttpClient, Request
+from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
 _ELECTION_SECONDS = 15
@@ -46,7 +50,11 @@ async def _until_writable(drill):
 async def reinstall_followed_member(drill):
     """That is no reason to stop following, but its clients would outlive a takeover."""
     host = await _followed(drill)
+    others = (each for each in drill.source.hosts if each is not host)
+    refusing = {(each.address, CLIENT_PORT): REFUSED for each in others}
     async with other_cluster_at(drill.world, host):
+        with link.redirecting(drill.standby.hosts, refusing):
+            await asyncio.sleep(0.5)
         await _until_writable(drill)
         await drill.until_equal()
         await drill.require_refusal("fence")
@@ -87,7 +95,25 @@ async def spare_member(drill):
     await drill.until_aborted(_ELECTION_SECONDS)
 
 
-SOURCE_CASES = (reinstall_followed_member, hide_members, spare_member)
+async def lose_writes(drill):
+    """A member that is behind prevents a takeover. If no other can be seen, the standby stops."""
+    followed = await _followed(drill)
+    others = [host for host in drill.source.hosts if host is not followed]
+    with link.lowering_revision(others[:1]):
+        await drill.require_refusal("fence")
+    refusing = {(host.address, CLIENT_PORT): REFUSED for host in others}
+    for members, destinations in (([followed], refusing), (drill.source.hosts, {})):
+        with drill.unobserved():
+            with (
+                link.lowering_revision(members),
+                link.redirecting(drill.standby.hosts, destinations),
+            ):
+                await drill.until_status("histories_never_mix", state="stopped")
+            await drill.ask("resume")
+        await drill.until_following()
+
+
+SOURCE_CASES = (lose_writes, reinstall_followed_member, hide_members, spare_member)
 
 
 async def lose_follower(drill):
@@ -96,9 +122,10 @@ async def lose_follower(drill):
     host.stop()
     await drill.require_refusal("fence")
     urls = host.flags.pop("standby-of")
-    await drill.start(drill.standby)
-    await drill.require_refusal("fence")
-    host.stop()
+    with drill.unobserved():  # The member may have to learn its role from the log.
+        await drill.start(drill.standby)
+        await drill.require_refusal("fence")
+        host.stop()
     host.flags["standby-of"] = urls
     await drill.write(3)
     await drill.start(drill.standby)
@@ -135,4 +162,37 @@ async def lose_leader_and_source(drill):
     await drill.until_equal(_ELECTION_SECONDS)
 
 
-STANDBY_CASES = (lose_follower, lose_leader_when_drained, lose_leader_and_source)
+async def ask_without_permission(drill):
+    """Neither a client without a login nor a query that no member has sent may act."""
+    await add_users(drill)
+    await drill.send(admin.AuthEnableRequest())
+    await drill.until_equal()
+    pause = {"action": "pause"}
+    leader = drill.leader
+    follower = drill.rng.choice(_followers(drill.standby))
+    forwarded = {
+        "cluster": leader.replica.cluster_id,
+        "query": pause,
+        "sender": follower.replica.me,
+    }
+    async with contextlib.aclosing(HttpClient(None)) as client:
+        for url, body in (
+            (leader.client_url, pause),
+            (follower.client_url, pause),
+            (leader.peer_url, forwarded),
+            (leader.peer_url, forwarded | {"nonce": "invented"}),
+        ):
+            headers = [("Content-Type", "application/json")]
+            request = Request("POST", url, "/vard/standby", headers, json.dumps(body).encode())
+            with contextlib.closing(await client.send(request)) as response:
+                require(response.status in (401, 403), "permissions_hold", (url, response.status))
+    await drill.send(admin.AuthDisableRequest())
+    await drill.until_equal()
+
+
+STANDBY_CASES = (
+    ask_without_permission,
+    lose_follower,
+    lose_leader_when_drained,
+    lose_leader_and_source,
+)

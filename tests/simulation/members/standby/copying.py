@@ -1,13 +1,13 @@
 """Cases after which a standby must have its source's keys, leases and compactions."""
 
 import asyncio
-from functools import partial
 from unittest import mock
 
 from msgspec.structs import replace
 
 from tests.simulation.durability import require
 from tests.simulation.members import nemesis
+from tests.simulation.members.api import PASSWORD
 from tests.simulation.members.clients.history import check_past
 from tests.simulation.members.host import STAGED
 from tests.simulation.members.oracle.standby import check_metrics, differences
@@ -18,7 +18,6 @@ from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 from vard_http.standby import reconciler, session, spool
 from vard_http.standby.local import LocalCopy
-from vard_http.statemachine import ApplierCommand
 from vard_http.statemachine.mvcc.standby import commands
 
 
@@ -94,6 +93,8 @@ async def catch_up(drill):
                     await drill.send(_DELETE_LONG, pb.PutRequest(b"long/1"))
                     await drill.write(3)
                 await drill.until_equal()
+    async with drill.paused():
+        await _write_every_kind(drill)
     await drill.compare_values()
 
 
@@ -244,7 +245,6 @@ async def lag_behind(drill):
 
 
 async def commit_late(drill):
-    """A proposal that has timed out may still be committed, and must have no effect by then."""
     proposed = []
     propose = LocalCopy.propose
 
@@ -259,25 +259,63 @@ async def commit_late(drill):
     await drill.ask("resume")
     await drill.write(0)
     await drill.until_equal()
-    host = drill.leader
-    store = host.replica.mvcc
+    store = drill.leader.replica.mvcc
     revision = store.revisions.revision
-    outdated = [
+    await drill.require_no_effect(
         *(each for each in proposed if hasattr(each, "after") or hasattr(each, "state")),
         commands.Promote(revision - 1, store.standby.serial),
         commands.Promote(revision, store.standby.serial - 1),
         commands.Compact(revision + 1),
-    ]
-    outcomes = []
-    for command in outdated:
-        entry = ApplierCommand(commands.KIND_STANDBY, commands.encode_standby_command(command))
-        host.process.call_soon(partial(host.replica.propose_as_leader, entry, outcomes.append))
-    await drill.until(lambda: len(outcomes) == len(outdated), "liveness")
-    require(not any(outcomes), "the_standby_is_exact", outcomes)
+    )
+    await drill.compare_values()
+
+
+async def compact_before_watch(drill):
+    """The standby has decided that it needs no snapshot, which is then no longer true."""
+    with link.delaying(pb.WatchRequest, lambda each: each.create_request.range_end) as watching:
+        async with drill.paused():
+            await drill.send(_long_txn(drill.rng), _DELETE_LONG)
+        await watching.begun()
+        await drill.compact()
+    await drill.compare_values()
+
+
+async def postpone_snapshot(drill):
+    """The standby must not claim to have what only a snapshot can bring."""
+    with link.filling_quota():
+        await drill.send(admin.AuthUserAddRequest("postponed", PASSWORD))
+        await drill.until_status("status_is_true", healthy=False)
+        await drill.require_refusal("fence")
+        await drill.write(0)
+        await drill.until_status("status_is_true", revision=drill.state.latest.number)
+        await drill.until_status("status_is_true", 0, healthy=False)
+        async with drill.paused():
+            await drill.write(0)
+            await drill.compact()
+        await drill.until_status("status_is_true", state="seeding", healthy=False)
+    await drill.ask("resume")
+    await drill.until_equal()
+
+
+async def start_again(drill):
+    """A new standby has nothing to promote, and must then get all that the source has by now."""
+    await drill.send(pb.PutRequest(b"leased", lease=await drill.grant()))
+    with link.delaying(admin.SnapshotRequest) as snapshot:
+        for host in drill.standby.hosts:
+            host.set_disk({})
+        await drill.start(drill.standby)
+        await snapshot.begun()
+        await drill.until_status("status_is_true", 0, state="seeding", healthy=False)
+        drill.source.stop()
+    await drill.require_refusal("force")
+    await drill.start(drill.source)
     await drill.compare_values()
 
 
 CASES = (
+    compact_before_watch,
+    postpone_snapshot,
+    start_again,
     follow,
     fall_behind,
     catch_up,

@@ -22,21 +22,15 @@ from vard_http.standby import takeover, verification
 # The source's responses differ from the copy.
 
 
-@contextlib.contextmanager
-def _expecting_a_stop(drill):
-    """The oracle would call that a false alarm."""
-    with mock.patch.object(drill.world, "standby", None):
-        yield
-
-
 def _other_hash():
     return link.altering(admin.HashKVResponse, lambda read: replace(read, hash=read.hash ^ 1))
 
 
 @contextlib.contextmanager
-def _other_key(drill):
+def _other_key(drill, choose=None):
     """One key, on any page of the comparison, has another value or is missing."""
-    key = drill.rng.choice([min, max, drill.rng.choice])(sorted(drill.state.latest.keys))
+    choose = choose or drill.rng.choice([min, max, drill.rng.choice])
+    key = choose(sorted(drill.state.latest.keys))
     is_missing = drill.rng.random() < 0.5
 
     def alter(page):
@@ -58,13 +52,13 @@ async def _require_stop(drill, guarantee):
 async def _compare_by(drill, actions):
     """Without an action, the standby has to compare by itself."""
     for action in actions:
-        with _expecting_a_stop(drill), _other_key(drill):
+        with drill.unobserved(), _other_key(drill):
             if action:
                 await drill.require_refusal(action)
             else:
                 await drill.write(0)
             await _require_stop(drill, "differences_are_noticed")
-        with _expecting_a_stop(drill):
+        with drill.unobserved():
             await drill.ask("resume")
             if action == "hash":
                 await drill.ask(action)  # Only another hash ends the report of the last.
@@ -95,7 +89,8 @@ async def differ_in_large_store(drill):
 
 async def differ_in_past_values(drill):
     """That is no reason to stop, but a takeover must wait until the source has compacted."""
-    with _expecting_a_stop(drill), drill.sized(is_large=False):
+    await drill.write(0)
+    with drill.unobserved(), drill.sized(is_large=False):
         with _other_hash():
             await drill.require_refusal("fence")
             await drill.until_status("status_is_true", 0, state="following", healthy=False)
@@ -112,7 +107,27 @@ async def differ_in_past_values(drill):
     await drill.until_following()
 
 
-CASES = (differ_in_small_store, differ_in_large_store, differ_in_past_values)
+async def compact_while_comparing(drill):
+    """A page that the source can no longer serve must be compared later, and not be skipped."""
+    with drill.sized(is_large=True), drill.unobserved():
+        with _other_key(drill, min):
+            with link.delaying(pb.RangeRequest, lambda read: read.serializable) as page:
+                refusal = drill.world.spawn(drill.require_refusal("verify"))
+                await page.begun()
+                await drill.write(0)
+                await drill.compact()
+            await refusal
+            await _require_stop(drill, "differences_are_noticed")
+        await drill.ask("resume")
+        await drill.until_following()
+
+
+CASES = (
+    compact_while_comparing,
+    differ_in_small_store,
+    differ_in_large_store,
+    differ_in_past_values,
+)
 
 # The source goes back, and then has another history.
 

@@ -21,6 +21,8 @@ from tests.simulation.model.state import kind_of
 from vard_http.pb import messages as pb
 from vard_http.standby import differences as settings
 from vard_http.standby import follower, governor, reconciler, verification
+from vard_http.statemachine import ApplierCommand
+from vard_http.statemachine.mvcc.standby import commands
 
 NEVER_MS = 10**12
 """As `routine_ms`, this leaves a run without the operator's routine."""
@@ -203,6 +205,16 @@ class Drill:
             status = await self.try_to(action, **options)
             require(status is None, "unsafe_actions_are_refused", f"{action}: {status}")
 
+    async def require_no_effect(self, *outdated):
+        """A proposal that has timed out may still be committed, after others."""
+        host = self.leader
+        outcomes = []
+        for command in outdated:
+            entry = ApplierCommand(commands.KIND_STANDBY, commands.encode_standby_command(command))
+            host.process.call_soon(host.replica.propose_as_leader, entry, outcomes.append)
+        await self.until(lambda: len(outcomes) == len(outdated), "liveness")
+        require(not any(outcomes), "the_standby_is_exact", outcomes)
+
     async def until(self, condition, guarantee, seconds=PATIENCE_SECONDS):
         deadline = self.world.seconds + seconds
         while not condition():
@@ -255,6 +267,10 @@ class Drill:
         self.world.is_calm = True
         yield
         self.world.is_calm = False
+
+    def unobserved(self):
+        """Otherwise the oracles reject a standby that stops, or a member without that role."""
+        return mock.patch.object(self.world, "standby", None)
 
     @contextlib.contextmanager
     def sized(self, *, is_large):

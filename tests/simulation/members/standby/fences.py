@@ -14,7 +14,7 @@ from tests.simulation.members.standby.drill import alarm, call
 from tests.simulation.system.clock import SECOND
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
-from vard_http.pb.messages import AlarmAction, AlarmType
+from vard_http.pb.messages import AlarmType
 from vard_http.standby import fence, reconciler
 
 LONG_FENCE_SECONDS = 1.2
@@ -79,7 +79,7 @@ async def change_before_fence(drill):
         mock.patch.object(reconciler, "_RECHECKED_LEASES", 0),
         mock.patch.object(drill.leader, "write_times", (SECOND // 200,)),
     ):
-        with link.delaying(pb.AlarmRequest, action=AlarmAction.ACTIVATE) as raising:
+        with link.delaying_fence() as raising:
             await drill.ask("fence")
             await raising.begun()
             await drill.grant_again(again)
@@ -141,7 +141,7 @@ async def raise_alarm_in_drain(drill):
     drained = asyncio.ensure_future(
         drill.world.moments.until("the source is fenced and drained", seconds=10)
     )
-    with link.delaying(pb.AlarmRequest, action=AlarmAction.ACTIVATE) as raising:
+    with link.delaying_fence() as raising:
         await drill.ask("fence")
         await raising.begun()
         await drill.send(alarm("ACTIVATE", AlarmType.CORRUPT, _OTHER_ID))
@@ -187,7 +187,7 @@ async def fence_etcd_3_4(drill):
     """Without /metrics, only a snapshot shows a new password."""
     await add_users(drill)
     with link.like_etcd_3_4(has_metrics=False):
-        with link.delaying(pb.AlarmRequest, action=AlarmAction.ACTIVATE) as raising:
+        with link.delaying_fence() as raising:
             await drill.ask("fence")
             await raising.begun()
             await drill.send(new_password())
@@ -227,12 +227,12 @@ async def repeat_on_broken_fence(drill):
 
 async def abort_before_fence(drill):
     """Otherwise `vardctl` would go on to stop the source."""
-    with link.delaying(pb.AlarmRequest, action=AlarmAction.DEACTIVATE) as last_check:
+    with link.delaying_removal() as last_check:
         refusal = drill.world.spawn(drill.require_refusal("fence"))
         await last_check.begun()
         await drill.ask("abort")
     await refusal
-    with link.delaying(pb.AlarmRequest, action=AlarmAction.ACTIVATE) as raising:
+    with link.delaying_fence() as raising:
         await drill.ask("fence")
         await raising.begun()
         await drill.ask("abort")
@@ -250,7 +250,49 @@ async def pass_deadline(drill):
     await drill.until_aborted(seconds=1.5)
 
 
+async def refuse_doubtful_source(drill):
+    """NOSPACE would break etcd's fence, and a proxy hides the members that have to stop."""
+    with link.filling_quota():
+        await drill.require_refusal("fence")
+    with link.altering(pb.MemberListResponse, lambda listed: replace(listed, members=())):
+        await drill.require_refusal("fence")
+    await drill.until_following()
+
+
+async def lock_standby_out(drill):
+    """It can then no longer check its fence."""
+    await add_users(drill)
+    await drill.send(admin.AuthEnableRequest())
+    await drill.fence()
+    await drill.send(admin.AuthUserChangePasswordRequest("root", "other"))
+    await drill.until_status("broken_fences_abort", state="aborting")
+    login = admin.AuthenticateRequest("root", "other")
+    host = drill.source.any_host()
+    session = await drill.world.api.call(host, "Auth/Authenticate", login, user="")
+    drill.source.tokens["root"] = session.token
+    await drill.send(new_password("root"))
+    await _require_acceptance(drill)
+    await drill.send(admin.AuthDisableRequest())
+    await drill.until_equal()
+
+
+async def fall_behind_in_drain(drill):
+    """A snapshot would take too long for the source to wait."""
+    with link.altering(pb.WatchResponse, lambda _: None), link.delaying_fence() as raising:
+        await drill.ask("fence")
+        await raising.begun()
+        for _ in range(3):
+            await drill.write(0)
+        await drill.compact()
+    drill.standby.stop()
+    await drill.start(drill.standby)
+    await drill.until_aborted()
+
+
 CASES = (
+    refuse_doubtful_source,
+    lock_standby_out,
+    fall_behind_in_drain,
     refuse_alarms,
     keep_v2_keys,
     only_check,

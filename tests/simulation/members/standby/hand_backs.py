@@ -19,7 +19,7 @@ from tests.simulation.members.standby.drill import PATIENCE_SECONDS, alarm, call
 from vard_http.dial.tls import Tls
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
-from vard_http.pb.messages import AlarmAction, AlarmType
+from vard_http.pb.messages import AlarmType
 from vard_http.standby._hand_back.journal import Journal, Step
 from vard_http.standby._hand_back.members import CALL_ERRORS
 from vard_http.standby._hand_back.move import Move
@@ -138,7 +138,7 @@ class _Command:
 
     async def interrupt_removal(self, expected_step, *, prefers_undo):
         """`vardctl` is killed while its request may take effect, so the journal must know."""
-        with link.delaying(pb.AlarmRequest, action=AlarmAction.DEACTIVATE) as removal:
+        with link.delaying_removal() as removal:
             run = self.drill.world.spawn(self.repeat(prefers_undo=prefers_undo, seconds=5))
             await removal.begun()
             require(self.step is expected_step, "one_cluster_serves", self.step)

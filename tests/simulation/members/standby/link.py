@@ -8,12 +8,14 @@ from contextlib import contextmanager
 from unittest import mock
 
 import prometheus_client
+from msgspec.structs import replace
 
 from tests.simulation.durability import require
 from tests.simulation.members.oracle.steps import running_host
 from vard_http.dial import dialing
 from vard_http.dial.grpc import Call, CallFailed, Channel, Code
 from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
 from vard_http.pb.protobuf import decode, encode
 from vard_http.standby import source
 
@@ -44,14 +46,13 @@ class _Delay:
 
 
 @contextmanager
-def delaying(request_type, **fields):
+def delaying(request_type, matches=lambda _: True):
     """Keeps back the next such request until the block ends. Later ones overtake it."""
     delay = _Delay()
     send = Call.send
 
     async def send_late(call, request, **options):
-        is_wanted = type(request) is request_type and not delay.has_begun
-        if is_wanted and all(getattr(request, name) == value for name, value in fields.items()):
+        if type(request) is request_type and matches(request) and not delay.has_begun:
             delay.has_begun = True
             await delay.end.wait()
         await send(call, request, **options)
@@ -61,6 +62,14 @@ def delaying(request_type, **fields):
             yield delay
     finally:
         delay.end.set()
+
+
+def delaying_fence():
+    return delaying(pb.AlarmRequest, lambda request: request.action == pb.AlarmAction.ACTIVATE)
+
+
+def delaying_removal():
+    return delaying(pb.AlarmRequest, lambda request: request.action == pb.AlarmAction.DEACTIVATE)
 
 
 @contextmanager
@@ -80,6 +89,23 @@ def altering(response_type, alter):
     with mock.patch.object(Call, "receive_bytes", receive_altered):
         yield
     is_active = False
+
+
+def lowering_revision(members):
+    """These members of the source seem to have lost their last write."""
+    ids = {host.replica.me for host in members}
+
+    def lower(read):
+        header = read.header
+        return replace(read, header=replace(header, revision=header.revision - 1))
+
+    return altering(
+        pb.RangeResponse, lambda read: lower(read) if read.header.member_id in ids else read
+    )
+
+
+def filling_quota():
+    return altering(pb.StatusResponse, lambda status: replace(status, dbSizeQuota=status.dbSize))
 
 
 @contextmanager

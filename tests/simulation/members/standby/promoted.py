@@ -3,15 +3,20 @@
 import asyncio
 from unittest import mock
 
+from msgspec.structs import replace
+
 from tests.simulation.durability import require
 from tests.simulation.members.api import PASSWORD
 from tests.simulation.members.oracle.standby import differences
+from tests.simulation.members.site import Site
 from tests.simulation.members.standby import link
-from tests.simulation.members.standby.drill import call
+from tests.simulation.members.standby.drill import alarm, call
 from tests.simulation.members.standby.promotion import conclude, retire
 from tests.simulation.members.standby.queries import ask, copied_writes
 from vard_http.pb import messages as pb
 from vard_http.standby import supervision
+from vard_http.statemachine.mvcc.standby import commands
+from vard_http.statemachine.mvcc.standby.state import Phase
 
 _TAKEOVER_PORT = 2479
 
@@ -46,6 +51,7 @@ async def force(drill):
     status = await drill.ask("force", bump_revision=1)
     conclude(world, status["state"], copied)
     await _check_promoted(drill)
+    await _follow_promoted(drill, Site(world, "t", "127.0.3", 1, {}))
 
 
 def _listening(drill):
@@ -56,6 +62,13 @@ def _listening(drill):
 async def _check_promoted(drill):
     await drill.until(lambda: _listening(drill) == drill.standby.hosts, "liveness")
     await call(drill.standby, pb.PutRequest(b"promoted"))
+    store = drill.leader.replica.mvcc
+    revision = store.revisions.revision
+    following = replace(store.standby, phase=Phase.FOLLOWING, serial=store.standby.serial + 1)
+    await drill.require_no_effect(
+        commands.Append(revision, 0, [commands.Change(b"late", revision + 1, version=1)]),
+        commands.SetState(following),
+    )
     await drill.require_refusal("abort", "pause", "resume")
     for action in ("fence", "finish", "force"):
         status = await drill.ask(action)
@@ -64,20 +77,54 @@ async def _check_promoted(drill):
 
 async def _fail_back(drill):
     """The old source comes back by mistake, and then as the standby of the promoted cluster."""
-    world = drill.world
     old = drill.source
     (host,) = old.hosts
     old.is_retired = False
     await drill.start(old)
     await drill.until_status("status_is_true", old_source=host.client_url, healthy=False)
     old.stop()
-    host.flags |= {"standby-of": drill.leader.client_url, "standby-user": f"root:{PASSWORD}"}
-    await drill.start(old)
-    await call(drill.standby, pb.PutRequest(b"followed back"))
+    await _follow_promoted(drill, old)
+
+
+async def _follow_promoted(drill, site):
+    """After a forced promotion, the hash covers the row of its raised revision."""
+    world = drill.world
+    (host,) = site.hosts
+    follow(site, drill.standby)
+    await drill.start(site)
+    await call(drill.standby, pb.PutRequest(b"followed"))
     with mock.patch.object(world, "source", drill.standby):
         await drill.until(lambda: not differences(world, host.replica), "the_standby_is_exact")
     await drill.until_status("status_is_true", healthy=True)
-    await asyncio.sleep(0.1)
-    status = await ask(world, old, "progress")
-    require(status["state"] == "following", "the_standby_keeps_following", status)
-    retire(old)
+    status = await ask(world, site, "hash")
+    require(status["healthy"], "the_standby_keeps_following", status)
+    retire(site)
+
+
+def follow(site, source):
+    for host in site.hosts:
+        host.flags["standby-of"] = source.any_host().client_url
+        host.flags["standby-user"] = f"root:{PASSWORD}"
+
+
+async def follow_by_mistake(drill):
+    """A cluster with data must not become a standby, even if somebody else has fenced it."""
+    (host,) = drill.source.hosts
+    other = Site(drill.world, "t", "127.0.3", 1, {})
+    await drill.start(other)
+    for is_fenced in (False, True):
+        if is_fenced:
+            await drill.send(alarm("ACTIVATE", pb.AlarmType.CORRUPT, 1))
+        host.stop()
+        # The refusal ends one of the member's tasks, which would count as a crash.
+        with mock.patch.dict(host.flags), mock.patch.object(host, "check_tasks"):
+            follow(drill.source, other)
+            host.start()
+            await asyncio.sleep(0.3)
+            require(is_fenced or not host.is_serving, "histories_never_mix", "it has started")
+            host.stop()
+        await drill.start(drill.source)
+        require(not host.replica.is_standby, "histories_never_mix", "the source is a standby")
+    other.stop()
+    await drill.send(alarm("DEACTIVATE", pb.AlarmType.CORRUPT, 1))
+    await drill.until_equal()

@@ -111,7 +111,7 @@ async def stop_when_drained(drill):
 
 async def stop_before_drain(drill):
     """The source may have writes that the standby lacks."""
-    with link.delaying(pb.AlarmRequest, action=pb.AlarmAction.ACTIVATE) as raising:
+    with link.delaying_fence() as raising:
         await drill.ask("fence", wait_seconds=0.5)
         await raising.begun()
         drill.source.stop()
