@@ -144,20 +144,23 @@ async def lose_leader_when_drained(drill):
     await drill.fence()
     await _replace_leader(drill)
     await drill.until_drained()
-    await drill.source.disarm(pb.AlarmType.CORRUPT)
+    await drill.disarm()
     await drill.until_aborted()
+
+
+async def _ask_each_member(drill):
+    return [await drill.ask("status", host=host) for host in drill.standby.hosts]
 
 
 async def lose_leader_and_source(drill):
     """Each member reports the lag, although no leader has seen the source since."""
     with link.cut_off(drill.world, drill.source.hosts):
         await drill.write(0)
-        await asyncio.sleep(1.3)
-        for host in drill.standby.hosts:
-            await drill.ask("status", host=host)
-        await _replace_leader(drill)
-        for host in drill.standby.hosts:
-            status = await drill.ask("status", host=host)
+        await asyncio.sleep(0.6)  # The first leader still reports no lag.
+        for _ in range(2):
+            await _ask_each_member(drill)
+            await _replace_leader(drill)
+        for status in await _ask_each_member(drill):
             require(not status["healthy"], "status_is_true", status)
     await drill.until_equal(_ELECTION_SECONDS)
 

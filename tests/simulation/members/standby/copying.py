@@ -21,9 +21,11 @@ from vard_http.standby.local import LocalCopy
 from vard_http.statemachine.mvcc.standby import commands
 
 
-def _long_txn(rng, lease=0):
-    """With `small_buffers`, its revision needs several entries."""
-    puts = [pb.PutRequest(b"long/%d" % number, rng.randbytes(4), lease) for number in range(5)]
+def long_txn(rng, lease=0, *, leased=5):
+    """With `small_buffers`, its revision needs several entries. The last keys get the lease."""
+    puts = [pb.PutRequest(b"long/%d" % number, rng.randbytes(4)) for number in range(5)]
+    for put in puts[-leased:]:
+        put.lease = lease
     return pb.TxnRequest([], [pb.RequestOp(request_put=each) for each in puts])
 
 
@@ -40,9 +42,9 @@ async def _write_every_kind(drill):
         pb.PutRequest(b"old/created again", lease=kept),
         pb.PutRequest(b"old/changed", b"new", ended),
         pb.PutRequest(b"old/changed", b"newer"),
-        _long_txn(drill.rng, ended),
+        long_txn(drill.rng, ended),
         pb.LeaseRevokeRequest(ended),
-        _long_txn(drill.rng, kept),
+        long_txn(drill.rng, kept),
     )
     await drill.write(4)
 
@@ -85,7 +87,7 @@ async def catch_up(drill):
     for is_large in (False, True):
         with drill.sized(is_large=is_large):
             for is_compacted in (False, True):
-                await drill.send(_long_txn(drill.rng), pb.DeleteRangeRequest(b"long/1", b"long/3"))
+                await drill.send(long_txn(drill.rng), pb.DeleteRangeRequest(b"long/1", b"long/3"))
                 await drill.until_equal()
                 async with drill.paused():
                     if is_compacted:
@@ -149,8 +151,8 @@ async def interrupt_staging(drill):
         (False, True), drill.rng.sample((nemesis.kill, _reset_connections), 2), strict=True
     ):
         async with drill.paused():
-            await drill.send(_long_txn(drill.rng, await drill.grant()), _DELETE_LONG)
-            await drill.send(_long_txn(drill.rng))
+            await drill.send(long_txn(drill.rng, await drill.grant()), _DELETE_LONG)
+            await drill.send(long_txn(drill.rng))
             if needs_snapshot:
                 await drill.compact()
             staged = world.spawn(world.moments.until(STAGED, seconds=5))
@@ -253,7 +255,7 @@ async def commit_late(drill):
         return propose(local, command)
 
     with mock.patch.object(LocalCopy, "propose", record):
-        await drill.send(_long_txn(drill.rng), pb.PutRequest(b"late"))
+        await drill.send(long_txn(drill.rng), pb.PutRequest(b"late"))
         await drill.until_equal()
         await drill.ask("pause")
     await drill.ask("resume")
@@ -274,7 +276,7 @@ async def compact_before_watch(drill):
     """The standby has decided that it needs no snapshot, which is then no longer true."""
     with link.delaying(pb.WatchRequest, lambda each: each.create_request.range_end) as watching:
         async with drill.paused():
-            await drill.send(_long_txn(drill.rng), _DELETE_LONG)
+            await drill.send(long_txn(drill.rng), _DELETE_LONG)
         await watching.begun()
         await drill.compact()
     await drill.compare_values()
@@ -308,6 +310,15 @@ async def start_again(drill):
         await drill.until_status("status_is_true", 0, state="seeding", healthy=False)
         drill.source.stop()
     await drill.require_refusal("force")
+    with link.delaying(admin.HashKVRequest) as verification:
+        await drill.start(drill.source)
+        await verification.begun()
+        drill.standby.stop()
+    await drill.write(0)
+    drill.source.stop()
+    await asyncio.sleep(1.3)
+    await drill.start(drill.standby)
+    await drill.ask("status")  # No verification gives a bound for its lag.
     await drill.start(drill.source)
     await drill.compare_values()
 

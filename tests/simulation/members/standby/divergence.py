@@ -153,10 +153,14 @@ _ANY_SIZE = (
     _LOST[:2],
     (*_OTHER_VALUE, _COMPACT),
     (*_OTHER_VALUE, _put(b"c"), _COMPACT),
-    (*_OTHER_KEY, _put(b"other"), _COMPACT),
-    (_put(b"c"), _put(b"new"), _LOST[2], _delete(b"new"), _put(b"c"), _COMPACT),
+    (*_LOST[:2], _put(b"other"), _put(b"other"), _LOST[2], _COMPACT),
+    (_put(b"c"), *_LOST[1:], _put(b"c"), _put(b"a"), _COMPACT),
+    (_LOST[1], _LOST[0], _LOST[2], _put(b"a"), _put(b"new"), _COMPACT),
 )
-"""The source is behind, has compacted the standby's revision, or has to send a snapshot."""
+"""The source is behind, has compacted the standby's revision, or has to send a snapshot.
+
+In that, one key is unknown, or has another value, too low a version or another create revision.
+"""
 
 _LARGE = (
     (*_LOST[:2], _put(b"b")),
@@ -219,7 +223,7 @@ async def lose_source(drill):
             await _resume_and_require_stop(drill)
 
     forks = [
-        (_OTHER_VALUE, False),
+        ((*_OTHER_VALUE, _put(b"c")), False),
         *((each, True) for each in _LARGE),
         *((each, drill.rng.random() < 0.5) for each in _ANY_SIZE),
     ]

@@ -33,6 +33,8 @@ PATIENCE_SECONDS = 8
 _TURN_TIMES = (20, 100)
 """In microseconds. With slower members, each case would have to allow for far more time."""
 
+_NEEDS_LOGIN = ("user name is empty", "auth token", "auth store", "authentication is not enabled")
+
 _SAVINGS = (
     (reconciler, "POLL_SECONDS", 0.3),
     (reconciler, "_MAX_REST_SECONDS", 0),
@@ -97,7 +99,7 @@ async def _begin(drill):
 
 
 async def call(site, request):
-    """Logs in if necessary, and waits for an election."""
+    """Is repeated after a login, if it needs one."""
     kind = kind_of(request)
     if kind.startswith("Auth"):
         method = "Auth/" + kind.replace("AuthUser", "User").replace("AuthRole", "Role")
@@ -110,14 +112,9 @@ async def call(site, request):
     try:
         return await site.call(method, request)
     except Failed as error:
-        if not needs_login(error):
+        if not any(text in str(error) for text in _NEEDS_LOGIN):
             raise
     return await site.call(method, request)
-
-
-def needs_login(error):
-    texts = ("user name is empty", "auth token", "auth store", "authentication is not enabled")
-    return any(text in str(error) for text in texts)
 
 
 def alarm(action, kind, member):
@@ -175,6 +172,9 @@ class Drill:
 
     async def compact(self):
         await self.send(pb.CompactionRequest(self.state.latest.number))
+
+    async def disarm(self):
+        await self.send(*(alarm("DEACTIVATE", pb.AlarmType.CORRUPT, each) for each in self.fences))
 
     async def start(self, site, hosts=None):
         for host in hosts or site.hosts:
@@ -249,11 +249,7 @@ class Drill:
     async def compare_values(self):
         """`until_equal` reads no values, and no past revisions."""
         await self.until_equal()
-        try:
-            await read_everything(self.world, self.standby.any_host(), self.state)
-        except Failed as error:
-            if not needs_login(error):
-                raise
+        await read_everything(self.world, self.standby.any_host(), self.state)
 
     @contextlib.asynccontextmanager
     async def paused(self):

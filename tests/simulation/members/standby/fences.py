@@ -219,7 +219,7 @@ async def repeat_on_broken_fence(drill):
     await drill.fence()
     with link.delaying(admin.AuthStatusRequest) as check:
         await check.begun()
-        await drill.source.disarm(AlarmType.CORRUPT)
+        await drill.disarm()
         status = await drill.try_to("fence")
         require(not status or status["state"] != "drained", "broken_fences_abort", status)
     await drill.until_aborted()

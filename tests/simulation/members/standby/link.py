@@ -74,7 +74,10 @@ def delaying_removal():
 
 @contextmanager
 def altering(response_type, alter):
-    """`alter` returns what arrives in place of such a response, or None to drop it."""
+    """`alter` returns what arrives in place of such a response, or None to drop it.
+
+    A watch that is already waiting gets one more response unchanged.
+    """
     receive_bytes = Call.receive_bytes
 
     async def receive_altered(call):

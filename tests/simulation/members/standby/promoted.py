@@ -10,6 +10,7 @@ from tests.simulation.members.api import PASSWORD
 from tests.simulation.members.oracle.standby import differences
 from tests.simulation.members.site import Site
 from tests.simulation.members.standby import link
+from tests.simulation.members.standby.copying import long_txn
 from tests.simulation.members.standby.drill import alarm, call
 from tests.simulation.members.standby.promotion import conclude, retire
 from tests.simulation.members.standby.queries import ask, copied_writes
@@ -39,11 +40,12 @@ async def promote(drill):
 
 
 async def force(drill):
-    """Clients may have seen revisions that the standby knows of, but lacks."""
+    """Clients may have seen revisions that the standby knows of, and has staged a part of."""
     world = drill.world
     copied = await copied_writes(drill.standby)
-    with link.altering(pb.WatchResponse, lambda _: None):
-        for _ in range(4):
+    with link.delaying(pb.LeaseTimeToLiveRequest):
+        await drill.send(long_txn(drill.rng, await drill.grant(), leased=1))
+        for _ in range(3):
             await drill.write(0)
         await drill.until_status("status_is_true", source_revision=drill.state.latest.number)
         world.is_forcing_standby = True

@@ -98,7 +98,7 @@ async def stop_when_drained(drill):
     """An abort would now leave no cluster that serves, even after the deadline."""
     await drill.fence(wait_seconds=0.3, source_isolated=True)
     drill.source.stop()
-    await drill.require_refusal("abort", "finish")
+    await drill.require_refusal("abort", "finish", wait_seconds=0.3)
     await drill.ask("check-force")
     await drill.require_refusal("force", bump_revision=(1 << 63) - 1)
     drill.standby.stop()
@@ -123,18 +123,23 @@ async def stop_before_drain(drill):
 
 
 async def stop_after_write(drill):
-    """The standby has seen a write past the fence, but has yet to check the fence."""
-    await drill.fence()
-    with link.delaying(admin.AuthStatusRequest) as check:
-        await check.begun()
-        await drill.source.disarm(pb.AlarmType.CORRUPT)
-        with link.altering(pb.WatchResponse, lambda _: None):
-            for _ in range(2):
-                await drill.write(0)
-            await drill.until_status("status_is_true", source_revision=drill.state.latest.number)
+    """The standby knows of a write past the fence, but has neither copied it nor checked again."""
+    revision = drill.state.latest.number + 1
+
+    def drop_later(response):
+        return response if response.header.revision <= revision else None
+
+    with link.altering(pb.WatchResponse, drop_later):
+        await drill.write(0)
+        await drill.fence()
+        with link.delaying(admin.AuthStatusRequest) as check:
+            await check.begun()
+            await drill.disarm()
+            await drill.write(0)
+            await drill.until_status("status_is_true", source_revision=revision + 1)
             drill.source.stop()
-        status = await drill.ask("finish")
-        require(status["state"] == "aborting", "broken_fences_abort", status)
+            status = await drill.ask("finish")
+            require(status["state"] == "aborting", "broken_fences_abort", status)
     await drill.start(drill.source)
     await drill.until_aborted()
 
