@@ -43,6 +43,7 @@ class Reconciler:
         self._local = local
         self._connection = connection
         self._quiet_index = 0
+        self._index_after_check: int | None = None
         self._read_auth_revision = 0
         self._accounts_checked_at = -math.inf
         self._accounts_copied_at = now()
@@ -172,8 +173,11 @@ class Reconciler:
         if is_same is None and not local.progress.lacks_passwords:
             is_same = started - self._accounts_copied_at < _BLIND_ACCOUNTS_SECONDS
         if is_same:
-            # Only the entry of the check itself is known to have changed nothing.
-            self._quiet_index = min(index + 1, await self._log_position())
+            # One new entry may be the check's own, or a change right after a check that needs
+            # none. So it counts as the check's own only if that happens twice in a row.
+            has_entry = await self._log_position() == index + 1
+            self._quiet_index = index + (has_entry and index == self._index_after_check)
+            self._index_after_check = index + 1 if has_entry else None
             self._accounts_checked_at = started
             local.progress.lacks_passwords = False
         elif not local.is_in_takeover:
