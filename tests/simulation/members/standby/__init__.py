@@ -9,6 +9,7 @@
 | `divergence` | cases in which the standby must stop |
 | `fences`, `stops`, `promoted` | cases before a takeover's fence, under it, and after it |
 | `clusters` | cases that need several members on one side |
+| `hand_backs` | cases of a hand-back, which `hand_back` runs |
 """
 
 from tests.simulation.members.standby import (

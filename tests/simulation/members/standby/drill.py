@@ -25,7 +25,7 @@ from vard_http.statemachine import ApplierCommand
 from vard_http.statemachine.mvcc.standby import commands
 
 NEVER_MS = 10**12
-"""As `routine_ms`, this leaves a run without the operator's routine."""
+"""As `routine_ms`, this leaves a run without the operator's routine, and marks it as a drill's."""
 
 PATIENCE_SECONDS = 8
 """Without faults, a standby does within this time whatever it does by itself."""
@@ -64,8 +64,7 @@ def action(name, cases, last=None):
 
 def is_alone(world, only_action):
     choices = world.choices
-    has_routine = choices.routine and choices.routine_ms < NEVER_MS
-    return choices.actions == [only_action] and not (choices.faults or has_routine)
+    return choices.routine_ms == NEVER_MS and choices.actions == [only_action]
 
 
 async def run_cases(world, rng, first, cases, last=None):
