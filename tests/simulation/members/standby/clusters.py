@@ -5,6 +5,7 @@ import contextlib
 import json
 
 from tests.simulation.durability import require
+from tests.simulation.members.api import Failed
 from tests.simulation.members.site import Site
 from tests.simulation.members.standby import link
 from tests.simulation.members.standby.accounts import add_users
@@ -43,8 +44,13 @@ async def other_cluster_at(world, host):
     other.set_disk({})
 
 
-async def _until_writable(drill):
-    await drill.world.retry(lambda: drill.send(pb.PutRequest(b"elected")))
+async def _after_election(attempt):
+    """The world's own retries would take long to report one that never succeeds."""
+    for _ in range(2 * _ELECTION_SECONDS):
+        with contextlib.suppress(Failed):
+            return await attempt()
+        await asyncio.sleep(0.5)
+    return await attempt()
 
 
 async def reinstall_followed_member(drill):
@@ -55,7 +61,7 @@ async def reinstall_followed_member(drill):
     async with other_cluster_at(drill.world, host):
         with link.redirecting(drill.standby.hosts, refusing):
             await asyncio.sleep(0.5)
-        await _until_writable(drill)
+        await _after_election(lambda: drill.send(pb.PutRequest(b"elected")))
         await drill.until_equal()
         await drill.require_refusal("fence")
     await drill.start(drill.source)
@@ -91,7 +97,7 @@ async def spare_member(drill):
         with link.redirecting(drill.standby.hosts, silent):
             await drill.require_no_promotion()
     await drill.start(drill.source)
-    await drill.world.retry(lambda: drill.ask("abort"))
+    await _after_election(lambda: drill.ask("abort"))
     await drill.until_aborted(_ELECTION_SECONDS)
 
 
