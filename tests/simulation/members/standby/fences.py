@@ -98,12 +98,12 @@ async def change_before_fence(drill):
 
 
 async def prepare_many_leases(drill):
-    """Their TTLs are not read again under the fence."""
+    """Their TTLs are not read again under the fence. A preparation counts for only one fence."""
     with (
         mock.patch.object(reconciler, "_RECHECKED_LEASES", 0),
         mock.patch.object(fence, "CONCURRENT_CALLS", 0),
     ):
-        for actions in ((), ("prepare",)):
+        for actions in (("prepare",), ()):
             lease = await drill.grant()
             await drill.until_equal()
             await drill.grant_again(lease)
