@@ -118,9 +118,9 @@ class Api:
         async with self.open(host, method, target, body, token) as response:
             content = await response.read(1 << 30)
         if response.status >= 300 and response.status not in allow:
-            raise Failed(
-                f"status {response.status}: {content!r}", is_rejection=response.status == 401
-            )
+            text = f"status {response.status}: {content!r}"
+            is_rejection = response.status == 401 or any(each in text for each in _NEEDS_LOGIN)
+            raise Failed(text, is_rejection=is_rejection)
         return content
 
     @asynccontextmanager
