@@ -210,6 +210,15 @@ def test_a_disk_from_before_the_cluster_grew_does_not_stop_the_majority(other):
     assert decide_start(data(reports, (3, 10)), FLAGS[0], reports) == Resume()
 
 
+@pytest.mark.parametrize("flags", FLAGS)
+def test_a_former_leader_that_has_diverged_does_not_outdate_the_majority(flags):
+    """It knows what this member had acknowledged before most disks were set back."""
+    changes = {"is_leader": False, "is_confirmed": False, "members": members(3, acknowledged=20)}
+    former = msgspec.structs.replace(report_of("b", "diverged", 3), **changes)
+    reports = {"b": former, "c": report_of("c", "leader", 3)}
+    assert decide_start(data(reports, (3, 10), is_serving=True), flags, reports) == Resume()
+
+
 def test_a_member_that_serves_yields_only_if_diverged_peers_leave_it_no_quorum():
     for others, reports in clusters(sorted({*SILENT, "follower", "leader", "diverged"})):
         outcome = decide_start(data(others, (3, 10), is_serving=True), FLAGS[0], reports)

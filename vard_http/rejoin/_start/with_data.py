@@ -131,8 +131,10 @@ def _check_divergence(
 def _check_loss(
     local: Data, flags: Flags, related: Mapping[str, Report], peers: Mapping[str, Report]
 ) -> Exit | Outdated | None:
+    """A diverged peer proves nothing: this member has writes of its own, and a quorum for them."""
+    diverged = diverged_peers(local, related)
     for url, report in related.items():
-        if (proof := find_loss(local, flags, report)) is None:
+        if url in diverged or (proof := find_loss(local, flags, report)) is None:
             continue
         if not local.is_restored or local.is_serving:
             return Outdated(proof, _survivor(local, related, peers))
