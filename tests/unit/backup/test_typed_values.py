@@ -17,6 +17,7 @@ from tests.cluster.transfers import run
 from tests.ctl.in_process import run_with_environment
 from tests.unit.backup.test_sample import KEY, SAMPLES
 from vard_http.backup.command import COMMANDS
+from vard_http.backup.places.address import looks_like_file
 from vard_http.config import ConfigError, load
 from vard_http.ctl.main import vardctl
 from vard_http.deploy.commands import _commands as deploy
@@ -141,3 +142,8 @@ def test_a_signal_leaves_no_decrypted_data(command, number, tmp_path):
     )
     assert result.returncode == -number
     assert not any(tmp_path.iterdir())
+
+
+def test_a_segment_is_not_taken_for_an_object_that_hides_a_location():
+    """The advice to rename it would leave a gap in its backup."""
+    assert looks_like_file("a-b-log-0000000000000014-r4-a13-c6-1126f679-p0.changes")

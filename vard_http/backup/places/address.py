@@ -24,7 +24,7 @@ _MISTYPED_URL: Final = re.compile(
     re.VERBOSE | re.IGNORECASE,
 )
 _FILE_NAME: Final = re.compile(
-    r"\.(age|backup|bak|bkp|bin|dat|db|dump|enc|etcd|snap|snapshot|vard)\b", re.IGNORECASE
+    r"\.(age|backup|bak|bkp|bin|changes|dat|db|dump|enc|etcd|snap|snapshot|vard)\b", re.IGNORECASE
 )
 
 
