@@ -13,6 +13,7 @@ Clients and the operator reach it only through its ports, its log and its data d
 | `operator`, `forks`, `remedies` | makes mistakes, and follows the advice in the logs |
 | `backups`, `copies`, `drills` | a bucket, the kinds of backup, and their restores |
 | `backup_endings`, `salvages`, `damaged_wals` | damage the backups and the members' files |
+| `scenarios` | lead small clusters through starts and backups whose outcome is known |
 | `old_directories` | opens what earlier releases have written |
 | `standby`, `lost_sources`, `altered_events` | disturb a standby, and compare it with its source |
 | `takeover`, `hand_back` | move the data to a standby, or to a stand-in for etcd |

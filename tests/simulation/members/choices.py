@@ -17,6 +17,7 @@ from tests.simulation.members.focus.base import ANYTHING
 from tests.simulation.members.hand_back import hand_back
 from tests.simulation.members.lost_sources import replace_source
 from tests.simulation.members.salvages import salvage_drill
+from tests.simulation.members.scenarios import SCENARIOS
 from tests.simulation.system.releases import CURRENT, last_release
 
 WORKLOADS = (
@@ -152,6 +153,12 @@ class Choices:
             self.append_bytes = 1 << 20
             self.unstable_bytes = 16 << 20
             self.catch_up_entries = 5000
+        wanted = named or focus.always.split()
+        self.scenarios = [each for each in SCENARIOS if each.__name__ in wanted]
+        """If there are any, the run consists of these."""
+        if self.scenarios:
+            self.skew_percent = self.priorities = self.small_buffers = self.counts_as_large = 0
+            self.catch_up_entries = 5000  # A compacted log can hide that members have diverged.
         self.skew = self.skew_percent / 100
         self.turn_times = rng.choice(((20, 100), (20, 100, 2000)))
         self.flags = self._choose_flags(rng) | focus.flags
@@ -218,6 +225,7 @@ class Choices:
 def _reject_unknown(named, fixed):
     items = (*nemesis.FAULTS, *operator.ACTIONS, *operator.ROUTINE, *FORKS, *WORKLOADS)
     items += STANDBY_ACTIONS
+    items += SCENARIOS
     unknown = (named - {item.__name__ for item in items}) | (fixed.keys() - {*NUMBERS, *VARIANTS})
     if unknown:
         raise ValueError(f"the profile has unknown choices: {', '.join(sorted(unknown))}")

@@ -11,9 +11,16 @@ from vard_http.backup.archive import write_archive
 
 def run_command(name, *arguments):
     """Raises the error that the command line would print, or returns a status that it sets."""
-    output = io.TextIOWrapper(io.BytesIO(), "utf-8")
-    with contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
-        return getattr(command, name).main(list(map(str, arguments)), standalone_mode=False)
+    return output_of(name, *arguments)[0]
+
+
+def output_of(name, *arguments):
+    """Works like `run_command`, and also returns the standard output."""
+    output = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True)
+    errors = io.TextIOWrapper(io.BytesIO(), "utf-8")
+    with contextlib.redirect_stdout(output), contextlib.redirect_stderr(errors):
+        status = getattr(command, name).main(list(map(str, arguments)), standalone_mode=False)
+    return status, output.buffer.getvalue().decode()
 
 
 def new_path(world):

@@ -211,7 +211,13 @@ class Host(Machine):
             self.advice = ""
             self.old_disk = None
         elif event.startswith("forcing a new cluster"):
-            self.world.operator.on_forced(self)
+            self.on_forced()
+
+    def on_forced(self):
+        self.world.operator.on_forced(self)
+
+    def on_error(self, error, module):
+        self.world.invariants.check_exit(self, error, module)
 
     async def _main(self):
         """Is `server.standalone.run_member`, without what would affect the real process."""
@@ -222,7 +228,7 @@ class Host(Machine):
             try:
                 await self._run(self.member)
             except module("cli")._FATAL_ERRORS as error:
-                self.world.invariants.check_exit(self, error, module)
+                self.on_error(error, module)
                 self.member = self.member.successor(error)
                 if self.member is not None:
                     continue

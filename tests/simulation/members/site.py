@@ -11,6 +11,8 @@ from vard_http.pb import messages as pb
 
 
 class Site:
+    host_class = Host
+
     def __init__(self, world, name, subnet, size, flags):
         self.hosts = []
         self.branch = None
@@ -34,7 +36,7 @@ class Site:
 
     def new_host(self):
         number = next(self._numbers)
-        host = Host(
+        host = self.host_class(
             self._world, self, f"{self._name}{number}", f"{self._subnet}.{number}", self._flags
         )
         host.release = self._rng.choice(self._world.choices.releases)

@@ -142,6 +142,11 @@ class World:
     async def run(self, seconds):
         choices = self.choices
         rng = self.system.stream("world")
+        if choices.scenarios:
+            for scenario in choices.scenarios:
+                await scenario(self, rng)
+                self.count(scenario.__name__)
+            return
         if choices.old_directories:
             await self._in_time(open_old_directories(self, rng))
         self.start_oracle()

@@ -22,7 +22,8 @@ _FORKS = _REPAIRS._replace(
     fork_shares=(0.4, 0.8),
 )
 _LONE_FORKS = _FORKS._replace(
-    numbers=_FORKS.numbers | {"size": (1,), "backup_minutes": (60,), "early_faults": (0,)},
+    numbers=_FORKS.numbers
+    | {"size": (1,), "backup_minutes": (0.02, 60), "continuous": (0, 1), "early_faults": (0,)},
     always="lose_all_disks delete_open_files",
     fault_shares=(0,),
     action_shares=(0,),
@@ -31,28 +32,33 @@ _LONE_FORKS = _FORKS._replace(
 _BACKUPS = Focus(
     QUIET
     | {"size": (1, 1, 3), "standby_size": (0,), "backup_minutes": (0.05, 0.05, 60)}
-    | {"drill_ms": (600,), "downtime_ms": (200,), "skew_percent": (0,), "fault_ms": (2000,)}
-    | {"duration_percent": (70,)},
+    | {"drill_ms": (1200,), "downtime_ms": (200,), "skew_percent": (0,), "fault_ms": (2000,)}
+    | {"duration_percent": (60,), "continuous": (1,)},
     "v3_keys v3_reads v2_keys leases copy_drill kill",
     fault_shares=(0, 0.1),
     fork_shares=(0, 0, 0.3),
-)
-_CONTINUOUS_BACKUPS = _BACKUPS._replace(numbers=_BACKUPS.numbers | {"continuous": (1,)})
-_SINGLE_BACKUPS = _BACKUPS._replace(
-    numbers=_BACKUPS.numbers | {"continuous": (0,), "backup_minutes": (0.02,)}
 )
 _SALVAGES = Focus(
     ALONE
     | QUIET
     | {"size": (1,), "old_directories": (1,), "snapshot_count": (30, 100, 100_000)}
-    | {"drill_ms": (400,), "duration_percent": (40,), "early_faults": (0,), "quota_bytes": (0,)}
+    | {"drill_ms": (800,), "duration_percent": (40,), "early_faults": (0,), "quota_bytes": (0,)}
     | {"budget_percent": (30, 60, 90)},
     "v3_keys v2_keys leases salvage_drill wal_drill power_cut",
     client_shares=(0.1,),
     fault_shares=(0,),
 )
 
+_SCRIPTED_STARTS = Focus(
+    ALONE | {"budget_percent": (0, 10)}, "starts_without_data starts_with_data forced_starts"
+)
+_SCRIPTED_RESTORES = _SCRIPTED_STARTS._replace(always="damaged_timelines forked_backups")
+_SCRIPTED_UPKEEP = _SCRIPTED_STARTS._replace(
+    always="continuous_upkeep scheduled_upkeep backup_commands damaged_directories old_databases"
+)
+
 TURNS = (
-    *(_CONTINUOUS_BACKUPS, _FORKS, _SALVAGES, _SINGLE_BACKUPS, _REPAIRS),
-    *(_CONTINUOUS_BACKUPS, _FORKS, _LONE_FORKS, _OLD_DISKS),
+    *(_BACKUPS, _SCRIPTED_STARTS, _FORKS),
+    *(_SALVAGES, _SCRIPTED_RESTORES, _REPAIRS),
+    *(_LONE_FORKS, _SCRIPTED_UPKEEP, _OLD_DISKS),
 )

@@ -1,0 +1,127 @@
+"""Checks the age, the repairs and the retention of a continuous backup."""
+
+import asyncio
+import math
+
+from tests.simulation.durability import require
+from tests.simulation.members.drills import backup_age
+from tests.simulation.members.scenarios.cluster import Cluster
+from tests.simulation.members.scenarios.locations import (
+    AUDIT_SECONDS,
+    change,
+    delete,
+    failing_uploads,
+    nearly_full_disk,
+    run_backup_cases,
+    truncate,
+    until_age,
+)
+from tests.simulation.members.scenarios.timelines import Recording, fulls_in, pieces_in, spans_of
+from vard_http.backup.continuous.pieces import FULL
+from vard_http.backup.errors import TransferError
+from vard_http.util.units import NANOSECONDS_PER_SECOND
+
+_NOTICE_SECONDS = 2 * AUDIT_SECONDS + 1.5
+"""A bucket is listed at every second audit."""
+
+
+async def continuous_upkeep(world, rng):
+    await run_backup_cases(world, rng, (_is_repaired, _expires, _only_the_leader_has_the_files))
+
+
+async def _begin(cluster, location, **flags):
+    recording = Recording(cluster)
+    recording.host.boot({}, backup_continuous=True, **location.flags, **flags)
+    await recording.host.serves()
+    await until_age(cluster, recording.host)
+    return recording
+
+
+async def _is_repaired(cluster, locations, rng):
+    """While no upload succeeds, the age must admit the damage."""
+    for location in locations.most_kinds():
+        recording = await _begin(cluster, location, backup_interval="1h")
+        host = recording.host
+        for is_full, damage in (
+            (False, change),
+            (True, rng.choice((change, truncate))),
+            (rng.random() < 0.5, delete),
+        ):
+            await recording.write(rng.choice((2, 3)))
+            await until_age(cluster, host)
+            await asyncio.sleep(_NOTICE_SECONDS)
+            piece = [each for each in pieces_in(location) if (each.kind == FULL) == is_full][-1]
+            with failing_uploads():
+                damage(location.directory / piece.name, rng)
+                await asyncio.sleep(_NOTICE_SECONDS)
+                await _check_age(cluster, location, recording)
+                if damage is not change or not location.is_encrypted:
+                    host.boot()  # It must find that out again.
+                    await host.serves()
+                    await asyncio.sleep(1)
+                    await _check_age(cluster, location, recording)
+            await until_age(cluster, host)
+            location.require(recording.data)
+            cluster.world.count("backup repaired")
+            # A member forgets that an encrypted file has changed, once it does not need it.
+            if location.is_encrypted:
+                (location.directory / piece.name).unlink(missing_ok=True)
+        location.check_encryption()
+
+
+async def _check_age(cluster, location, recording):
+    seconds = await backup_age(cluster.world, recording.host)
+    if math.isinf(seconds):
+        return
+    promised_ns = recording.now_ns - (seconds + 0.1) * NANOSECONDS_PER_SECOND
+    promised = [state for state in recording.states if state.acknowledged_ns < promised_ns][-1]
+    found = location.restore()
+    if isinstance(found, TransferError) and " give " in str(found):
+        found = location.follow_advice(found)
+    is_kept = not isinstance(found, TransferError) and found >= promised.data
+    require(is_kept, "good_backups_restore", f"age {seconds}: {found}, not {promised.data}")
+
+
+async def _expires(cluster, locations, rng):
+    location = locations.new(is_encrypted=rng.random() < 0.3)
+    recording = await _begin(cluster, location, backup_interval="1s", backup_keep=3)
+    host = recording.host
+    written = set()
+    while len(written) < 6:
+        await recording.write_for(0.5, rng)
+        fulls = fulls_in(location)
+        written |= set(fulls)
+        require(len(fulls) >= min(3, len(written)), "backups_are_kept", fulls)
+        require(len(fulls) <= 5 and len(recording.states) < 50, "backups_expire", fulls)
+    await until_age(cluster, host)
+    host.boot(backup_interval="1h", backup_keep=1)
+    await host.serves()
+    fulls = fulls_in(location)
+    await recording.write(3)
+    await asyncio.sleep(_NOTICE_SECONDS)
+    require(fulls_in(location) == fulls, "backups_are_kept", "they have not had their time")
+    ((first, _),) = spans_of(pieces_in(location))
+    location.require(recording.at_index(first.index).data, time_ns=first.time_ns)
+    await _gives_way(location, recording, rng)
+
+
+async def _gives_way(location, recording, rng):
+    """The newest good backup stays, whatever the store needs."""
+    *_, good, damaged = fulls_in(location)
+    with nearly_full_disk():
+        truncate(location.directory / damaged.name, rng)
+        await asyncio.sleep(_NOTICE_SECONDS)
+        require(fulls_in(location)[0] == good, "backups_are_kept", fulls_in(location))
+        location.require(recording.data)
+
+
+async def _only_the_leader_has_the_files(cluster, locations, rng):
+    cluster = Cluster(cluster.world, 2, backup_continuous=True, backup_interval="1h")
+    for host in cluster.hosts:
+        host.boot(**locations.new().flags)
+    await cluster.serves(set())
+    (leader,) = cluster.leaders
+    await until_age(cluster, leader)
+    await asyncio.sleep(0.5)
+    seconds = await backup_age(cluster.world, cluster.follower)
+    require(math.isinf(seconds), "good_backups_restore", f"an empty location has age {seconds}")

@@ -1,0 +1,196 @@
+"""Starts members on disks that do not belong together, as in docs/internals/start.md."""
+
+import asyncio
+
+from tests.simulation.durability import require
+from tests.simulation.members.commands import run_command
+from tests.simulation.members.scenarios.disks import (
+    NOTES,
+    found_another,
+    require_kept,
+    run_start_cases,
+)
+
+_OUTDATED = "It must not take part under this ID"
+_UNMERGEABLE = "cannot be merged"
+_DIVERGED = "have committed different entries"
+
+
+async def starts_with_data(world, rng):
+    await run_start_cases(world, rng, _CASES)
+
+
+async def _is_outdated(cluster, disks, rng):
+    """The verdict outlasts the leader that has proved it, and ends with the right files."""
+    cluster.set(auto_rejoin=False)
+    cluster.boot(disks.current.images)
+    await cluster.serves(disks.current.data)
+    host = cluster.follower
+    others = [each for each in cluster.hosts if each is not host]
+    await asyncio.sleep(0.2)
+    lacks_one_entry = host.image
+    data = disks.current.data | await cluster.write(others[0])
+    await asyncio.sleep(0.3)
+    complete = host.image
+    with cluster.cut_off(host):
+        host.boot(lacks_one_entry)
+        await asyncio.sleep(1)
+    await host.exits(f"{_OUTDATED}. To repair it")
+    cluster.stop()
+    host.boot()
+    await host.exits(_OUTDATED)
+    host.boot(complete | {NOTES: host.image[NOTES]})
+    others[0].boot()
+    await cluster.serves(data, [host, others[0]])
+
+
+async def _is_outdated_without_quorum(cluster, disks, rng):
+    cluster.set(auto_rejoin=False)
+    cluster.boot(disks.current.images)
+    await cluster.serves(disks.current.data)
+    await asyncio.sleep(0.3)
+    (leader,) = cluster.leaders
+    outdated, empty = (host for host in cluster.hosts if host is not leader)
+    outdated.stop()
+    empty.boot({}, auto_rejoin=True)
+    await asyncio.sleep(0.1)
+    outdated.boot(disks.old.images[outdated.name])
+    await outdated.exits(f"start the member at {leader.peer_url} once with --force-new-cluster")
+
+
+async def _starts_empty_before_the_others(cluster, disks, rng):
+    """With its vote, a member that lacks acknowledged writes could be elected."""
+    empty, behind, _ = cluster.hosts
+    cluster.set(auto_rejoin=False, pre_vote=True)
+    empty.boot({})
+    await asyncio.sleep(0.2)
+    behind.boot(disks.old.images[behind.name])
+    await empty.exits(_OUTDATED)
+    require(not behind.has_served, "lost_data_never_votes", empty.name)
+
+
+async def _meets_another_history(cluster, disks, rng):
+    """Only the side without a quorum exits, and not before that is certain."""
+    a, b, c = cluster.hosts
+    data = await found_another(cluster, [b, c])
+    cluster.set(auto_rejoin=rng.choice((True, False)))
+    cluster.stop()
+    a.boot(disks.current.images[a.name])
+    b.boot()
+    await a.warns("it accepts only its own incarnation")
+    c.boot()
+    await a.exits(_UNMERGEABLE)
+    require_kept(a)
+    await cluster.serves(data, [b, c])
+
+
+async def _volumes_of_an_earlier_installation(cluster, disks, rng):
+    present, *earlier = cluster.hosts
+    present.boot({}, auto_rejoin=False, initial_cluster=f"{present.name}={present.peer_url}")
+    await present.serves()
+    cluster.set(auto_rejoin=True, auto_resize=True)
+    cluster.boot(disks.current.images, earlier)
+    for host in earlier:
+        await host.exits(_UNMERGEABLE)
+        require_kept(host)
+
+
+async def _is_restored_alone(cluster, disks, rng):
+    host = cluster.hosts[0]
+    alone = ("--name", host.name, "--initial-cluster", f"{host.name}={host.peer_url}")
+    run_command("restore", disks.backup, "--data-dir", host.directory, *alone)
+    host.boot()
+    await host.exits("was restored as a cluster of one member")
+
+
+async def _is_restored_again(cluster, disks, rng):
+    """The same backup gives the same IDs, and a repair would undo the restore."""
+    cluster.set(auto_rejoin=True)
+    for host in cluster.hosts:
+        cluster.restore(host, disks.backup)
+    restored = cluster.images
+    cluster.boot()
+    await cluster.serves(disks.current.data)
+    first, *others = cluster.hosts
+    histories = {disks.current.history, first.replica.history_id}
+    await cluster.write(first)
+    first.stop()
+    await cluster.write(others[0])
+    first.boot(restored[first.name])
+    await first.exits(_UNMERGEABLE)
+    require_kept(first)
+    others[0].stop()
+    await asyncio.sleep(1.2)  # The last member steps down.
+    first.boot()
+    await asyncio.sleep(0.6)
+    cluster.boot(restored, others)
+    await cluster.serves(disks.current.data)
+    histories.add(first.replica.history_id)
+    require(len(histories) == 3, "histories_never_mix", histories)
+
+
+async def _revert(cluster, disks, hosts, writes):
+    cluster.boot(disks.old.images, hosts)
+    await cluster.serves(disks.old.data, hosts)
+    data = disks.old.data
+    for _ in range(writes):
+        data |= await cluster.write(hosts[0])
+    return data
+
+
+async def _others_are_reverted(cluster, disks, rng):
+    """Their log is shorter than this member's at first, and then longer."""
+    intact, *others = cluster.hosts
+    data = await _revert(cluster, disks, others, 0)
+    for writes in (1, 12):
+        for _ in range(writes):
+            data |= await cluster.write(others[0])
+        intact.boot(disks.current.images[intact.name])
+        await intact.exits(_DIVERGED)
+        require_kept(intact)
+    await cluster.serves(data, others)
+    cluster.stop()
+    intact.boot()
+    await intact.exits(_DIVERGED)
+    intact.boot(force_new_cluster=True)
+    await cluster.serves(disks.current.data, [intact])
+
+
+async def _one_other_is_reverted(cluster, disks, rng):
+    """Until the third member starts, nothing shows which side has the majority."""
+    intact, reverted, third = cluster.hosts
+    await _revert(cluster, disks, [reverted, third], rng.choice((1, 12)))
+    await cluster.shut_down([reverted, third])
+    intact.boot(disks.current.images[intact.name])
+    reverted.boot()
+    await reverted.warns("start the remaining members")
+    await asyncio.sleep(1.5)
+    third.boot(disks.current.images[third.name])
+    await cluster.serves(disks.current.data, [intact, third])
+    await reverted.exits(_DIVERGED)
+    require_kept(reverted)
+
+
+async def _others_are_reverted_meanwhile(cluster, disks, rng):
+    cluster.boot(disks.current.images)
+    await cluster.serves(disks.current.data)
+    running, *others = cluster.hosts
+    with cluster.cut_off(running):
+        data = await _revert(cluster, disks, others, rng.choice((1, 20)))
+    await running.exits(_DIVERGED, may_serve=True)
+    require_kept(running)
+    await cluster.serves(data, others)
+
+
+_CASES = (
+    _is_outdated,
+    _is_outdated_without_quorum,
+    _starts_empty_before_the_others,
+    _meets_another_history,
+    _volumes_of_an_earlier_installation,
+    _is_restored_alone,
+    _is_restored_again,
+    _others_are_reverted,
+    _one_other_is_reverted,
+    _others_are_reverted_meanwhile,
+)
