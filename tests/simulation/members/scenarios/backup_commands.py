@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shutil
 
 import click
 
@@ -24,6 +25,7 @@ from vard_http.pb import messages as pb
 from vard_http.storage import StorageError
 
 _BUMP = 1000
+_TWO_HOURS_NS = 7200 * 10**9
 
 
 async def backup_commands(world, rng):
@@ -83,6 +85,8 @@ async def _saves_files(cluster, locations, rng):
         options = [f"--recipient={key}" for key in keys]
         run_command("backup", "--data-dir", host.directory, location.address, *options)
         location.require(recording.data)
+        if location.is_bucket:
+            _check_object_names(location, host, options)
         for save, content, name, data in (
             (save_backup, archive, "online.backup", recording.data),
             (save_etcd_snapshot, snapshot, "etcd.db", v3_data),
@@ -97,6 +101,18 @@ async def _saves_files(cluster, locations, rng):
         require(encrypted == {location.is_encrypted}, "backups_are_encrypted", location.paths)
         await asyncio.sleep(0)  # The simulator takes a long step for an endless loop.
     require(host.image == image, "intact_data_is_kept", "a backup has changed the directory")
+
+
+def _check_object_names(location, host, options):
+    """An object without a suffix would hide the newer backups in a location of that name."""
+    for name in ("named.backup", "nested"):
+        run_command("backup", "--data-dir", host.directory, f"{location.address}/{name}", *options)
+    named, nested = location.directory / "named.backup", location.directory / "nested"
+    require(named.is_file() and nested.is_dir(), "good_backups_restore", location.paths)
+    shutil.rmtree(nested)
+    named.rename(nested)
+    _require_refusal("inspect", f"{location.address}/nested")
+    nested.unlink()
 
 
 def _in_parts(content, rng):
@@ -152,6 +168,7 @@ async def _selects_states(cluster, locations, rng):
     for options in (
         ("--to-revision", second.revision),
         ("--to-time", format_time(moment)),
+        ("--to-time", format_time(moment + _TWO_HOURS_NS).replace("Z", "+02:00")),
         ("--to-time", f"{age_ms}ms"),
     ):
         _require_data(_restore(world, location.address, *options), second.data)
@@ -225,15 +242,17 @@ async def _never_mixes_restores(cluster, locations, rng):
     original = recording.host.replica.cluster_id
     await recording.host.shut_down()
     members = ("--initial-cluster", Cluster(world, 2).initial_cluster)
-    token = rng.choice(((), ("--initial-cluster-token", "etcd-cluster")))
+    token = ("--initial-cluster-token", "etcd-cluster")
     sources = [
         (files[0],),
         (files[1],),
         (files[1], "--bump-revision", _BUMP, "--mark-compacted"),
+        (files[0], *token),
+        (files[1], *token),
         (location.address, "--to-revision", 2),
         (location.address, "--to-revision", 3),
     ]
-    ids = [_restore(world, *each, *members, *token, "--name=c1").cluster_id for each in sources]
+    ids = [_restore(world, *each, *members, "--name=c1").cluster_id for each in sources]
     require(len({original, *ids}) == len(ids) + 1, "histories_never_mix", ids)
-    other = _restore(world, *sources[-1], *members, *token, "--name=c2").cluster_id
+    other = _restore(world, *sources[-1], *members, "--name=c2").cluster_id
     require(other == ids[-1], "good_backups_restore", "two members get different clusters")

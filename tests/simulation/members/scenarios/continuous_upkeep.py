@@ -4,10 +4,10 @@ import asyncio
 import math
 
 from tests.simulation.durability import require
-from tests.simulation.members.drills import backup_age
-from tests.simulation.members.scenarios.cluster import Cluster
+from tests.simulation.members.scenarios.cluster import Cluster, until
 from tests.simulation.members.scenarios.locations import (
     AUDIT_SECONDS,
+    backup_age,
     change,
     delete,
     failing_uploads,
@@ -17,6 +17,7 @@ from tests.simulation.members.scenarios.locations import (
     until_age,
 )
 from tests.simulation.members.scenarios.timelines import Recording, fulls_in, pieces_in, spans_of
+from tests.simulation.system.disk import read_image, write_image
 from vard_http.backup.continuous.pieces import FULL
 from vard_http.backup.errors import TransferError
 from vard_http.util.units import NANOSECONDS_PER_SECOND
@@ -31,6 +32,7 @@ async def continuous_upkeep(world, rng):
 
 async def _begin(cluster, location, **flags):
     recording = Recording(cluster)
+    location.directory.rmdir()  # The first file creates it.
     recording.host.boot({}, backup_continuous=True, **location.flags, **flags)
     await recording.host.serves()
     await until_age(cluster, recording.host)
@@ -70,7 +72,7 @@ async def _is_repaired(cluster, locations, rng):
 
 
 async def _check_age(cluster, location, recording):
-    seconds = await backup_age(cluster.world, recording.host)
+    seconds = await backup_age(recording.host)
     if math.isinf(seconds):
         return
     promised_ns = recording.now_ns - (seconds + 0.1) * NANOSECONDS_PER_SECOND
@@ -102,7 +104,17 @@ async def _expires(cluster, locations, rng):
     require(fulls_in(location) == fulls, "backups_are_kept", "they have not had their time")
     ((first, _),) = spans_of(pieces_in(location))
     location.require(recording.at_index(first.index).data, time_ns=first.time_ns)
+    await _replaces_full_backup(location, rng)
     await _gives_way(location, recording, rng)
+
+
+async def _replaces_full_backup(location, rng):
+    """The one before it and the segments still lead to the newest state."""
+    lost = fulls_in(location)[-1]
+    change(location.directory / lost.name, rng)
+    await until(lambda: fulls_in(location)[-1] != lost, "damage_is_repaired", lambda: lost.name)
+    (location.directory / lost.name).unlink(missing_ok=True)
+    await asyncio.sleep(_NOTICE_SECONDS)
 
 
 async def _gives_way(location, recording, rng):
@@ -117,11 +129,18 @@ async def _gives_way(location, recording, rng):
 
 async def _only_the_leader_has_the_files(cluster, locations, rng):
     cluster = Cluster(cluster.world, 2, backup_continuous=True, backup_interval="1h")
+    own = {host: locations.new() for host in cluster.hosts}
     for host in cluster.hosts:
-        host.boot(**locations.new().flags)
+        host.boot(**own[host].flags)
     await cluster.serves(set())
     (leader,) = cluster.leaders
+    follower = cluster.follower
     await until_age(cluster, leader)
     await asyncio.sleep(0.5)
-    seconds = await backup_age(cluster.world, cluster.follower)
+    seconds = await backup_age(follower)
     require(math.isinf(seconds), "good_backups_restore", f"an empty location has age {seconds}")
+    write_image(own[follower].directory, read_image(own[leader].directory))
+    await cluster.write(leader)
+    await asyncio.sleep(2 * _NOTICE_SECONDS)
+    seconds = await backup_age(follower)
+    require(seconds > 2 * _NOTICE_SECONDS, "good_backups_restore", f"an old copy has age {seconds}")

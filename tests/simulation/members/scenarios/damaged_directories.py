@@ -17,6 +17,7 @@ from vard_http.storage.drafts import PAGE_SIZE
 
 _WAL = Path("vard.db-wal")
 
+_WRITES = 24
 _VALUE_SIZES = (10, 900, 900, 900, 5000)
 """Tables then have several levels and overflow pages, and some values are stored apart."""
 
@@ -103,7 +104,7 @@ async def _fill(cluster, *, keeps_log):
     with retaining_entries(5000 if keeps_log else 1):
         host.boot(snapshot_count=10)
         await host.serves()
-        for number in range(24):
+        for number in range(_WRITES):
             if number == 16:
                 killed = _Directory(cluster.world, host.image, list(writes))
                 await host.shut_down()
@@ -124,15 +125,18 @@ def _damaged_row(table, rng, position=None):
 
 
 def _damaged_pages(directory, table, rng):
+    (unused,) = directory.pages_of("change")
     for number in directory.pages_of(table):
         page = directory.page(number)
-        other = directory.page(rng.randrange(3, len(directory.image[DATABASE]) // PAGE_SIZE))
-        header = flip_a_bit(page[:_HEADER_BYTES], rng) + page[_HEADER_BYTES:]
-        for name, content in (
-            ("zeroed", bytes(PAGE_SIZE)),
-            rng.choice((("header", header), ("misplaced", other))),
-        ):
-            yield directory.with_page(number, content), f"page {number} of {table}: {name}"
+        other = rng.randrange(3, len(directory.image[DATABASE]) // PAGE_SIZE)
+        contents = {
+            "zeroed": bytes(PAGE_SIZE),
+            "a wrong header": flip_a_bit(page[:_HEADER_BYTES], rng) + page[_HEADER_BYTES:],
+            "another page": directory.page(other),
+            "an empty table": directory.page(unused),
+        }
+        for name in rng.sample(list(contents), 2):
+            yield directory.with_page(number, contents[name]), f"page {number} of {table}: {name}"
 
 
 async def _has_the_whole_log(cluster, locations, rng):
@@ -157,8 +161,12 @@ async def _has_a_snapshot(cluster, locations, rng):
     """The log has been cut, so a loss in the middle needs consent."""
     directory, _ = await _fill(cluster, keeps_log=False)
     directory.check(directory.image, "none", keeps_all=True)
+    for table, max_lost in (("fact", 0), ("value", _WRITES // len(_VALUE_SIZES))):
+        image = directory.with_sql(f"UPDATE {table} SET crc = crc + 1")
+        require(directory.check(image, f"all of {table}") is None, "damage_is_noticed", table)
+        directory.check_with_gaps(image, f"all of {table}", max_lost)
     for table in _MAX_LOST:
-        for position in (0, 1):
+        for position in (rng.random(), 1):
             image = directory.with_sql(_damaged_row(table, rng, position))
             if directory.check(image, f"{table} at {position}") is None:
                 directory.check_with_gaps(image, table, max_lost=_MAX_LOST[table])

@@ -39,7 +39,9 @@ async def _is_needless(cluster, disks, rng):
     _, data, history = disks.current
     cluster.boot(disks.current.images, others)
     with cluster.cut_off(host):
-        host.boot(disks.current.images[host.name], force_new_cluster=True)
+        image = disks.current.images[host.name]
+        without_notes = {name: content for name, content in image.items() if name != NOTES}
+        host.boot(without_notes, auto_rejoin=False, force_new_cluster=True)
         await asyncio.sleep(2.2)
     await _require_ignored(host, _HAS_QUORUM, history)
     await cluster.serves(data)
@@ -80,6 +82,18 @@ async def _supersedes_the_others(cluster, disks, rng):
         (host.directory / NOTES).unlink()
     cluster.boot(hosts=[running, stopped])
     await cluster.serves(data, [running, stopped])
+
+
+async def _another_is_cut_off(cluster, disks, rng):
+    """That one then learns of its removal, but must not be told to delete its data."""
+    _, data, history = disks.current
+    forced, absent, _ = cluster.hosts
+    cluster.boot(disks.current.images, [forced, absent])
+    await cluster.serves(data, [forced, absent])
+    with cluster.cut_off(absent):
+        forced.boot(force_new_cluster=True)
+        await _require_forced(cluster, forced, data, history)
+    await absent.exits("which has removed this member", may_serve=True)
 
 
 async def _is_a_copy(cluster, disks, rng):
@@ -173,6 +187,7 @@ _CASES = (
     _is_needless,
     _others_have_no_leader_yet,
     _supersedes_the_others,
+    _another_is_cut_off,
     _is_a_copy,
     _is_a_copy_of_a_single_member,
     _is_a_learner,

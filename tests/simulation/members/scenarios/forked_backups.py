@@ -46,6 +46,10 @@ class _Backup(NamedTuple):
     time_ns: int
     is_timed: bool = True
 
+    @property
+    def is_timeline(self):
+        return len(self.paths) > 1
+
 
 async def _begin(cluster, location):
     """Returns the recording, and an image of the disk."""
@@ -80,7 +84,7 @@ async def _disks_go_back(cluster, locations, rng):
             singles.append(await _single(recording, cluster.world, branch, data, is_online=True))
             await until_age(cluster, host)
             last = pieces_in(location)[-1]
-            counters = {"revision": last.revision}
+            counters = {"revision": last.revision, "term": host.replica.term}
             timelines.append(
                 _Backup(location.paths, branch, data, last.index, counters, last.time_ns)
             )
@@ -95,6 +99,9 @@ async def _disks_go_back(cluster, locations, rng):
         if timeline.branch == single.branch == 1:
             _check_damaged_pair(locations, timeline, single)
     _check_interleaved(locations, timelines, rng)
+    one, other = (next(each for each in singles if each.branch == branch) for branch in (1, 2))
+    (report,) = _gather(locations, (one, other)).inspect()
+    require(report["problems"], "damage_is_noticed", report)
     _check_one_branch(locations, [each for each in singles if each.branch == 2], rng)
 
 
@@ -122,6 +129,8 @@ def _gather(locations, backups):
 
 def _contradict(low, high):
     shared = low.counters.keys() & high.counters.keys()
+    if high.is_timeline or (low.is_timeline and high.is_timed):
+        shared.remove("term")  # The names of its files have none.
     if low.index == high.index:
         # --reset-root changes the v2 index of an offline backup.
         shared &= {"revision", "v2"} if low.is_timed and high.is_timed else {"revision"}
@@ -163,6 +172,11 @@ def _check_interleaved(locations, timelines, rng):
 def _check_one_branch(locations, singles, rng):
     """A single backup serves only its own moment, and a damaged one is never skipped in silence."""
     location = _gather(locations, singles)
+    (location.directory / "README").write_text("This is no backup.")
+    (report,) = location.inspect()
+    keys = sum(number % 2 == 0 for number in singles[-1].data)
+    expected = {"keys": keys, "v2_keys": len(singles[-1].data) - keys, "verified": True}
+    require(expected.items() <= report.items(), "good_backups_restore", report)
     for single in singles:
         location.require(single.data, time_ns=single.time_ns)
         location.require_refusal(time_ns=single.time_ns + NANOSECONDS_PER_SECOND // 10)

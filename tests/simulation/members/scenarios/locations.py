@@ -13,7 +13,6 @@ import pytest
 
 from tests.simulation.durability import require
 from tests.simulation.members.commands import output_of
-from tests.simulation.members.drills import backup_age
 from tests.simulation.members.scenarios import s3
 from tests.simulation.members.scenarios.cluster import PATIENCE_SECONDS, Cluster, run_cases
 from tests.simulation.system import age
@@ -155,11 +154,25 @@ def data_in(content):
     return frozenset(map(int, names))
 
 
+async def backup_age(host):
+    """Asks only the source of this metric, because all of /metrics takes as long as a start."""
+    sources = host.member.service.metric_sources
+    (source,) = (each for each in sources if "Backup" in getattr(each, "__qualname__", ""))
+    result = asyncio.get_running_loop().create_future()
+
+    def read():
+        families = {family.name: family for family in source()}
+        result.set_result(families["vard_backup_age_seconds"].samples[0].value)
+
+    host.process.call_soon(read)
+    return await result
+
+
 async def until_age(cluster, host, at_most=0):
     deadline = cluster.world.seconds + PATIENCE_SECONDS
-    while (seconds := await backup_age(cluster.world, host)) > at_most:
+    while (seconds := await backup_age(host)) > at_most:
         require(cluster.world.seconds < deadline, "liveness", f"the backup's age is {seconds}")
-        await asyncio.sleep(1)
+        await asyncio.sleep(0.3)
 
 
 @contextmanager

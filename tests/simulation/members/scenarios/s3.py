@@ -14,7 +14,7 @@ BUCKET = "backups"
 
 _PART_BYTES = 1500
 _KEYS_PER_PAGE = 3
-_READ_BYTES = 300
+_READ_BYTES = 700
 
 
 def install(patch, directory, rng):

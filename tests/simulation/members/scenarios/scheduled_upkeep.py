@@ -5,10 +5,10 @@ import math
 import shutil
 
 from tests.simulation.durability import require
-from tests.simulation.members.drills import backup_age
 from tests.simulation.members.scenarios.cluster import until
 from tests.simulation.members.scenarios.locations import (
     AUDIT_SECONDS,
+    backup_age,
     change,
     delete,
     failing_uploads,
@@ -71,7 +71,7 @@ async def _is_repaired(cluster, locations, rng):
             with failing_uploads():
                 damage(location.paths[-1], rng)
                 await asyncio.sleep(_NOTICE_SECONDS)
-                seconds = await backup_age(cluster.world, host)
+                seconds = await backup_age(host)
                 require(math.isinf(seconds), "damage_is_noticed", f"{damage.__name__}: {seconds}")
             await _next_backups(host)
             location.require(data)

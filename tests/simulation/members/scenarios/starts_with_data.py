@@ -4,6 +4,7 @@ import asyncio
 
 from tests.simulation.durability import require
 from tests.simulation.members.commands import run_command
+from tests.simulation.members.scenarios.cluster import until
 from tests.simulation.members.scenarios.disks import (
     NOTES,
     found_another,
@@ -67,6 +68,20 @@ async def _starts_empty_before_the_others(cluster, disks, rng):
     behind.boot(disks.old.images[behind.name])
     await empty.exits(_OUTDATED)
     require(not behind.has_served, "lost_data_never_votes", empty.name)
+
+
+async def _campaigns_empty(cluster, disks, rng):
+    """Its term has risen, so only the leader's list shows that its directory is new."""
+    empty, *others = cluster.hosts
+    cluster.set(auto_rejoin=False)
+    with cluster.cut_off(empty):
+        empty.boot({}, pre_vote=False)
+        await until(
+            lambda: empty.replica and empty.replica.term > 1, "liveness", lambda: empty.name
+        )
+        cluster.boot(disks.current.images, others)
+        await cluster.serves(disks.current.data, others)
+    await empty.exits(_OUTDATED)
 
 
 async def _meets_another_history(cluster, disks, rng):
@@ -156,6 +171,20 @@ async def _others_are_reverted(cluster, disks, rng):
     await cluster.serves(disks.current.data, [intact])
 
 
+async def _a_term_is_used_twice(cluster, disks, rng):
+    """Raft alone cannot tell the two logs apart."""
+    intact, *others = cluster.hosts
+    await _revert(cluster, disks, [intact, others[0]], 3)
+    await asyncio.sleep(0.1)
+    term = intact.replica.term
+    intact.stop()
+    await _revert(cluster, disks, others, 3)
+    if others[0].replica.term == term:  # Otherwise a vote was split.
+        intact.boot()
+        await intact.exits(_DIVERGED)
+        require_kept(intact)
+
+
 async def _one_other_is_reverted(cluster, disks, rng):
     """Until the third member starts, nothing shows which side has the majority."""
     intact, reverted, third = cluster.hosts
@@ -186,11 +215,13 @@ _CASES = (
     _is_outdated,
     _is_outdated_without_quorum,
     _starts_empty_before_the_others,
+    _campaigns_empty,
     _meets_another_history,
     _volumes_of_an_earlier_installation,
     _is_restored_alone,
     _is_restored_again,
     _others_are_reverted,
+    _a_term_is_used_twice,
     _one_other_is_reverted,
     _others_are_reverted_meanwhile,
 )

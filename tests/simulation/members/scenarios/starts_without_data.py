@@ -152,6 +152,19 @@ async def _completes_the_quorum(cluster, disks, rng):
     await second.waits(f"start the member at {first.peer_url} once with --force-new-cluster")
 
 
+async def _joins_a_minority(cluster, disks, rng):
+    """The member that is down might know that it has run before, so it waits for that first."""
+    new, running, down = cluster.hosts
+    data = await found_another(cluster, [running, down])
+    await asyncio.sleep(0.1)
+    down.stop()
+    running.boot()
+    new.boot({}, auto_rejoin=True)
+    await asyncio.sleep(5)
+    await new.waits(f"no response from {down.peer_url}")
+    await cluster.serves(data, [new, running])
+
+
 async def _damaged_beside_another_history(cluster, disks, rng):
     a, *others = cluster.hosts
     await found_another(cluster, others)
@@ -206,6 +219,7 @@ _CASES = (
     _is_replaced,
     _was_removed,
     _completes_the_quorum,
+    _joins_a_minority,
     _damaged_beside_another_history,
     _beside_backups,
     _beside_unreadable_location,
