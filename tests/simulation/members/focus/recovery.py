@@ -4,14 +4,9 @@ from tests.simulation.members.focus.base import ALONE, QUIET, Focus
 
 _REPAIRS = Focus(
     ALONE | QUIET | {"size": (2, 3, 3, 3, 5), "action_ms": (300, 700), "routine_ms": (300,)},
+    "return_old_disk wipe_disk",
     client_shares=(0, 0.1),
-    action_shares=(0.3, 0.8),
-)
-_OLD_DISKS = _REPAIRS._replace(
-    numbers=_REPAIRS.numbers | {"size": (3,), "early_faults": (0,), "duration_percent": (70,)},
-    always="v3_keys v3_reads return_old_disk wipe_disk start_copy",
-    fault_shares=(0, 0.1),
-    action_shares=(0,),
+    action_shares=(0.15, 0.3, 0.8),
 )
 _FORKS = _REPAIRS._replace(
     numbers=_REPAIRS.numbers
@@ -42,16 +37,14 @@ _SALVAGES = Focus(
     ALONE
     | QUIET
     | {"size": (1,), "old_directories": (1,), "snapshot_count": (30, 100, 100_000)}
-    | {"drill_ms": (800,), "duration_percent": (40,), "early_faults": (0,), "quota_bytes": (0,)}
+    | {"drill_ms": (800,), "duration_percent": (30,), "early_faults": (0,), "quota_bytes": (0,)}
     | {"budget_percent": (30, 60, 90)},
     "v3_keys v2_keys leases salvage_drill wal_drill power_cut",
     client_shares=(0.1,),
     fault_shares=(0,),
 )
 
-_SCRIPTED_STARTS = Focus(
-    ALONE | {"budget_percent": (0, 10)}, "starts_without_data starts_with_data forced_starts"
-)
+_SCRIPTED_STARTS = Focus(ALONE | {"budget_percent": (0, 10)}, "scripted_starts")
 _SCRIPTED_RESTORES = _SCRIPTED_STARTS._replace(always="damaged_timelines forked_backups")
 _SCRIPTED_UPKEEP = _SCRIPTED_STARTS._replace(
     always="continuous_upkeep scheduled_upkeep backup_commands damaged_directories old_databases"
@@ -60,5 +53,5 @@ _SCRIPTED_UPKEEP = _SCRIPTED_STARTS._replace(
 TURNS = (
     *(_BACKUPS, _SCRIPTED_STARTS, _FORKS),
     *(_SALVAGES, _SCRIPTED_RESTORES, _REPAIRS),
-    *(_LONE_FORKS, _SCRIPTED_UPKEEP, _OLD_DISKS),
+    *(_LONE_FORKS, _SCRIPTED_UPKEEP),
 )

@@ -9,17 +9,13 @@ from tests.simulation.members.scenarios.backup_commands import backup_commands
 from tests.simulation.members.scenarios.continuous_upkeep import continuous_upkeep
 from tests.simulation.members.scenarios.damaged_directories import damaged_directories
 from tests.simulation.members.scenarios.damaged_timelines import damaged_timelines
-from tests.simulation.members.scenarios.forced_starts import forced_starts
 from tests.simulation.members.scenarios.forked_backups import forked_backups
 from tests.simulation.members.scenarios.old_databases import old_databases
 from tests.simulation.members.scenarios.scheduled_upkeep import scheduled_upkeep
-from tests.simulation.members.scenarios.starts_with_data import starts_with_data
-from tests.simulation.members.scenarios.starts_without_data import starts_without_data
+from tests.simulation.members.scenarios.starts import scripted_starts
 
 SCENARIOS = (
-    starts_without_data,
-    starts_with_data,
-    forced_starts,
+    scripted_starts,
     continuous_upkeep,
     scheduled_upkeep,
     damaged_timelines,

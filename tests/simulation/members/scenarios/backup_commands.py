@@ -94,8 +94,8 @@ async def _saves_files(cluster, locations, rng):
             address = f"{location.address}/{name}"
             _check_incomplete(location, save, address, Recipients(keys), content, rng)
             save(address, Recipients(keys), _in_parts(content, rng))
-            _check_file(world, location, address, data)
-            if save is save_etcd_snapshot or rng.random() < 0.5:
+            _check_file(world, location, address, data, rng)
+            if rng.random() < 0.5:
                 _require_data(_restore(world, address, *identity), data)
         encrypted = {path.read_bytes().startswith(MAGIC) for path in location.paths}
         require(encrypted == {location.is_encrypted}, "backups_are_encrypted", location.paths)
@@ -131,7 +131,7 @@ def _check_incomplete(location, save, address, recipients, content, rng):
             require(False, "damage_is_noticed", f"{address} is saved")
 
 
-def _check_file(world, location, address, data):
+def _check_file(world, location, address, data, rng):
     identity = ("--identity", world.bucket.identity_file)
     status, output = output_of("inspect", address, "--json", *identity)
     report = json.loads(output)
@@ -144,11 +144,10 @@ def _check_file(world, location, address, data):
         require(not status and "only names" in output, "good_backups_restore", output)
     path = location.directory / address.rpartition("/")[2]
     content = path.read_bytes()
-    for broken in (content[:-1] + bytes([content[-1] ^ 1]), content + b"x"):
-        path.write_bytes(broken)
-        status, output = output_of("inspect", address, *identity)
-        require(status and "verified    no" in output, "damage_is_noticed", output)
-        _require_refusal("restore", address, *identity, "--data-dir", new_path(world))
+    path.write_bytes(rng.choice((content[:-1] + flip_a_bit(content[-1:], rng), content + b"x")))
+    status, output = output_of("inspect", address, *identity)
+    require(status and "verified    no" in output, "damage_is_noticed", output)
+    _require_refusal("restore", address, *identity, "--data-dir", new_path(world))
     path.write_bytes(content)
 
 

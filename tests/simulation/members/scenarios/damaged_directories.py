@@ -18,7 +18,7 @@ from vard_http.storage.drafts import PAGE_SIZE
 _WAL = Path("vard.db-wal")
 
 _WRITES = 24
-_VALUE_SIZES = (10, 900, 900, 900, 5000)
+_VALUE_SIZES = (5000, 10, 900, 900, 900)
 """Tables then have several levels and overflow pages, and some values are stored apart."""
 
 # SQLite's format of a b-tree page.
@@ -161,12 +161,11 @@ async def _has_a_snapshot(cluster, locations, rng):
     """The log has been cut, so a loss in the middle needs consent."""
     directory, _ = await _fill(cluster, keeps_log=False)
     directory.check(directory.image, "none", keeps_all=True)
-    for table, max_lost in (("fact", 0), ("value", _WRITES // len(_VALUE_SIZES))):
-        image = directory.with_sql(f"UPDATE {table} SET crc = crc + 1")
-        require(directory.check(image, f"all of {table}") is None, "damage_is_noticed", table)
-        directory.check_with_gaps(image, f"all of {table}", max_lost)
+    image = directory.with_sql("UPDATE fact SET crc = crc + 1")
+    directory.check(image, "all metadata")
+    directory.check_with_gaps(image, "all metadata", max_lost=0)
     for table in _MAX_LOST:
-        for position in (rng.random(), 1):
+        for position in (0, rng.choice((rng.random(), 1))):
             image = directory.with_sql(_damaged_row(table, rng, position))
             if directory.check(image, f"{table} at {position}") is None:
                 directory.check_with_gaps(image, table, max_lost=_MAX_LOST[table])

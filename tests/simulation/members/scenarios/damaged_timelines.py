@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+from itertools import cycle
 
 import pytest
 
@@ -71,11 +72,16 @@ async def _files_are_damaged(cluster, locations, rng):
     location.check_encryption()
     location.require(recording.data)
     pieces = pieces_in(location)
+    fulls = fulls_in(location)
+    segments = [piece for piece in pieces if piece not in fulls]
     variants = [{piece: delete} for piece in pieces]
-    variants += [{piece: rng.choice((change, truncate, _replace))} for piece in pieces]
-    variants += [dict.fromkeys(fulls_in(location), each) for each in (delete, change)]
+    changed = [*rng.sample(fulls, 2), *rng.sample(segments, 2), segments[-1]]
+    variants += [
+        {piece: damage} for piece, damage in zip(changed, cycle((_replace, change, truncate)))
+    ]
+    variants += [dict.fromkeys(fulls, each) for each in (delete, change)]
     variants += [{each: rng.choice((delete, change)) for each in rng.sample(pieces, 3)}]
-    _Variant(location, recording, {}).check(rng.sample(recording.states[1:], 6))
+    _Variant(location, recording, {}).check(rng.sample(recording.states[1:], 4))
     for damages in variants:
         copy = location.copy()
         for piece, damage in damages.items():

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from tests.simulation.durability import require
 from tests.simulation.members.commands import new_path
-from tests.simulation.members.scenarios.cluster import Cluster, run_cases
+from tests.simulation.members.scenarios.cluster import Cluster
 
 DATABASE = Path("vard.db")
 NOTES = Path("vard.db-notes")
@@ -25,19 +25,7 @@ class Disks(NamedTuple):
     """It has the current data."""
 
 
-async def run_start_cases(world, rng, cases):
-    """Unless a case sets --auto-rejoin, it must end in the same way with and without."""
-    disks = await _make_disks(world)
-
-    def make_cluster():
-        cluster = Cluster(world, 3, auto_rejoin=rng.choice((True, False)))
-        rng.shuffle(cluster.hosts)
-        return cluster
-
-    await run_cases(world, cases, make_cluster, disks, rng)
-
-
-async def _make_disks(world):
+async def make_disks(world):
     cluster = Cluster(world, 3, auto_rejoin=True)
     first, second, last = cluster.hosts
     cluster.boot(hosts=[first, second])

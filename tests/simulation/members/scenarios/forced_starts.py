@@ -5,14 +5,10 @@ import asyncio
 from tests.simulation.durability import require
 from tests.simulation.members.commands import new_path, run_command
 from tests.simulation.members.scenarios.cluster import Cluster, retaining_entries
-from tests.simulation.members.scenarios.disks import NOTES, require_kept, run_start_cases
+from tests.simulation.members.scenarios.disks import NOTES, require_kept
 
 _LEFT_SET = "because it acts once"
 _HAS_QUORUM = "because the cluster has a quorum"
-
-
-async def forced_starts(world, rng):
-    await run_start_cases(world, rng, _CASES)
 
 
 async def _require_forced(cluster, host, data, old_history):
@@ -183,7 +179,7 @@ async def _has_only_a_snapshot(cluster, disks, rng):
     await _require_forced(cluster, learner, data, history)
 
 
-_CASES = (
+CASES = (
     _is_needless,
     _others_have_no_leader_yet,
     _supersedes_the_others,

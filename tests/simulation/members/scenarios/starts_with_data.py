@@ -9,16 +9,11 @@ from tests.simulation.members.scenarios.disks import (
     NOTES,
     found_another,
     require_kept,
-    run_start_cases,
 )
 
 _OUTDATED = "It must not take part under this ID"
 _UNMERGEABLE = "cannot be merged"
 _DIVERGED = "have committed different entries"
-
-
-async def starts_with_data(world, rng):
-    await run_start_cases(world, rng, _CASES)
 
 
 async def _is_outdated(cluster, disks, rng):
@@ -211,7 +206,7 @@ async def _others_are_reverted_meanwhile(cluster, disks, rng):
     await cluster.serves(data, others)
 
 
-_CASES = (
+CASES = (
     _is_outdated,
     _is_outdated_without_quorum,
     _starts_empty_before_the_others,

@@ -12,15 +12,10 @@ from tests.simulation.members.scenarios.disks import (
     damaged,
     found_another,
     require_kept,
-    run_start_cases,
 )
 from vard_http.pb import administration as admin
 
 _BESIDE_BACKUPS = "what may be its own backup"
-
-
-async def starts_without_data(world, rng):
-    await run_start_cases(world, rng, _CASES)
 
 
 async def _founders_differ(cluster, disks, rng):
@@ -211,7 +206,7 @@ async def _founder_is_late(cluster, disks, rng):
     await cluster.serves(set(), [late, first])
 
 
-_CASES = (
+CASES = (
     _founders_differ,
     _lists_only_itself,
     _most_data_is_lost,
