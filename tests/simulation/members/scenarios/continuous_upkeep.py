@@ -71,15 +71,19 @@ async def _is_repaired(cluster, locations, rng):
         location.check_encryption()
 
 
+def _last_reachable(location):
+    found = location.restore()
+    has_advice = isinstance(found, TransferError) and " give " in str(found)
+    return location.follow_advice(found) if has_advice else found
+
+
 async def _check_age(cluster, location, recording):
     seconds = await backup_age(recording.host)
     if math.isinf(seconds):
         return
     promised_ns = recording.now_ns - (seconds + 0.1) * NANOSECONDS_PER_SECOND
     promised = [state for state in recording.states if state.acknowledged_ns < promised_ns][-1]
-    found = location.restore()
-    if isinstance(found, TransferError) and " give " in str(found):
-        found = location.follow_advice(found)
+    found = _last_reachable(location)
     is_kept = not isinstance(found, TransferError) and found >= promised.data
     require(is_kept, "good_backups_restore", f"age {seconds}: {found}, not {promised.data}")
 
@@ -124,7 +128,8 @@ async def _gives_way(location, recording, rng):
         truncate(location.directory / damaged.name, rng)
         await asyncio.sleep(_NOTICE_SECONDS)
         require(fulls_in(location)[0] == good, "backups_are_kept", fulls_in(location))
-        location.require(recording.data)
+        found = _last_reachable(location)
+        require(found == recording.data, "backups_are_kept", found)
 
 
 async def _only_the_leader_has_the_files(cluster, locations, rng):
