@@ -3,7 +3,10 @@
 from tests.simulation.members.focus.base import ALONE, QUIET, Focus
 
 _REPAIRS = Focus(
-    ALONE | QUIET | {"size": (2, 3, 3, 3, 5), "action_ms": (300, 700), "routine_ms": (300,)},
+    ALONE
+    | QUIET
+    | {"size": (2, 3, 3, 3, 5), "action_ms": (300, 700), "routine_ms": (300,)}
+    | {"duration_percent": (60,)},
     "return_old_disk wipe_disk",
     client_shares=(0, 0.1),
     action_shares=(0.15, 0.3, 0.8),
@@ -44,7 +47,7 @@ _SALVAGES = Focus(
     fault_shares=(0,),
 )
 
-_SCRIPTED_STARTS = Focus(ALONE | {"budget_percent": (0, 10)}, "scripted_starts")
+_SCRIPTED_STARTS = Focus(ALONE | {"budget_percent": (0, 0, 10)}, "scripted_starts")
 _SCRIPTED_RESTORES = _SCRIPTED_STARTS._replace(always="damaged_timelines forked_backups")
 _SCRIPTED_UPKEEP = _SCRIPTED_STARTS._replace(
     always="continuous_upkeep scheduled_upkeep backup_commands damaged_directories old_databases"

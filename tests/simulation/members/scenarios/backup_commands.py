@@ -80,7 +80,7 @@ async def _saves_files(cluster, locations, rng):
     image = host.image
     identity = ("--identity", world.bucket.identity_file)
     v3_data = {number for number in recording.data if number % 2 == 0}
-    for location in locations.all_kinds():
+    for location in locations.most_kinds():
         keys = [age.RECIPIENT] * location.is_encrypted
         options = [f"--recipient={key}" for key in keys]
         run_command("backup", "--data-dir", host.directory, location.address, *options)

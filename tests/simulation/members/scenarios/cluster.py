@@ -21,6 +21,16 @@ from vard_http.replica.disk import snapshotter
 PATIENCE_SECONDS = 20
 """No fault delays a member here, and its longest deliberate wait is half as long."""
 
+_UNRELATED_INTERVALS = (
+    "replica.maintenance.free_space.CHECK_INTERVAL_SECONDS",
+    "replica.maintenance.history_erasure.POLL_SECONDS",
+    "replica.maintenance.indexing.CHECK_INTERVAL_SECONDS",
+    "v3.backend.backend.TICK_INTERVAL_SECONDS",
+    "v3.leases.lessor.LEASE_CHECK_INTERVAL_SECONDS",
+    "web.accounting.recorder.TICK_INTERVAL_SECONDS",
+)
+"""The scripts mostly wait, and these jobs would take much of their processor time."""
+
 _POLL_SECONDS = 0.05
 _REMEDY = "members_serve_or_advise"
 
@@ -243,6 +253,8 @@ def retaining_entries(count):
 
 async def run_cases(world, cases, make_cluster, *arguments):
     """Gives each case a new cluster, on the same addresses."""
+    for name in _UNRELATED_INTERVALS:
+        world.patch.setattr(f"vard_http.{name}", 10)
     for case in cases:
         world.system.trace("all", f"case {case.__name__}")
         await case(make_cluster(), *arguments)

@@ -6,6 +6,7 @@ import json
 import os
 import shlex
 from contextlib import contextmanager
+from functools import partial
 from itertools import count, product
 from types import SimpleNamespace
 
@@ -47,6 +48,8 @@ class Locations:
             "backup.continuous.segment._CHUNK_BYTES": 200,
             "backup.places.transfer.BLOCK_BYTES": 500,
             "backup.background._room.NEGLIGIBLE_BYTES": 0,
+            "backup.continuous.service.POLL_SECONDS": 0.3,
+            "rejoin.supervisor.CHECK_INTERVAL_SECONDS": 10,
             "server.backups.CHECK_INTERVAL_SECONDS": AUDIT_SECONDS,
         }.items():
             world.patch.setattr(f"vard_http.{name}", value)
@@ -58,21 +61,19 @@ class Locations:
     def any(self):
         return self.new(is_bucket=self.rng.random() < 0.5, is_encrypted=self.rng.random() < 0.3)
 
-    def all_kinds(self):
-        return [
+    def most_kinds(self):
+        """Leaves out either the encrypted directory or the encrypted bucket."""
+        locations = [
             self.new(is_bucket=is_bucket, is_encrypted=is_encrypted)
             for is_bucket, is_encrypted in product((False, True), repeat=2)
         ]
-
-    def most_kinds(self):
-        """Leaves out one of the encrypted kinds."""
-        locations = self.all_kinds()
         locations.remove(self.rng.choice([each for each in locations if each.is_encrypted]))
         return locations
 
 
 async def run_backup_cases(world, rng, cases):
-    await run_cases(world, cases, lambda: Cluster(world, 1), Locations(world, rng), rng)
+    make_cluster = partial(Cluster, world, 1, heartbeat_interval=1000, election_timeout=5000)
+    await run_cases(world, cases, make_cluster, Locations(world, rng), rng)
 
 
 class Location:
