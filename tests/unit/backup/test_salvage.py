@@ -146,6 +146,18 @@ def test_an_emptied_log_is_reported(stopped, salvage, stores_commit, message):
     assert v2 == KEYS[:IN_SNAPSHOT]
 
 
+def test_a_page_that_lists_too_few_entries_at_the_end_of_the_log_is_reported(tmp_path, salvage):
+    with SteppedMember(tmp_path / "data") as member:
+        for key in KEYS[1:4]:
+            member.put(key)
+    path = tmp_path / "data" / "vard.db"
+    with closing(sqlite3.connect(path)) as connection:
+        starts = dict(connection.execute("SELECT name, (rootpage - 1) * 4096 FROM sqlite_master"))
+    count = starts["log"] + 4  # This is the low byte of the page's number of cells.
+    overwrite(path, count, bytes([path.read_bytes()[count] - 1]))
+    assert "end of the log is damaged" in salvage(path.parent).report
+
+
 def test_a_stale_wal_is_left_out(stopped, killed, salvage, tmp_path):
     with SteppedMember(stopped) as member:
         member.put(b"later")

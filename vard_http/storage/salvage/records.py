@@ -89,6 +89,8 @@ class TableScan:
             above = cell.rowid
         if right_child is not None:
             yield from self._subtree(right_child, above, up_to)
+        elif not is_whole:
+            yield None  # A number of cells that is too low hides the last ones.
 
     def _record(self, page: bytes, cell: _Cell) -> Record | None:
         local_end = cell.start + btree.local_bytes(cell.size, PAGE_SIZE, is_table=True)
