@@ -129,6 +129,9 @@ class Operator:
             if len(site.hosts) == MAX_HOSTS or site.may_force or self._awaits_settings(site):
                 raise Failed("the cluster cannot grow now")
             await site.members()  # The founders need their settings until the cluster exists.
+            if len(site.hosts) == 1 and site is self.world.site and self.has_forked:
+                # Until it has stored a write, a restored member refuses flags with more members.
+                await self.world.ledger.write(site.any_host())
             host = site.new_host()
             host.has_lost_data = True
             site.hosts.append(host)
