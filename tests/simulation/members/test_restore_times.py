@@ -3,11 +3,11 @@
 import asyncio
 
 import pytest
-from vard_http.backup.places.local import LocalDirectory
 
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.clock import SECOND
+from vard_http.backup.places.local import LocalDirectory
 from vard_http.backup.places.transfer import Source
 from vard_http.backup.recovery.restore import read_place
 from vard_http.backup.recovery.target import Target
