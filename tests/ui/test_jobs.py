@@ -8,6 +8,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.harness.cluster import Cluster
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.ui import jobs
 from tests.ui.steps import open_key, put, put_v3, value, value_v3
 from vard_http.client import Client, v3
@@ -40,8 +41,8 @@ def test_a_directory_is_restored_to_an_earlier_index(
     for name in ("größe", "gone", "same"):
         write(name, "old")
     with (
-        Client(server.endpoint.client_url) as v2_client,
-        v3.Client(v2_client.endpoints) as v3_client,
+        Client(server.endpoint.client_url, timeout=TIMEOUT_SECONDS) as v2_client,
+        v3.Client(v2_client.endpoints, timeout=TIMEOUT_SECONDS) as v3_client,
     ):
         then = v2_client.get("/").etcd_index if api == 2 else v3_client.range("/then/").revision
         (v2_client.delete if api == 2 else v3_client.delete)("/then/gone")

@@ -4,6 +4,7 @@ import re
 
 from playwright.sync_api import expect
 
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.ui.steps import kubernetes_object, open_v3, put_v3, value_v3
 from tests.unit.kube.values import pod, secret
 from vard_http.client import v3
@@ -15,7 +16,7 @@ def changes_in(view):
 
 
 def test_an_undo_keeps_live_leases_and_names_the_keys_of_ended_ones(cluster, page):
-    with v3.Client(cluster.leader().endpoint.client_url) as client:
+    with v3.Client(cluster.leader().endpoint.client_url, timeout=TIMEOUT_SECONDS) as client:
         live, ended = client.grant(3600), client.grant(3600)
         client.put("leased/live", "v", lease=live)
         client.put("leased/single", "v", lease=live)
