@@ -147,3 +147,4 @@ def test_a_signal_leaves_no_decrypted_data(command, number, tmp_path):
 def test_a_segment_is_not_taken_for_an_object_that_hides_a_location():
     """The advice to rename it would leave a gap in its backup."""
     assert looks_like_file("a-b-log-0000000000000014-r4-a13-c6-1126f679-p0.changes")
+    assert not looks_like_file("app.changes")

@@ -24,8 +24,10 @@ _MISTYPED_URL: Final = re.compile(
     re.VERBOSE | re.IGNORECASE,
 )
 _FILE_NAME: Final = re.compile(
-    r"\.(age|backup|bak|bkp|bin|changes|dat|db|dump|enc|etcd|snap|snapshot|vard)\b", re.IGNORECASE
+    r"\.(age|backup|bak|bkp|bin|dat|db|dump|enc|etcd|snap|snapshot|vard)\b", re.IGNORECASE
 )
+_SEGMENT_NAME: Final = re.compile(r"-log-\d+-.*\.changes$")
+"""The suffix alone is not enough: a location may be called `app.changes`."""
 
 
 def is_url(address: str) -> bool:
@@ -34,7 +36,7 @@ def is_url(address: str) -> bool:
 
 def looks_like_file(name: str) -> bool:
     """Tells `old.backup` from `prod` or `db.example.com`, where a bucket has nothing to go by."""
-    return bool(_FILE_NAME.search(name))
+    return bool(_FILE_NAME.search(name) or _SEGMENT_NAME.search(name))
 
 
 def open_place(address: str, require_space: SpaceCheck | None = None) -> Place:
