@@ -53,6 +53,7 @@ def test_members_go_back_to_the_last_release_and_lose_no_write(tmp_path):
 @pytest.mark.etcd
 def test_etcd_3_4_exits_on_data_that_3_5_has_upgraded(monkeypatch):
     if etcd_release() != (3, 4):
+        # The upgrade leads to PyPI's 3.5, so it has to begin with the release before that.
         pytest.skip("the etcd on the PATH is not 3.4")
     with running_cluster("etcd", 3) as cluster:
         with monkeypatch.context() as patch:

@@ -268,7 +268,7 @@ class SqliteRevisions:
         """
         if not self._holds_changes:
             self._holds_changes = True
-            # What was set while the store was loaded may have functions too.
+            # Metadata from before the first call can be a function too, so it is resolved below.
             self._held_metadata = self._pending_metadata
             self._pending_metadata = {}
         self._release_rows()
