@@ -10,6 +10,7 @@ import pkgutil
 import re
 import sys
 from random import Random
+from types import MappingProxyType
 
 from tests.simulation.system.releases import CURRENT
 from vard_http.net.fairness import costs
@@ -33,6 +34,9 @@ _FIXED = re.compile(
 )
 """These look like budgets, but are units, layouts, or limits that clients would notice."""
 
+_TIME_BUDGETS = ("MAX_RUN_SECONDS", "CYCLE_BUDGET_SECONDS", "_SLICE_SECONDS")
+"""No virtual time passes within a callback, so these run out only if they are negative."""
+
 _MINIMUM = {
     "WORK_BUDGET_KEYS": 0,
     "RECENT_ROWS": 0,
@@ -54,7 +58,8 @@ def find_budgets(release):
         root = release.module(package)
         for found in pkgutil.walk_packages(root.__path__, f"{root.__name__}."):
             for name, value in vars(importlib.import_module(found.name)).items():
-                if type(value) is int and _BUDGET.search(name) and not _FIXED.search(name):
+                is_budget = type(value) is int and _BUDGET.search(name) and not _FIXED.search(name)
+                if is_budget or name in _TIME_BUDGETS:
                     keys.add((name, value))
     prefixes = tuple(f"{release.package}.{package}." for package in PACKAGES)
     modules = [module for name, module in sys.modules.items() if name.startswith(prefixes)]
@@ -64,18 +69,28 @@ def find_budgets(release):
     }
 
 
-def choose_budgets(patch, seed, share, release=CURRENT):
-    """Changes about this `share` of the budgets."""
+def choose_budgets(patch, seed, share, release=CURRENT, choices=MappingProxyType({})):
+    """Changes about this `share` of the budgets, and those for which `choices` has values."""
     for (name, default), modules in find_budgets(release).items():
         # With a generator for each, a new budget does not change what a seed gives the others.
         rng = Random(f"{seed} {name} {default}")
-        if rng.random() < share:
-            smallest = _MINIMUM.get(name, 1)
-            between = max(smallest, round(default ** rng.random()))
-            value = min(default, rng.choice((smallest, smallest + 2, between)))
-            for module in modules:
-                patch.setattr(module, name, value)
+        if name in choices:
+            value = rng.choice(choices[name])
+        elif rng.random() < share:
+            value = _shrunken(name, default, rng)
+        else:
+            continue
+        for module in modules:
+            patch.setattr(module, name, value)
     if Random(f"{seed} window").random() < share / 2 and release is CURRENT:
         patch.setattr(costs, "REQUEST", QUEUE_SECONDS)  # Even a few clients then have to wait.
     revisions = release.module("storage.revisions")
     patch.setattr(revisions, "DELETE_SLICE_SECONDS", math.inf)  # a seed must repeat exactly
+
+
+def _shrunken(name, default, rng):
+    if name in _TIME_BUDGETS:
+        return -1
+    smallest = _MINIMUM.get(name, 1)
+    between = max(smallest, round(default ** rng.random()))
+    return min(default, rng.choice((smallest, smallest + 2, between)))

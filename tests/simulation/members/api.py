@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager, closing
 
 from tests.simulation.durability import require
 from tests.simulation.members.unary import UnaryConnection
+from tests.simulation.model.state import kind_of
 from vard_http.dial.dialing import create_connection
 from vard_http.dial.grpc import CallFailed, Channel, ChannelSettings, Code
 from vard_http.dial.http import HttpClient, Request
@@ -34,6 +35,7 @@ class Failed(Exception):
         is_final = code not in (Code.UNAVAILABLE, Code.CANCELLED, Code.DEADLINE_EXCEEDED)
         is_final &= not any(each in text for each in _MAY_HAVE_AN_EFFECT)
         self.is_rejection = is_rejection or is_final
+        self.needs_login = any(each in text for each in _NEEDS_LOGIN)
 
 
 class Api:
@@ -55,9 +57,9 @@ class Api:
         try:
             return await self.send(host, method, request, response_type, token)
         except Failed as error:
-            needs_login = user and any(text in str(error) for text in _NEEDS_LOGIN)
             if (
-                needs_login
+                user
+                and error.needs_login
                 and (host.site, user) not in self._logging_in
                 and host.site.tokens.get(user) == token
             ):
@@ -146,6 +148,19 @@ class Api:
                     yield response
         except OSError as error:
             raise Failed(repr(error)) from None
+
+
+def method_of(request):
+    kind = kind_of(request)
+    if kind.startswith("Auth"):
+        return "Auth/" + kind.replace("AuthUser", "User").replace("AuthRole", "Role")
+    if kind.startswith("Lease"):
+        return f"Lease/{kind}"
+    if kind in ("Lock", "Unlock"):
+        return f"v3lockpb.Lock/{kind}"
+    if kind in ("Campaign", "Proclaim", "Leader", "Resign"):
+        return f"v3electionpb.Election/{kind}"
+    return {"Compaction": "KV/Compact", "Alarm": "Maintenance/Alarm"}.get(kind, f"KV/{kind}")
 
 
 def _path(method):

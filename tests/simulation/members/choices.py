@@ -18,6 +18,7 @@ from tests.simulation.members.hand_back import hand_back
 from tests.simulation.members.lost_sources import replace_source
 from tests.simulation.members.salvages import salvage_drill
 from tests.simulation.members.scenarios import SCENARIOS
+from tests.simulation.members.situations import SITUATIONS
 from tests.simulation.system.releases import CURRENT, last_release
 
 WORKLOADS = (
@@ -147,6 +148,8 @@ class Choices:
         self.priorities &= not self.mixed_releases
         if self.small_buffers and self.standby_size:
             self.value_bytes = min(self.value_bytes, 300)
+        if self.budget_percent > 60:  # Tiny parts of large responses take long to simulate.
+            self.value_bytes = min(self.value_bytes, 3000)
         if self.calm:
             self.small_buffers = self.standby_delay = 0
             self.skew_percent = self.slice_ms = self.budget_percent = 0
@@ -159,6 +162,9 @@ class Choices:
         if self.scenarios:
             self.skew_percent = self.priorities = self.small_buffers = self.counts_as_large = 0
             self.catch_up_entries = 5000  # A compacted log can hide that members have diverged.
+        self.situations = [each for each in SITUATIONS if each.__name__ in wanted]
+        """These precede the random faults."""
+        self.budgets = focus.budgets
         self.skew = self.skew_percent / 100
         self.turn_times = rng.choice(((20, 100), (20, 100, 2000)))
         self.flags = self._choose_flags(rng) | focus.flags
@@ -186,7 +192,7 @@ class Choices:
             return [item for item in items if rng.random() < share or item.__name__ in always]
 
         self.faults = some(nemesis.FAULTS, focus.fault_shares)
-        self.routine = some(operator.ROUTINE, (0.3, 0.6))
+        self.routine = some(operator.ROUTINE, focus.routine_shares)
         self.actions = some(operator.ACTIONS, focus.action_shares)
         self.workloads = some(WORKLOADS, focus.client_shares)
         if self.mixed_releases:  # Forks would find the known faults of the last release.
@@ -225,7 +231,7 @@ class Choices:
 def _reject_unknown(named, fixed):
     items = (*nemesis.FAULTS, *operator.ACTIONS, *operator.ROUTINE, *FORKS, *WORKLOADS)
     items += STANDBY_ACTIONS
-    items += SCENARIOS
+    items += SCENARIOS + SITUATIONS
     unknown = (named - {item.__name__ for item in items}) | (fixed.keys() - {*NUMBERS, *VARIANTS})
     if unknown:
         raise ValueError(f"the profile has unknown choices: {', '.join(sorted(unknown))}")

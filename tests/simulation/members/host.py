@@ -83,6 +83,8 @@ class Host(Machine):
         self.is_copy = False
         """If so, it runs beside the member whose disk it has, and no client uses it."""
         self.is_serving = False
+        self.leaders_seen = 0
+        """Counts each change of its leader, also to none."""
         self.advice = ""
         """Why the member has last exited or is waiting."""
         self.has_lost_data = False
@@ -201,6 +203,7 @@ class Host(Machine):
         is_false = level != "info" and event not in TRUE_WARNINGS and self.world.is_calm
         if is_false and self.site in self.world.sites:
             self.system.fail(Violation(f"no_false_warning: {self.name}: {event} {fields}"))
+        self.leaders_seen += event == "leader"
         if event in COUNTED_EVENTS:
             self.system.counts[event] += 1
         if event == "this member has no usable data and is waiting":

@@ -51,7 +51,9 @@ async def power_cut(world, host, rng):
             if connection.process is each.process:
                 connection.reset()
         each.kill("loses its power", loses_power=True)
-    await _block(world, _links(hosts, world.hosts), rng.random() * world.choices.downtime_ms / 1000)
+    await _block(
+        world, links_between(hosts, world.hosts), rng.random() * world.choices.downtime_ms / 1000
+    )
 
 
 async def pause_leader(world, host, rng):
@@ -139,7 +141,7 @@ async def narrow_network(world, host, rng):
 
 async def partition(world, host, rng):
     others = rng.sample(world.hosts, rng.choice((1, len(world.hosts))))
-    await _block(world, _links([host], others), rng.uniform(0, 7))
+    await _block(world, links_between([host], others), rng.uniform(0, 7))
 
 
 async def brief_partition(world, host, rng):
@@ -148,10 +150,14 @@ async def brief_partition(world, host, rng):
 
 async def _cut_off_briefly(world, host, seconds):
     """The member falls behind, but its connections to clients stay."""
+    reset_peer_connections(world, host)
+    await _block(world, links_between([host], world.hosts), seconds)
+
+
+def reset_peer_connections(world, host):
     for connection in list(world.system.network.connections):
         if connection.process is host.process and connection.other.process.machine in world.hosts:
             connection.reset()
-    await _block(world, _links([host], world.hosts), seconds)
 
 
 async def outrun_follower(world, host, rng):
@@ -184,20 +190,20 @@ async def depose_leader(world, host, rng):
 async def split(world, host, rng):
     hosts = rng.sample(world.hosts, len(world.hosts))
     half = len(hosts) // 2
-    await _block(world, _links(hosts[:half], hosts[half:]), rng.uniform(0, 4))
+    await _block(world, links_between(hosts[:half], hosts[half:]), rng.uniform(0, 4))
 
 
 async def isolate_leader(world, host, rng):
-    await _block(world, _links(world.site.leaders, world.hosts), rng.uniform(0, 4))
+    await _block(world, links_between(world.site.leaders, world.hosts), rng.uniform(0, 4))
 
 
 async def one_way(world, host, rng):
     end = rng.randrange(2)
-    links = {link for link in _links([host], world.hosts) if link[end] == host.address}
+    links = {link for link in links_between([host], world.hosts) if link[end] == host.address}
     await _block(world, links, rng.uniform(0, 4))
 
 
-def _links(hosts, others):
+def links_between(hosts, others):
     pairs = {(a.address, b.address) for a in hosts for b in others if a is not b}
     return pairs | {pair[::-1] for pair in pairs}
 

@@ -140,7 +140,7 @@ def simulated_world(profile, seed, schedule):
         system = stack.enter_context(simulated_system(seed, choices.releases))
         for release in choices.releases:
             patch.setattr(release.module("util.logger").Logger, "_log", log_event)
-            choose_budgets(patch, seed, choices.budget_percent / 100, release)
+            choose_budgets(patch, seed, choices.budget_percent / 100, release, choices.budgets)
             _choose_settings(patch, choices, release)
         if choices.old_reports:
             _report_like_older_members(patch)

@@ -27,6 +27,7 @@ from tests.simulation.members.oracle.v2_order import V2Order
 from tests.simulation.members.oracle.v3_order import V3Order
 from tests.simulation.members.remedies import apply_remedies
 from tests.simulation.members.site import Site
+from tests.simulation.members.situations import full_disks
 from tests.simulation.members.standby import check_standby, compare_with_source
 from tests.simulation.members.takeover import take_over
 from tests.simulation.model.state import NO_END
@@ -61,7 +62,8 @@ class World:
         self.is_calm = False
         self.is_ending = False
         self.may_lack_space = "quota-mode" in choices.flags or any(
-            fault in choices.faults for fault in (small_quota, full_disk)
+            each in (*choices.faults, *choices.situations)
+            for each in (small_quota, full_disk, full_disks)
         )
         self.is_forcing_standby = False
         self.fenced_at = None
@@ -157,6 +159,10 @@ class World:
         self.clients.start()
         if not choices.early_faults:
             await self._in_time(self.site.until_serving())
+        for situation in choices.situations:
+            self.system.trace("all", situation.__name__)
+            await self._in_time(situation(self, rng))
+            self.count(situation.__name__)
         actors = [self.spawn(self._repeat("nemesis", choices.faults, choices.fault_ms))]
         # With many faults, the cluster may not form before they end.
         await asyncio.wait([self.spawn(self.site.until_serving())], timeout=FOUNDING_SECONDS)

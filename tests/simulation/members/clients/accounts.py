@@ -5,11 +5,11 @@ import contextlib
 from functools import partial
 
 from tests.simulation.durability import require
-from tests.simulation.members.api import PASSWORD, Failed
+from tests.simulation.members.api import PASSWORD, Failed, method_of
 from tests.simulation.members.clients.driver import all_rounds, bursts
 from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.oracle.steps import Interval
-from tests.simulation.model.state import NO_END, kind_of
+from tests.simulation.model.state import NO_END
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 from vard_http.pb.messages import AlarmAction, AlarmRequest, AlarmType
@@ -62,16 +62,15 @@ async def accounts(world, host, rng):
     )
     weights, requests = zip(*weighted, strict=True)
     (request,) = rng.choices(requests, weights)
-    method = kind_of(request).replace("AuthUser", "User").replace("AuthRole", "Role")
     caller = rng.choice(("root", choose_user(world, rng)))
-    await world.client.call(host, f"Auth/{method}", request, user=caller)
+    await world.client.call(host, method_of(request), request, user=caller)
 
 
 async def administration(world, host, rng):
-    await all_rounds(_administer(world, host, rng), _share_lease(world, host, rng))
+    await all_rounds(_administer(world, host, rng), share_lease(world, host, rng))
 
 
-async def _share_lease(world, host, rng):
+async def share_lease(world, host, rng):
     """A member remembers whether a user may touch all keys of a lease, while these change."""
     call = partial(world.client.call, host)
     lease = await call("Lease/LeaseGrant", pb.LeaseGrantRequest(_LONG_TTL))

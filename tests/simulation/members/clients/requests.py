@@ -21,7 +21,7 @@ class Requests:
 
     def __init__(self, world, host, rng):
         self._rng = rng
-        self._keys = _KEYS[: world.choices.keys]
+        self.keys = _KEYS[: world.choices.keys]
         self._value_bytes = world.choices.value_bytes
         self._state = world.v3.step_of(host.replica).state
 
@@ -32,7 +32,7 @@ class Requests:
         return max(0, number + self._rng.choice((-1, 0, 0, 1)))
 
     def key(self):
-        return self._rng.choice(self._keys)
+        return self._rng.choice(self.keys)
 
     def _key_value(self, key):
         return self._state.latest.keys.get(key, KeyValue(key))
@@ -41,7 +41,7 @@ class Requests:
         """Returns a `key` and a `range_end`, which is set in this `share` of the cases."""
         if not self._chance(share):
             return self.key(), b""
-        first, end = sorted(self._rng.sample(self._keys, 2))
+        first, end = sorted(self._rng.sample(self.keys, 2))
         return self._rng.choice(((first, end), (first, NO_END), (b"w/", PREFIX_END)))
 
     def revision(self):
@@ -63,7 +63,7 @@ class Requests:
             read.revision = self.revision()
         if self._chance(0.5):
             return read
-        read.limit = rng.choice((0, 0, 1, 2, rng.randrange(len(self._keys))))
+        read.limit = rng.choice((0, 0, 1, 2, rng.randrange(len(self.keys))))
         read.keys_only = self._chance(0.2)
         read.count_only = self._chance(0.15)
         if self._chance(0.5):
@@ -89,16 +89,21 @@ class Requests:
     def delete(self):
         return pb.DeleteRangeRequest(*self.key_range(0.15), prev_kv=self._chance(0.5))
 
-    def _compare(self):
-        key, end = self.key_range(0.2)
+    def compare(self):
+        key, end = self.key_range(0.35)
         target = self._rng.randrange(5)
         field = ("version", "create_revision", "mod_revision", "value", "lease")[target]
         operand = getattr(self._key_value(key if self._chance(0.7) else self.key()), field)
         return pb.Compare(self._rng.randrange(4), target, key, range_end=end, **{field: operand})
 
     def txn(self, depth=0):
-        is_read = self._chance(0.3)
-        compares = [self._compare() for _ in range(self._rng.choice((0, 1, 1, 2)))]
+        return self._txn(self._chance(0.3), depth)
+
+    def read_only_txn(self):
+        return self._txn(is_read=True, depth=0)
+
+    def _txn(self, is_read, depth):
+        compares = [self.compare() for _ in range(self._rng.choice((0, 1, 1, 2)))]
         return pb.TxnRequest(compares, self._branch(is_read, depth), self._branch(is_read, depth))
 
     def _branch(self, is_read, depth):

@@ -19,7 +19,7 @@ def choose_path(rng, depths=(1, 2, 2, 3)):
 
 @bursts
 async def v2_keys(world, host, rng):
-    write = _choose_write(world, host, rng)
+    write = choose_write(world, host, rng)
     if rng.random() < 0.03 and not write.in_order and write.action != "compareAndDelete":
         await _change_root(world, host, write)
         return
@@ -35,7 +35,7 @@ async def _change_root(world, host, write):
     world.count("checked operation")
 
 
-def _choose_write(world, host, rng):
+def choose_write(world, host, rng):
     nodes = world.v2.step_of(host.replica).state.nodes
     existing = sorted(nodes.keys() - {V2_ROOT})
     path = rng.choice(existing) if existing and rng.random() < 0.5 else choose_path(rng)

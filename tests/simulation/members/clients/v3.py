@@ -5,7 +5,7 @@ import contextlib
 from functools import partial
 
 from tests.simulation.durability import require
-from tests.simulation.members.api import Failed
+from tests.simulation.members.api import Failed, method_of
 from tests.simulation.members.clients.accounts import choose_user
 from tests.simulation.members.clients.driver import all_rounds, bursts
 from tests.simulation.members.clients.requests import LEASE_IDS, PREFIX_END, Requests
@@ -26,8 +26,7 @@ async def _send(world, host, request, rng):
         route = kind.replace("Lease", "lease/", 1) if "Lease" in kind else f"kv/{kind}"
         await world.client.call_by_json(host, f"/v3/{route.lower()}", request, user)
     else:
-        service = "Lease" if "Lease" in kind else "KV"
-        await world.client.call(host, f"{service}/{kind}", request, user=user)
+        await world.client.call(host, method_of(request), request, user=user)
 
 
 @bursts
@@ -63,7 +62,8 @@ async def invalid_requests(world, host, rng):
 async def v3_reads(world, host, rng):
     """Reads that arrive together share their confirmation, and so cost the least to simulate."""
     requests = Requests(world, host, rng)
-    await all_rounds(*[_send(world, host, requests.range(), rng) for _ in range(READS_AT_ONCE)])
+    makers = rng.choices((requests.range, requests.read_only_txn), (4, 1), k=READS_AT_ONCE)
+    await all_rounds(*[_send(world, host, make(), rng) for make in makers])
 
 
 async def stale_reads(world, host, rng):
@@ -71,7 +71,8 @@ async def stale_reads(world, host, rng):
     read.serializable = True
     everything = pb.RangeRequest(b"bulk/", NO_END, serializable=True, keys_only=True)
     txn = pb.TxnRequest([], [pb.RequestOp(request_range=each) for each in (read, everything)])
-    await _send(world, host, rng.choice((read, everything, txn)), rng)
+    key = pb.RangeRequest(read.key, serializable=True)
+    await _send(world, host, rng.choice((read, key, everything, txn)), rng)
 
 
 async def range_streams(world, host, rng):
@@ -155,7 +156,7 @@ async def _hold_lock(api, host, rng):
 
 async def _lead(api, host, rng):
     async def call(request):
-        return await api.call(host, f"v3electionpb.Election/{kind_of(request)}", request)
+        return await api.call(host, method_of(request), request)
 
     lease = await api.call(host, "Lease/LeaseGrant", pb.LeaseGrantRequest(2))
     won = await call(admin.CampaignRequest(b"lock", lease.ID, b"first"))

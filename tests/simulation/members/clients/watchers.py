@@ -32,9 +32,9 @@ def _receiving(job):
             task.result()
 
 
-async def _wait_until(is_done, receiver):
+async def _wait_until(is_done, receiver, poll_seconds=0.1):
     while not (is_done() or receiver.done()):
-        await asyncio.wait([receiver], timeout=0.1)
+        await asyncio.wait([receiver], timeout=poll_seconds)
 
 
 async def _on_two_members(watch, world, host, rng):
@@ -75,6 +75,66 @@ async def _watch_v3(world, host, rng):
             while stream.lacks_progress(latest) and not receiver.done():
                 await call.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
                 await asyncio.sleep(0.1)
+
+
+@contextlib.asynccontextmanager
+async def _beside_block(world, watch):
+    """`watch` gets an event to set when it has begun, and one that is set when the block ends."""
+
+    async def run():
+        with contextlib.suppress(Failed):
+            await watch(has_begun, block_has_ended)
+
+    has_begun = asyncio.Event()
+    block_has_ended = asyncio.Event()
+    task = world.spawn(run())
+    await _wait_until(has_begun.is_set, task, 0.001)
+    yield
+    block_has_ended.set()
+    await task
+
+
+def watching(world, host, creates, pause_seconds=0):
+    """The watchers exist within the block, and get all that is due at its end.
+
+    Their client reads nothing for `pause_seconds` after it has created them.
+    """
+
+    async def receive(stream, call, has_begun):
+        async for response in call:
+            stream.received(response)
+            if not (stream.is_creating or has_begun.is_set()):
+                has_begun.set()
+                await asyncio.sleep(pause_seconds)
+
+    async def watch(has_begun, block_has_ended):
+        token = host.site.tokens.get("root")
+        stream = WatchStream(world.v3, host, token)
+        async with world.client.stream(host, "Watch/Watch", pb.WatchResponse, token) as call:
+            for create in creates:
+                stream.creating(create)
+                await call.send(pb.WatchRequest(create_request=create))
+            with _receiving(receive(stream, call, has_begun)) as receiver:
+                await block_has_ended.wait()
+                latest = stream.state.latest
+                await _wait_until(lambda: stream.has_delivered(latest), receiver, 0.01)
+
+    return _beside_block(world, watch)
+
+
+def watching_v2(world, host, path, receive):
+    """Works like `watching`. `receive` is `poll_v2` or `stream_v2`."""
+
+    async def watch(has_begun, block_has_ended):
+        events = V2Watch(world.v2, host, path, recursive=True)
+        events.seen = host.replica.machine.store.index
+        target = f"/v2/keys{path}?wait=true&recursive=true"
+        with _receiving(receive(world, host, host.member, target, events)) as receiver:
+            has_begun.set()
+            await block_has_ended.wait()
+            await _wait_until(lambda: not events.is_due, receiver)
+
+    return _beside_block(world, watch)
 
 
 async def watch_everything(world, host):
@@ -156,7 +216,7 @@ async def _watch_v2(world, host, rng):
     watch = V2Watch(world.v2, host, path, recursive=recursive)
     watch.seen = max(0, host.replica.machine.store.index - rng.randrange(-2, 20))
     target = f"/v2/keys{path}?wait=true&recursive={recursive}"
-    receive = rng.choice((_poll, _stream))
+    receive = rng.choice((poll_v2, stream_v2))
     with _receiving(receive(world, host, host.member, target, watch)) as receiver:
         end = asyncio.get_running_loop().time() + rng.uniform(0, 3)
         clock = asyncio.get_running_loop().time
@@ -176,7 +236,7 @@ async def v2_past_events(world, host, rng):
         world.count("checked operation")
 
 
-async def _poll(world, host, member, target, watch):
+async def poll_v2(world, host, member, target, watch):
     while host.member is member and await _poll_once(world, host, member, target, watch):
         pass
 
@@ -195,7 +255,7 @@ async def _poll_once(world, host, member, target, watch):
     return True
 
 
-async def _stream(world, host, member, target, watch):
+async def stream_v2(world, host, member, target, watch):
     if host.member is not member:
         return
     async with world.client.open(host, "GET", f"{target}&stream=true") as response:

@@ -4,9 +4,14 @@ A run with everything is slow, and its cluster is mostly down. A single member e
 requests in a processor second, and a cluster with few requests goes through the most repairs.
 """
 
-from tests.simulation.members.focus import recovery, serving, standby
+from tests.simulation.members.focus import recovery, serving, situations, standby
 
-AREAS = {"serving": serving.TURNS, "recovery": recovery.TURNS, "standby": standby.TURNS}
+AREAS = {
+    "serving": serving.TURNS,
+    "situations": situations.TURNS,
+    "recovery": recovery.TURNS,
+    "standby": standby.TURNS,
+}
 
 
 def _interleave_areas():

@@ -17,6 +17,9 @@ class Focus(NamedTuple):
     standby_shares: tuple = (0.5,)
     flags: Mapping = MappingProxyType({})
     """These replace the flags that the seed has chosen."""
+    budgets: Mapping = MappingProxyType({})
+    """The seed chooses these constants of the server from the given values."""
+    routine_shares: tuple = (0.3, 0.6)
 
 
 ALONE = {"standby_size": (0,), "backup_minutes": (0,)}

@@ -35,6 +35,7 @@ class V3Call:
         self._request = request
         self._kind = kind_of(request)
         self._token = token
+        self._leaders_seen = host.leaders_seen
         self._known_tokens = host.tokens
         self._token_used_at = host.tokens.get(token)
         self._sent_at = order.world.system.scheduler.now
@@ -92,10 +93,18 @@ class V3Call:
             idle_seconds += MAX_JUMPS_SECONDS
         return idle_seconds < 0.99 * world.choices.token_seconds
 
+    @property
+    def _could_catch_up(self):
+        """A member that cannot do so rejects a caller by its own state."""
+        world = self._world
+        if not world.choices.situations:
+            return world.choices.calm
+        is_prompt = world.system.scheduler.now - self._sent_at < SECOND
+        return is_prompt and self._host.is_serving and self._host.leaders_seen == self._leaders_seen
+
     def _is_justified(self, text):
         request = self._request
-        # A member that cannot catch up rejects a caller by its own state.
-        stale = not self._world.choices.calm or not v3.knows(request) or self._may_be_stale
+        stale = not (self._could_catch_up and v3.knows(request)) or self._may_be_stale
         if text == INVALID_TOKEN:
             states = [step.state.accounts for step in self._interval.steps(stale=True)]
             return not (self._is_token_fresh and all(self._token in each.tokens for each in states))

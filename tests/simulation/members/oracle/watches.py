@@ -50,6 +50,10 @@ class WatchStream:
     def state(self):
         return self._interval.last.state
 
+    @property
+    def is_creating(self):
+        return bool(self._creating)
+
     def creating(self, request):
         call = V3Call(self._order, self._host, request, self._token)
         earliest = self._order.step_of(self._interval.replica).state.latest.number

@@ -2,8 +2,10 @@
 
 import asyncio
 import math
+from functools import partial
 
 from tests.simulation.durability import require
+from tests.simulation.members.api import method_of
 from tests.simulation.members.scenarios.cluster import Cluster, until
 from tests.simulation.members.scenarios.locations import (
     AUDIT_SECONDS,
@@ -20,14 +22,27 @@ from tests.simulation.members.scenarios.timelines import Recording, fulls_in, pi
 from tests.simulation.system.disk import read_image, write_image
 from vard_http.backup.continuous.pieces import FULL
 from vard_http.backup.errors import TransferError
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
 _NOTICE_SECONDS = 2 * AUDIT_SECONDS + 1.5
 """A bucket is listed at every second audit."""
 
+_CHANGES = (
+    pb.LeaseGrantRequest(1000, 1),
+    pb.LeaseRevokeRequest(1),
+    pb.CompactionRequest(2),
+    admin.AuthRoleAddRequest("red"),
+    admin.AuthRoleGrantPermissionRequest("red", admin.Permission(key=b"key")),
+    pb.AlarmRequest(pb.AlarmAction.ACTIVATE, 1, pb.AlarmType.NOSPACE),
+)
+"""None of these makes a revision."""
+
 
 async def continuous_upkeep(world, rng):
-    await run_backup_cases(world, rng, (_is_repaired, _expires, _only_the_leader_has_the_files))
+    cases = (_is_repaired, _every_change_counts, _expires, _only_the_leader_has_the_files)
+    await run_backup_cases(world, rng, cases)
 
 
 async def _begin(cluster, location, **flags):
@@ -69,6 +84,28 @@ async def _is_repaired(cluster, locations, rng):
             if location.is_encrypted:
                 (location.directory / piece.name).unlink(missing_ok=True)
         location.check_encryption()
+
+
+async def _every_change_counts(cluster, locations, rng):
+    """While no upload succeeds, the age grows after any change, and a restart does not reset it."""
+    recording = await _begin(cluster, locations.new(), backup_interval="1h")
+    host = recording.host
+    changes = [partial(recording.write, api) for api in (2, 3)]
+    changes += [partial(cluster.call, method_of(each), each) for each in _CHANGES]
+    with_restart = rng.choice(changes)
+    for change_store in changes:
+        with failing_uploads():
+            await change_store()
+            changed_at = cluster.world.seconds
+            await asyncio.sleep(0.5)
+            if change_store is with_restart:
+                host.boot()
+                await host.serves()
+                await asyncio.sleep(_NOTICE_SECONDS)
+            least = cluster.world.seconds - changed_at - 0.1
+            seconds = await backup_age(host)
+            require(seconds >= least, "backups_are_complete", f"age {seconds}: {change_store}")
+        await until_age(cluster, host)
 
 
 def _last_reachable(location):

@@ -1,0 +1,69 @@
+"""Runs that follow the scripts in `situations`, with the budgets that make their states occur."""
+
+from tests.simulation.members.focus.base import ALONE, Focus
+from tests.simulation.members.standby.drill import NEVER_MS
+
+_SCRIPT = Focus(
+    ALONE
+    | {"size": (3,), "election_ms": (500,), "duration_percent": (0,), "request_ms": (NEVER_MS,)}
+    | {"early_faults": (0,), "quota_bytes": (0,), "retained_revisions": (0,), "priorities": (0,)}
+    | {"skew_percent": (0,), "downtime_ms": (50,), "keys": (8,), "value_bytes": (10, 300)}
+    | {"budget_percent": (0, 10, 30), "checked_commits": (0,), "unstable_bytes": (16 << 20,)},
+    client_shares=(0,),
+    fault_shares=(0,),
+    action_shares=(0,),
+    routine_shares=(0,),
+    flags={"auto-compaction-retention": "0s", "corrupt-check-time": "0s"},
+)
+
+
+def _script(names, budgets=(), flags=(), **numbers):
+    return _SCRIPT._replace(
+        numbers=_SCRIPT.numbers | numbers,
+        always=names,
+        flags=_SCRIPT.flags | dict(flags),
+        budgets=dict(budgets),
+    )
+
+
+_SMALL_CACHE = {"CACHE_BYTES": (1, 500), "FLUSH_THRESHOLD_ROWS": (1, 4)}
+
+_LAGGING_MEMBERS = _script("lagging_members", append_bytes=(100, 1000))
+_INSTALLED_SNAPSHOTS = _script(
+    "installed_snapshots",
+    {"RETAINED_LOG_BYTES": (1,), "SNAPSHOT_CHUNK_BYTES": (500,)},
+    snapshot_count=(10,),
+    catch_up_entries=(1,),
+    v2_events=(10,),
+    append_bytes=(100,),
+)
+_LEASE_RACES = _script(
+    "lease_races lock_queues",
+    flags={"experimental-enable-lease-checkpoint": "true"},
+    budget_percent=(0,),
+    append_bytes=(1 << 20,),
+)
+_ACCOUNTS = _script(
+    "full_disks changing_permissions", {"_SMALL_LEASE_KEYS": (1,)}, size=(1,), keys=(3, 8)
+)
+_SLICES = _script(
+    "sliced_requests late_watchers",
+    _SMALL_CACHE
+    | {"WORK_BUDGET_KEYS": (0, 2), "LARGE_TXN_OPERATIONS": (4, 4, 1024), "SLICE_KEYS": (1, 3)}
+    | {"_COMMIT_SLICE_ROWS": (1, 3), "MAX_RUN_SECONDS": (-1,), "SNAPSHOT_CHUNK_BYTES": (500,)}
+    | {"_PART_OPERATIONS": (2, 4), "KEYS_PER_SLICE": (1, 3)},
+    size=(1,),
+    keys=(12,),
+    slice_ms=(1,),
+    varied_calls=(1,),
+    budget_percent=(10, 30, 60),
+)
+_STORED_DATA = _script(
+    "v2_sequences stored_indexes full_disks",
+    _SMALL_CACHE | {"RECENT_ROWS": (0, 5), "SEGMENT_ROWS": (8,), "_CHUNK_BYTES": (500,)},
+    size=(1, 1, 3),
+    snapshot_count=(10, 30),
+)
+
+TURNS = (_LAGGING_MEMBERS, _SLICES, _INSTALLED_SNAPSHOTS, _ACCOUNTS, _LEASE_RACES, _STORED_DATA) * 2
+"""Each takes about a second, and has races that half of the seeds miss."""

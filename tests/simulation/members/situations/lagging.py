@@ -1,0 +1,191 @@
+"""A member lacks an acknowledged change, and gets every request whose response depends on it."""
+
+import asyncio
+from functools import partial
+from itertools import count
+
+from tests.simulation.members import copies
+from tests.simulation.members.api import PASSWORD
+from tests.simulation.members.clients.requests import PREFIX_END
+from tests.simulation.members.drills import check_copy
+from tests.simulation.members.oracle.stores import V2_ROOT
+from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, until
+from tests.simulation.model import v2
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+
+_KEY = b"w/a"
+_PATH = f"{V2_ROOT}/a"
+_LEASE_ID = 1
+_USER = "ann"
+_ROLE = "red"
+_ELECTION = b"lock-lagging"
+
+
+async def lagging_members(world, rng):
+    script = _Lagging(world, rng)
+    await script.prepare()
+    cases = [partial(script.lacks_one_entry, change) for change in script.changes]
+    cases += [script.times_out, script.misses_an_election, script.is_deposed, script.is_deposed]
+    cases += [partial(script.has_uncommitted_entries, count) for count in (1, rng.randint(1, 4))]
+    for case in script.shuffled(*cases):
+        for user in ("root", _USER):  # A member that has restarted may have forgotten the tokens.
+            await script.log_in(user)
+        await script.until_settled()
+        await case()
+
+
+class _Lagging(Script):
+    """Each change takes one entry, and returns a function that lists the affected requests."""
+
+    def __init__(self, world, rng):
+        super().__init__(world, rng)
+        self.changes = (
+            self._put,
+            self._set_v2,
+            self._toggle_lease,
+            self._toggle_permission,
+            self._log_in_again,
+            self._proclaim,
+            self._add_role,
+        )
+        self._numbers = count()
+        self._candidate = None
+
+    async def prepare(self):
+        await self.enable_auth()
+        await self.write(admin.AuthRoleAddRequest(_ROLE))
+        await self.write(admin.AuthUserAddRequest(_USER, PASSWORD))
+        await self.write(admin.AuthUserGrantRoleRequest(_USER, _ROLE))
+        won = await self.write(admin.CampaignRequest(_ELECTION, await self.grant(), b"first"))
+        self._candidate = won.leader
+        for change in self.changes[: self.rng.randrange(len(self.changes))]:
+            await change()
+
+    async def lacks_one_entry(self, change):
+        """The confirmation of its reads then overtakes that entry."""
+        host = self.rng.choice(self.followers)
+        with self.cut_off(host):
+            await self.fill_windows()
+            responses = await self._ask(host, [change])
+            await asyncio.sleep(0.01)
+        await responses
+
+    async def times_out(self):
+        host = self.rng.choice(self.followers)
+        with self.cut_off(host):
+            await (await self._ask(host, self.changes))
+
+    async def misses_an_election(self):
+        host, successor = self.shuffled(*self.followers)
+        with self.cut_off(host):
+            responses = await self._ask(host, self.changes)
+            await self.move_leader(successor)
+        await responses
+
+    async def is_deposed(self):
+        """It hands over, and hears nothing of its successor. So it leads for a while longer."""
+        host = self.leader
+        with self.blocked({(each.address, host.address) for each in self.followers}):
+            handing_over = self.world.spawn(self.move_leader())
+            await until(lambda: self.leader is not host)
+            responses = await self._ask(host, self.changes)
+            await asyncio.sleep(self.rng.choice((0.05, 0.6)))
+        await asyncio.gather(responses, handing_over)
+
+    async def has_uncommitted_entries(self, count):
+        """It may hear of the new term from a vote, before it gets the entries that replace them."""
+        host = self.leader
+        with self.blocked({(host.address, each.address) for each in self.followers}):
+            writes = []
+            for _ in range(count):
+                put = pb.PutRequest(_KEY, b"%d" % next(self._numbers))
+                writes.append(self.world.spawn(attempt(self.send(host, put))))
+                await asyncio.sleep(0.005)
+            await until(lambda: self.leader is not host)
+            await self._put()
+        await self.until_settled()
+        await self.restart(host)
+        await asyncio.gather(*writes)
+
+    async def _ask(self, host, changes):
+        """Returns a task that awaits the responses."""
+        affected = [await change() for change in changes]
+        return self.world.spawn(attempt(*(job for jobs_for in affected for job in jobs_for(host))))
+
+    def _sending(self, *requests, user="root"):
+        return lambda host: [self.send(host, each, user) for each in requests]
+
+    async def _put(self):
+        put = await self.write(pb.PutRequest(_KEY, b"%d" % next(self._numbers)))
+        read = pb.RangeRequest(_KEY)
+        listing = pb.RangeRequest(b"w/", PREFIX_END)
+        current = pb.RequestOp(request_range=read)
+        stale = pb.RequestOp(request_range=pb.RangeRequest(_KEY, serializable=True))
+        is_absent = pb.Compare(key=_KEY)
+        sending = self._sending(
+            read,
+            listing,
+            pb.RangeRequest(_KEY, count_only=True),
+            pb.RangeRequest(_KEY, revision=put.header.revision),
+            pb.TxnRequest([], [current]),
+            pb.TxnRequest([], [stale, current]),
+            pb.TxnRequest([is_absent], [], [current]),
+            pb.TxnRequest([is_absent], [stale], [current]),
+        )
+        client = self.world.client
+        return lambda host: [
+            *sending(host),
+            client.range_stream(host, listing, "root", 0),
+            client.call_by_json(host, "/v3/kv/range", read, "root"),
+            check_copy(self.world, host, copies.online_backup, self.rng),
+        ]
+
+    async def _set_v2(self):
+        await attempt(self.send_v2(self.leader, v2.Request("set", _PATH, f"{next(self._numbers)}")))
+        reads = (v2.Request("get", _PATH), v2.Request("get", V2_ROOT, recursive=True))
+        return lambda host: [self.send_v2(host, each) for each in reads]
+
+    async def _toggle_lease(self):
+        if _LEASE_ID in self.state.leases:
+            await self.write(pb.LeaseRevokeRequest(_LEASE_ID))
+        else:
+            await self.write(pb.LeaseGrantRequest(LONG_TTL, _LEASE_ID))
+        return self._sending(
+            pb.LeaseKeepAliveRequest(_LEASE_ID),
+            pb.LeaseTimeToLiveRequest(_LEASE_ID),
+            pb.LeaseTimeToLiveRequest(_LEASE_ID, keys=True),
+        )
+
+    async def _toggle_permission(self):
+        if self.state.accounts.roles[_ROLE]:
+            await self.write(admin.AuthRoleRevokePermissionRequest(_ROLE, _KEY))
+        else:
+            permission = admin.Permission(admin.PermissionType.READWRITE, _KEY)
+            await self.write(admin.AuthRoleGrantPermissionRequest(_ROLE, permission))
+        return self._as_user()
+
+    async def _log_in_again(self):
+        await self.log_in(_USER)
+        return self._as_user()
+
+    def _as_user(self):
+        read = pb.RangeRequest(_KEY)
+        return self._sending(
+            read,
+            pb.TxnRequest([], [pb.RequestOp(request_range=read)]),
+            pb.PutRequest(_KEY, b"%d" % next(self._numbers)),
+            admin.AuthRoleGetRequest(_ROLE),
+            user=_USER,
+        )
+
+    async def _proclaim(self):
+        await self.write(admin.ProclaimRequest(self._candidate, b"%d" % next(self._numbers)))
+        return self._sending(admin.LeaderRequest(_ELECTION))
+
+    async def _add_role(self):
+        name = f"role{next(self._numbers)}"
+        await self.write(admin.AuthRoleAddRequest(name))
+        return self._sending(
+            admin.AuthRoleListRequest(), admin.AuthRoleGetRequest(name), admin.AuthStatusRequest()
+        )

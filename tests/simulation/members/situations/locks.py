@@ -1,0 +1,117 @@
+"""Clients queue for a lock or an election, and leave the queue in every way."""
+
+import asyncio
+
+from tests.simulation.durability import require
+from tests.simulation.members.api import Failed
+from tests.simulation.members.oracle import plain
+from tests.simulation.members.situations.script import Script, until
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+
+_REACTION_SECONDS = 0.15
+"""A follower learns of a commit within a heartbeat."""
+
+
+async def lock_queues(world, rng):
+    for make_request in (admin.LockRequest, admin.CampaignRequest):
+        await _Queue(world, rng, make_request).run()
+    await _observe_leaders(Script(world, rng))
+
+
+class _Queue(Script):
+    def __init__(self, world, rng, make_request):
+        super().__init__(world, rng)
+        self._make_request = make_request
+        self._name = b"lock-" + make_request.__name__.encode()
+        self._calls = {}
+        """By their leases, in the order of the queue."""
+
+    def _key(self, lease):
+        return b"%b/%x" % (self._name, lease)
+
+    async def _acquire(self, lease):
+        """Returns whether it has got the lock."""
+        try:
+            await self.send(self.rng.choice(self.hosts), self._make_request(self._name, lease))
+        except Failed:
+            return False
+        return True
+
+    async def _join(self):
+        lease = await self.grant()
+        self._calls[lease] = self.world.spawn(self._acquire(lease))
+        await until(lambda: self._key(lease) in self.state.latest.keys)
+
+    async def run(self):
+        await self.until_settled()
+        cases = (self._unlock, self._revoke_holder, self._revoke_waiter, self._cancel_waiter)
+        for case in self.shuffled(*cases, self._revoke_first_two, self._repeat):
+            while len(self._calls) < 4:
+                await self._join()
+            await case()
+            await asyncio.sleep(_REACTION_SECONDS)
+            holder, *waiters = self._calls.values()
+            is_right = holder.done() and holder.result() and not any(e.done() for e in waiters)
+            require(is_right, "lock_held_once", f"after {case.__name__}: {self._calls}")
+        for lease in self._calls:
+            await self.write(pb.LeaseRevokeRequest(lease))
+        await asyncio.wait(self._calls.values())
+
+    def _leave(self, position):
+        lease = list(self._calls)[position]
+        return lease, self._calls.pop(lease)
+
+    async def _unlock(self):
+        lease, _ = self._leave(0)
+        await self.write(admin.UnlockRequest(self._key(lease)))
+
+    async def _revoke_holder(self):
+        lease, _ = self._leave(0)
+        await self.write(pb.LeaseRevokeRequest(lease))
+
+    async def _revoke_waiter(self):
+        lease, call = self._leave(self.rng.randint(1, 2))
+        await self.write(pb.LeaseRevokeRequest(lease))
+        require(not await call, "lock_held_once", "a waiter has lost its key, and succeeds")
+
+    async def _cancel_waiter(self):
+        await asyncio.sleep(_REACTION_SECONDS)
+        lease, call = self._leave(self.rng.randint(1, 2))
+        call.cancel()
+        await until(lambda: self._key(lease) not in self.state.latest.keys)
+
+    async def _revoke_first_two(self):
+        """The waiter finds both its own key and its predecessor's gone."""
+        (holder, _), (waiter, call) = self._leave(0), self._leave(0)
+        await asyncio.gather(*(self.write(pb.LeaseRevokeRequest(e)) for e in (waiter, holder)))
+        await call
+
+    async def _repeat(self):
+        """A client that retries keeps its place."""
+        holder, waiter, *_ = self._calls
+        require(await self._acquire(holder), "lock_held_once", "the holder has lost its place")
+        self._calls[waiter] = self.world.spawn(self._acquire(waiter))
+
+
+async def _observe_leaders(script):
+    """An observer that comes before any candidate gets each leader, and each new value."""
+
+    async def require_next(value):
+        kv = plain.key_value((await call.receive()).kv)
+        require(kv.value == value, "watch_complete", f"an observer gets {kv}, not {value}")
+
+    name = b"lock-observed"
+    method = "v3electionpb.Election/Observe"
+    host = script.rng.choice(script.hosts)
+    async with script.world.client.stream(host, method, admin.LeaderResponse) as call:
+        await call.send(admin.LeaderRequest(name), last=True)
+        await asyncio.sleep(_REACTION_SECONDS)
+        for _ in range(2):
+            lease = await script.grant()
+            for value in (b"first", b"second"):
+                won = await script.write(admin.CampaignRequest(name, lease, value))
+                await require_next(value)
+            await script.write(admin.ResignRequest(won.leader))
+            nobody = await script.write(admin.LeaderRequest(name))
+            require(nobody is None, "lock_held_once", nobody)

@@ -1,0 +1,133 @@
+"""Makes and undoes each change of the accounts, and repeats the same requests after each step.
+
+A member caches permissions, and stores accounts apart from keys, so either can miss a change.
+"""
+
+from tests.simulation.members.api import PASSWORD
+from tests.simulation.members.clients.accounts import share_lease
+from tests.simulation.members.situations.script import Script, attempt
+from tests.simulation.model.state import NO_END
+from vard_http.pb import administration as admin
+from vard_http.pb import messages as pb
+
+_USER = "ann"
+_ROLE = "red"
+_BASE_ROLE = "base"
+_OWN_KEY = b"own"
+"""The user may always use it, so that a Txn has only one part that may be forbidden."""
+
+_RANGES = ((b"w/a", b""), (b"w/b", b"w/c"), (b"w/c", NO_END))
+
+
+async def changing_permissions(world, rng):
+    script = _Permissions(world, rng)
+    await script.prepare()
+    changes = script.changes()
+    for change, *undoing in script.shuffled(*changes):
+        await script.step(change)
+        if rng.random() < 0.5:
+            await script.restart(script.leader)
+        for request in undoing:
+            await script.step(request)
+    await script.log_in(_USER)
+    for _ in range(3):
+        await attempt(share_lease(world, script.leader, rng))
+
+
+def _grant(role, access, key, end=b""):
+    return admin.AuthRoleGrantPermissionRequest(role, admin.Permission(access, key, end))
+
+
+class _Permissions(Script):
+    def __init__(self, world, rng):
+        super().__init__(world, rng)
+        accesses = self.shuffled(*admin.PermissionType)
+        self._grants = [
+            _grant(_ROLE, access, *each) for access, each in zip(accesses, _RANGES, strict=True)
+        ]
+        self._probes = [self._in_a_txn(self._choose_part(*each)) for each in _RANGES * 5]
+        self._probes += [self._choose_part(*each) for each in _RANGES * 2]
+        self._probes += [pb.RangeRequest(key) for key, _ in _RANGES]
+        self._probes += [pb.PutRequest(key) for key, _ in _RANGES]
+
+    def _choose_part(self, key, end):
+        prev_kv = self.rng.random() < 0.5
+        end = self.rng.choice((end, end, b"", NO_END))
+        return self.rng.choice(
+            (
+                pb.RangeRequest(key, end),
+                pb.PutRequest(key, prev_kv=prev_kv),
+                pb.DeleteRangeRequest(key, end, prev_kv),
+            )
+        )
+
+    def _in_a_txn(self, part, depth=0):
+        own = pb.RequestOp(request_range=pb.RangeRequest(_OWN_KEY))
+        if isinstance(part, pb.RangeRequest) and self.rng.random() < 0.4:
+            return pb.TxnRequest([pb.Compare(key=part.key, range_end=part.range_end)], [own])
+        if not depth and self.rng.random() < 0.3:
+            part = self._in_a_txn(part, depth + 1)
+        field = {
+            pb.RangeRequest: "request_range",
+            pb.PutRequest: "request_put",
+            pb.DeleteRangeRequest: "request_delete_range",
+            pb.TxnRequest: "request_txn",
+        }[type(part)]
+        branches = self.shuffled([own], [own, pb.RequestOp(**{field: part})])
+        return pb.TxnRequest([pb.Compare(self.rng.randrange(2), key=_OWN_KEY)], *branches)
+
+    async def prepare(self):
+        for request in (
+            admin.AuthRoleAddRequest(_BASE_ROLE),
+            _grant(_BASE_ROLE, admin.PermissionType.READWRITE, _OWN_KEY),
+            admin.AuthRoleAddRequest(_ROLE),
+            *self._grants,
+            *self._adding_user(),
+        ):
+            await self.write(request)
+        await self.enable_auth()
+        await self.restart(self.leader)
+        await self.log_in(_USER)
+        await self._probe()
+
+    def _adding_user(self):
+        roles = (admin.AuthUserGrantRoleRequest(_USER, each) for each in (_BASE_ROLE, _ROLE))
+        return admin.AuthUserAddRequest(_USER, PASSWORD), *roles
+
+    def changes(self):
+        """Returns lists of a change, and the requests that undo it."""
+        grant_role = admin.AuthUserGrantRoleRequest(_USER, _ROLE)
+        one, other, _ = self.shuffled(*self._grants)
+        access = (other.perm.permType + 1) % len(admin.PermissionType)
+        return (
+            [admin.AuthRoleRevokePermissionRequest(_ROLE, one.perm.key, one.perm.range_end), one],
+            [_grant(_ROLE, access, other.perm.key, other.perm.range_end), other],
+            [admin.AuthUserRevokeRoleRequest(_USER, _ROLE), grant_role],
+            [
+                admin.AuthUserGrantRoleRequest(_USER, "root"),
+                admin.AuthUserRevokeRoleRequest(_USER, "root"),
+            ],
+            [
+                admin.AuthRoleDeleteRequest(_ROLE),
+                admin.AuthRoleAddRequest(_ROLE),
+                *self._grants,
+                grant_role,
+            ],
+            [admin.AuthUserDeleteRequest(_USER), *self._adding_user()],
+            [
+                admin.AuthUserChangePasswordRequest(_USER, "other"),
+                admin.AuthUserChangePasswordRequest(_USER, PASSWORD),
+            ],
+            [admin.AuthDisableRequest(), admin.AuthEnableRequest()],
+        )
+
+    async def step(self, request):
+        """The first probes use the token from before the change, and log in if that has ended."""
+        await self.write(request)
+        await attempt(self.send(self.leader, pb.RangeRequest(_OWN_KEY), _USER))
+        await self._probe()
+
+    async def _probe(self):
+        host = self.leader
+        anonymous = self.send(host, self.rng.choice(self._probes), "")
+        await attempt(anonymous, *(self.send(host, each, _USER) for each in self._probes))

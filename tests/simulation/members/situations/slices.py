@@ -1,0 +1,135 @@
+"""Reads arrive between the slices of long writes, and writes between those of long reads."""
+
+import asyncio
+from functools import partial
+
+from msgspec.structs import replace
+
+from tests.simulation.members import copies
+from tests.simulation.members.clients.requests import PREFIX_END
+from tests.simulation.members.clients.watchers import watching
+from tests.simulation.members.drills import check_copy
+from tests.simulation.members.host import STAGED
+from tests.simulation.members.situations.script import Script, attempt, repeating
+from vard_http.pb import messages as pb
+
+_EVERY_KEY = (b"w/", PREFIX_END)
+
+
+async def sliced_requests(world, rng):
+    script = _Slices(world, rng)
+    (host,) = script.hosts
+    await script.put_all()
+    creates = [pb.WatchCreateRequest(*_EVERY_KEY, prev_kv=True), script.requests.watch()]
+    async with watching(world, host, creates):
+        async with repeating(script.read_key, script.read_anything):
+            for change in script.shuffled(*script.long_writes):
+                await change()
+        await script.put_all()
+        async with repeating(script.write_key):
+            for read in script.shuffled(*script.long_reads):
+                await attempt(read())
+    await script.crash_within_a_txn()
+    await attempt(check_copy(world, host, copies.online_backup, rng))
+
+
+class _Slices(Script):
+    def __init__(self, world, rng):
+        super().__init__(world, rng)
+        self.long_writes = (self._delete_all, self._revoke_all, self._replace_half, self._back_up)
+        self.long_reads = (
+            *[self._read_each_key, self._compare_all, self._read_a_range, self._list_lease] * 2,
+            self._read_while_compacted,
+            partial(check_copy, world, self.leader, copies.online_backup, rng),
+        )
+        self._keys = self.requests.keys
+        self._lease = 0
+
+    async def read_key(self):
+        read = pb.RangeRequest(self.requests.key(), serializable=self.rng.random() < 0.8)
+        await self.send(self.leader, read)
+
+    async def read_anything(self):
+        read = self.requests.range()
+        read.serializable = True
+        txn = pb.TxnRequest([self.requests.compare()], [pb.RequestOp(request_range=read)])
+        query = pb.LeaseTimeToLiveRequest(self._lease, keys=True)
+        await self.send(self.leader, self.rng.choice((read, read, txn, query)))
+
+    async def write_key(self):
+        requests = self.requests
+        put = pb.PutRequest(requests.key(), self.rng.randbytes(4), self._lease)
+        await self.send(self.leader, self.rng.choice((put, put, requests.delete())))
+
+    def _puts(self, keys):
+        puts = (pb.PutRequest(key, self.rng.randbytes(60), self._lease, True) for key in keys)
+        return [pb.RequestOp(request_put=each) for each in puts]
+
+    async def put_all(self):
+        self._lease = await self.grant()
+        await self.write(pb.TxnRequest([], self._puts(self._keys)))
+
+    async def _delete_all(self):
+        await self.put_all()
+        await self.write(pb.DeleteRangeRequest(*_EVERY_KEY, prev_kv=self.rng.random() < 0.5))
+
+    async def _revoke_all(self):
+        await self.put_all()
+        await self.write(pb.LeaseRevokeRequest(self._lease))
+
+    async def _replace_half(self):
+        """Its Range sees its own changes, and other clients see none yet."""
+        await self.put_all()
+        keys = sorted(self._keys)
+        middle = len(keys) // 2
+        delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(keys[0], keys[middle]))
+        read = pb.RequestOp(request_range=pb.RangeRequest(*_EVERY_KEY))
+        await self.write(pb.TxnRequest([], self.shuffled(delete, read, *self._puts(keys[middle:]))))
+
+    async def _back_up(self):
+        async def back_up_when_staged():
+            await self.world.moments.until(STAGED, seconds=0.1)
+            await check_copy(self.world, self.leader, copies.online_backup, self.rng)
+
+        await attempt(back_up_when_staged(), self.put_all())
+
+    async def _read_each_key(self):
+        """The option keeps the Ranges from being executed as one."""
+        reads = [pb.RangeRequest(key) for key in self._keys]
+        reads[0].keys_only = self.rng.random() < 0.7
+        operations = [pb.RequestOp(request_range=each) for each in reads]
+        await self.send(self.leader, pb.TxnRequest([], operations))
+
+    async def _compare_all(self):
+        """Each holds for all keys that exist, however many are deleted."""
+        exist = pb.Compare(pb.CompareResult.GREATER, key=b"w/", range_end=PREFIX_END)
+        await self.write(pb.DeleteRangeRequest(self.requests.key()))
+        ends = [*sorted(self._keys)[1:], PREFIX_END]
+        txns = [pb.TxnRequest([replace(exist, range_end=end)]) for end in ends]
+        await attempt(*(self.send(self.leader, each) for each in txns))
+
+    async def _read_a_range(self):
+        read = self.requests.range()
+        read.key, read.range_end = _EVERY_KEY
+        await self.send(self.leader, read)
+
+    async def _list_lease(self):
+        await self.send(self.leader, pb.LeaseTimeToLiveRequest(self._lease, keys=True))
+
+    async def _read_while_compacted(self):
+        """A read that has begun keeps its revision."""
+        read = pb.RangeRequest(*_EVERY_KEY, revision=max(1, self.state.latest.number - 5))
+        await attempt(
+            self.world.client.slow_range(self.leader, read, "root", 0.01),
+            self.world.client.range_stream(self.leader, read, "root", 0.01),
+            self.write(pb.CompactionRequest(self.state.latest.number)),
+        )
+
+    async def crash_within_a_txn(self):
+        host = self.leader
+        writing = self.world.spawn(self.put_all())
+        if await self.world.moments.until(STAGED, seconds=1):
+            await asyncio.sleep(self.rng.uniform(0, 0.02))
+            host.kill()
+        await writing
+        await self.until_settled()

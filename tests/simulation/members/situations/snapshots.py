@@ -1,0 +1,118 @@
+"""A follower with watchers of both APIs needs a snapshot, whose transfer may be interrupted."""
+
+import asyncio
+import contextlib
+from functools import partial
+
+from tests.simulation.members.clients.requests import PREFIX_END
+from tests.simulation.members.clients.v2 import choose_write
+from tests.simulation.members.clients.v3 import read_everything
+from tests.simulation.members.clients.watchers import (
+    poll_v2,
+    stream_v2,
+    watch_everything,
+    watching,
+    watching_v2,
+)
+from tests.simulation.members.host import RECEIVING
+from tests.simulation.members.oracle.stores import V2_ROOT
+from tests.simulation.members.situations.script import Script, attempt, until
+from tests.simulation.model import v2
+from vard_http.pb import messages as pb
+from vard_http.replica.disk import snapshot_sender
+
+_DEEP_PATH = f"{V2_ROOT}/ab/a/a"
+
+
+async def installed_snapshots(world, rng):
+    # For this long, a leader retains its log for the receiver of a snapshot.
+    world.patch.setattr(snapshot_sender, "TRANSFER_IDLE_TIMEOUT_SECONDS", 0.5)
+    script = _Snapshots(world, rng)
+    await script.write_some(6)
+    cases = (
+        partial(script.outrun, v2_writes=3),
+        partial(script.outrun, v2_writes=world.choices.v2_events + rng.randrange(-1, 3)),
+        partial(script.outrun, compacts=True),
+        partial(script.outrun, interrupt=script.change_leader),
+        partial(script.outrun, interrupt=rng.choice((script.kill_receiver, script.kill_leader))),
+    )
+    for case in script.shuffled(*cases):
+        await script.until_settled()
+        host = rng.choice(script.followers)
+        await case(host)
+        await script.until_settled()
+        await attempt(read_everything(world, host), watch_everything(world, host))
+    await script.enable_auth()
+    await script.log_in("root")
+    await script.until_settled()
+    await attempt(*(script.send(each, pb.RangeRequest(b"w/a")) for each in script.hosts))
+    await script.restart(host)
+
+
+class _Snapshots(Script):
+    async def write_some(self, count):
+        for _ in range(count):
+            requests = self.requests
+            await self.write(self.rng.choice((requests.put, requests.put, requests.txn))())
+
+    async def outrun(self, host, *, v2_writes=1, compacts=False, interrupt=None):
+        world = self.world
+        lease = await self.grant()
+        await attempt(self.send_v2(self.leader, v2.Request("set", _DEEP_PATH, "deep")))
+        await self.until_settled()
+        async with contextlib.AsyncExitStack() as watches:
+            await watches.enter_async_context(watching(world, host, self._creates()))
+            for path in (V2_ROOT, _DEEP_PATH):
+                for receive in (poll_v2, stream_v2):
+                    await watches.enter_async_context(watching_v2(world, host, path, receive))
+            await asyncio.sleep(0.01)
+            with self.cut_off(host):
+                await self.fill_windows()
+                await self.write(pb.PutRequest(b"w/a", b"first", lease))
+                await self._write_v2(v2_writes)
+                await self._write_until_dropped(self.leader.replica.applied)
+                if compacts:
+                    await self.write(pb.CompactionRequest(self.state.latest.number - 3))
+                    await self._write_until_dropped(self.leader.replica.applied)
+            if interrupt and await world.moments.until(RECEIVING, seconds=3):
+                await interrupt(host)
+                world.count("snapshot interrupted")
+            await self.write_some(3)
+            await self.until_settled()
+            await self.write(pb.LeaseRevokeRequest(lease))
+
+    def _creates(self):
+        """Some begin at a revision that the snapshot will skip, or after it."""
+        latest = self.state.latest.number
+        starts = (0, 0, latest, latest + 1, latest + 2, latest + 5, latest + 100)
+        every_key = [
+            pb.WatchCreateRequest(b"w/", PREFIX_END, start, prev_kv=self.rng.random() < 0.5)
+            for start in starts
+        ]
+        return [*every_key, self.requests.watch(), self.requests.watch()]
+
+    async def _write_v2(self, count):
+        removal = v2.Request("delete", f"{V2_ROOT}/ab", recursive=True)
+        others = (choose_write(self.world, self.leader, self.rng) for _ in range(count - 1))
+        for request in self.shuffled(removal, *others):
+            await attempt(self.send_v2(self.leader, request))
+
+    async def _write_until_dropped(self, index):
+        while self.leader.replica.storage.first_index <= index:
+            await self.write_some(4)
+            await asyncio.sleep(0.2)
+
+    async def change_leader(self, host):
+        """The receiver has time to abandon what it has got."""
+        with self.cut_off(host):
+            await self.move_leader(next(each for each in self.followers if each is not host))
+            await self.write_some(self.rng.choice((1, 12)))
+            await asyncio.sleep(self.rng.choice((0, 1.5)))
+
+    async def kill_receiver(self, host):
+        host.kill()
+
+    async def kill_leader(self, host):
+        leader = self.leader
+        leader.kill()
+        await until(lambda: leader.is_serving)

@@ -1,0 +1,53 @@
+"""A disk is full for a while, or a member starts from an index that it has stored."""
+
+import asyncio
+import sqlite3
+from unittest.mock import patch
+
+from tests.simulation.members.clients.v2 import v2_keys
+from tests.simulation.members.clients.v3 import read_everything, v3_keys
+from tests.simulation.members.clients.watchers import watch_everything
+from tests.simulation.members.situations.script import Script, attempt
+from vard_http.pb import messages as pb
+from vard_http.replica.cycle.full_disk import RETRY_SECONDS
+from vard_http.replica.maintenance.indexing import CHECK_INTERVAL_SECONDS
+
+
+async def full_disks(world, rng):
+    """A failed write may take effect when there is space again, but only once."""
+    script = Script(world, rng)
+    for host in {script.leader: None, rng.choice(script.hosts): None}:
+        await script.until_settled()
+        with patch.object(host, "disk_error", sqlite3.SQLITE_FULL):
+            for _ in range(3):
+                await _use_all(script)
+                await asyncio.sleep(RETRY_SECONDS / 2)
+        await script.write(pb.PutRequest(b"w/a", b"there is space"))
+        await _use_all(script)
+        await script.until_settled()
+        await script.restart(host)
+
+
+async def _use_all(script):
+    clients = (v3_keys, v2_keys)
+    jobs = [client(script.world, host, script.rng) for host in script.hosts for client in clients]
+    await asyncio.wait([script.world.spawn(attempt(*jobs))], timeout=RETRY_SECONDS / 2)
+
+
+async def stored_indexes(world, rng):
+    """Compactions delete rows that the index describes, some of them just before a crash."""
+    script = Script(world, rng)
+    host = rng.choice(script.hosts)
+    for _ in range(3):
+        requests = script.requests
+        makers = rng.choices((requests.put, requests.txn, requests.delete), (6, 2, 1), k=40)
+        await attempt(*(script.send(host, make()) for make in makers))
+        await asyncio.sleep(1.2 * CHECK_INTERVAL_SECONDS)
+        revision = max(1, script.state.latest.number - rng.randrange(15))
+        await script.write(pb.CompactionRequest(revision, physical=rng.random() < 0.7))
+        if rng.random() < 0.3:
+            host.kill()
+            await script.until_settled()
+        else:
+            await script.restart(host)
+        await attempt(read_everything(world, host), watch_everything(world, host))

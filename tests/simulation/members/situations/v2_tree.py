@@ -1,0 +1,86 @@
+"""Changes one v2 key several times in a row, as a member's caches and timers must follow that."""
+
+import asyncio
+from itertools import product
+
+from tests.simulation.durability import require
+from tests.simulation.members import copies
+from tests.simulation.members.drills import check_copy
+from tests.simulation.members.oracle.stores import V2_ROOT
+from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, repeating
+from tests.simulation.model.v2 import Request
+
+_DIRECTORY = f"{V2_ROOT}/a"
+_FILE = f"{_DIRECTORY}/a/a"
+_TIMED = f"{V2_ROOT}/timed"
+
+_SHORT_TTL = 1
+_EXPIRY_SECONDS = _SHORT_TTL + 1.2
+"""The leader looks for expired keys twice a second."""
+
+
+async def v2_sequences(world, rng):
+    script = _Tree(world, rng)
+    await script.overwrite()
+    await script.change_ttls()
+
+
+class _Tree(Script):
+    async def _send(self, *requests):
+        for request in requests:
+            await attempt(self.send_v2(self.leader, request))
+
+    def _value(self):
+        return f"{self.rng.getrandbits(32)}"
+
+    async def _set(self):
+        await self._send(Request("set", _FILE, self._value()))
+
+    async def overwrite(self):
+        for change in self.shuffled(
+            Request("delete", _DIRECTORY, recursive=True),
+            Request("delete", f"{_DIRECTORY}/a", recursive=True),
+            Request("delete", _FILE),
+            Request("update", _DIRECTORY, ttl=LONG_TTL),
+            Request("set", _FILE, "timed", ttl=LONG_TTL),
+            Request("get", V2_ROOT, recursive=True),
+        ):
+            await self._set()
+            await self._set()
+            await self._send(change)
+            await self._set()
+            await self._send(Request("get", V2_ROOT, recursive=True))
+        async with repeating(self._set):
+            for _ in range(3):
+                await attempt(check_copy(self.world, self.leader, copies.online_backup, self.rng))
+        await self._send(Request("delete", _DIRECTORY, recursive=True))
+
+    def _ttl_changes(self, path, before, after):
+        """Returns pairs of a request that creates a node, and one that changes its TTL."""
+        file = Request("set", path, "old", ttl=before)
+        directory = Request("set", path, directory=True, ttl=before)
+        return (
+            (file, Request("set", path, "new", ttl=after)),
+            (file, Request("update", path, "new", ttl=after)),
+            (file, Request("compareAndSwap", path, "new", prev_value="old", ttl=after)),
+            (file, Request("update", path, refresh=True, ttl=after or _SHORT_TTL)),
+            (directory, Request("update", path, ttl=after)),
+        )
+
+    async def change_ttls(self):
+        sequences = [
+            [request._replace(path=f"{_TIMED}/{before}-{after}-{number}") for request in pair]
+            for before, after in product((0, _SHORT_TTL, LONG_TTL), repeat=2)
+            for number, pair in enumerate(self._ttl_changes("", before, after))
+        ]
+        await attempt(*(self._send(*each) for each in self.rng.sample(sequences, 30)))
+        if self.rng.random() < 0.3:
+            await self.restart(self.leader)
+        await asyncio.sleep(_EXPIRY_SECONDS)
+        now = self.leader.clock.time_ns(self.world.system.scheduler.now)
+        nodes = self.world.v2.step_of(self.leader.replica).state.nodes
+        overdue = [path for path, node in nodes.items() if 0 < node.expires < now]
+        require(not overdue, "ttls_expire", overdue)
+        await self._send(
+            Request("get", _TIMED, recursive=True), Request("delete", _TIMED, recursive=True)
+        )
