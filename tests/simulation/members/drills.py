@@ -85,7 +85,7 @@ async def restore_drill(world, host, rng):
     choice = cluster_of(world, replica)
     rng.choice((_restore_revision, _restore_time, _restore_damaged))(world, choice, branch, rng)
     if rng.random() < 0.15 and not _is_fenced(world, content):
-        check_content(world, _read(world, Target(content.revision), choice))
+        check_content(world, read_target(world, Target(content.revision), choice))
         place = (world.bucket.directory, "--identity", world.bucket.identity_file)
         options = ("--to-revision", content.revision, "--cluster", choice)
         await _start_from(world, "127.0.3", content.revision, *place, *options)
@@ -141,19 +141,19 @@ def _source(world, directory=None):
     return Source(LocalDirectory(directory or world.bucket.directory), world.bucket.identities)
 
 
-def _read(world, target, cluster):
+def read_target(world, target, cluster=""):
     return read_place(_source(world), target, cluster, world.root / "restored")
 
 
 def read_newest(world, cluster):
     """Until a gap has its full backup, a restore fails and names the last state before the gap."""
     try:
-        return _read(world, Target(), cluster)
+        return read_target(world, Target(), cluster)
     except TransferError as error:
         advice = re.search(r"give --to-revision (\d+) --cluster (\S+)", str(error))
         if advice is None:
             raise
-        return _read(world, Target(int(advice[1])), advice[2])
+        return read_target(world, Target(int(advice[1])), advice[2])
 
 
 def _restore_revision(world, cluster, branch, rng):
@@ -166,7 +166,7 @@ def _restore_revision(world, cluster, branch, rng):
             continue
         for listed in report.restorable:
             revision = rng.randint(listed.from_revision, listed.to_revision)
-            content = _read(world, Target(revision), report.timeline or cluster)
+            content = read_target(world, Target(revision), report.timeline or cluster)
             check_content(world, content)
             require(
                 content.revision == revision, "restores_are_exact", (content.revision, revision)
@@ -177,7 +177,7 @@ def _restore_singles(world, report, rng):
     """A scheduled backup is selected by its time, and may be refused only as ambiguous."""
     for listed in rng.sample(report.restorable, min(2, len(report.restorable))):
         try:
-            content = _read(world, Target(time_ns=parse_time(listed.to_time)), report.history)
+            content = read_target(world, Target(time_ns=parse_time(listed.to_time)), report.history)
         except TransferError as error:
             require("unless a clock has jumped" in str(error), "good_backups_restore", error)
             continue
@@ -208,7 +208,7 @@ def _restore_time(world, cluster, branch, rng):
     if (date := next(later, None)) and not world.has_clock_jumps:
         at += (date - world.date_at(at)) // 1000 - 1  # This is the last moment without that write.
     try:
-        content = _read(world, Target(time_ns=world.date_at(at)), cluster)
+        content = read_target(world, Target(time_ns=world.date_at(at)), cluster)
     except TransferError as error:
         require(not _is_restorable(world, cluster, at), "good_backups_restore", error)
         return

@@ -51,6 +51,7 @@ class Host(Machine):
         super().__init__(world.system, name, address, world.choices.skew)
         self.world = world
         self.turn_times = world.choices.turn_times
+        self.slice_ms = world.choices.slice_ms
         self.directory = world.root / address
         self.client_url = f"http://{address}:2379"
         self.peer_url = f"http://{address}:2380"
@@ -144,7 +145,7 @@ class Host(Machine):
             self.world.moments.reach(self, RECEIVING)
         if replica._handler.is_inside_command and not replica.is_writing:
             # Unless a slice takes time, nothing can happen between two.
-            self.process.pause(self.world.choices.slice_ms * SECOND // 1000)
+            self.process.pause(self.slice_ms * SECOND // 1000)
             self.world.count("entry applied in slices")
             self.world.moments.reach(self, "a slice")
             self.world.read_between_slices(self)

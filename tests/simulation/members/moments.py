@@ -13,6 +13,11 @@ class Moments:
         self._waiting = []
         self._awaited = defaultdict(list)
 
+    @property
+    def names(self):
+        """Returns those that have been reached."""
+        return list(self._counts)
+
     def reach(self, host, name):
         """`name` is a kind of write, a sync, a slice, or the text of a log line."""
         self._counts[name] += 1

@@ -27,7 +27,6 @@ from tests.simulation.members.oracle.v2_order import V2Order
 from tests.simulation.members.oracle.v3_order import V3Order
 from tests.simulation.members.remedies import apply_remedies
 from tests.simulation.members.site import Site
-from tests.simulation.members.situations import full_disks
 from tests.simulation.members.standby import check_standby, compare_with_source
 from tests.simulation.members.takeover import take_over
 from tests.simulation.model.state import NO_END
@@ -62,8 +61,7 @@ class World:
         self.is_calm = False
         self.is_ending = False
         self.may_lack_space = "quota-mode" in choices.flags or any(
-            each in (*choices.faults, *choices.situations)
-            for each in (small_quota, full_disk, full_disks)
+            fault in choices.faults for fault in (small_quota, full_disk)
         )
         self.is_forcing_standby = False
         self.fenced_at = None

@@ -94,7 +94,7 @@ async def _beside_block(world, watch):
     await task
 
 
-def watching(world, host, creates, pause_seconds=0):
+def watching(world, host, creates, *, pause_seconds=0, user="root"):
     """The watchers exist within the block, and get all that is due at its end.
 
     Their client reads nothing for `pause_seconds` after it has created them.
@@ -108,7 +108,7 @@ def watching(world, host, creates, pause_seconds=0):
                 await asyncio.sleep(pause_seconds)
 
     async def watch(has_begun, block_has_ended):
-        token = host.site.tokens.get("root")
+        token = host.site.tokens.get(user)
         stream = WatchStream(world.v3, host, token)
         async with world.client.stream(host, "Watch/Watch", pb.WatchResponse, token) as call:
             for create in creates:
@@ -122,12 +122,12 @@ def watching(world, host, creates, pause_seconds=0):
     return _beside_block(world, watch)
 
 
-def watching_v2(world, host, path, receive):
-    """Works like `watching`. `receive` is `poll_v2` or `stream_v2`."""
+def watching_v2(world, host, path, receive, skipped=0):
+    """Works like `watching`. `receive` is `stream_v2`, or `poll_v2`, which can skip indexes."""
 
     async def watch(has_begun, block_has_ended):
         events = V2Watch(world.v2, host, path, recursive=True)
-        events.seen = host.replica.machine.store.index
+        events.seen = host.replica.machine.store.index + skipped
         target = f"/v2/keys{path}?wait=true&recursive=true"
         with _receiving(receive(world, host, host.member, target, events)) as receiver:
             has_begun.set()

@@ -27,43 +27,87 @@ def _script(names, budgets=(), flags=(), **numbers):
 
 
 _SMALL_CACHE = {"CACHE_BYTES": (1, 500), "FLUSH_THRESHOLD_ROWS": (1, 4)}
+_SLICED_WRITES = {
+    "WORK_BUDGET_KEYS": (0, 2),
+    "LARGE_TXN_OPERATIONS": (4, 4, 1024),
+    "SLICE_KEYS": (1, 3),
+    "DELETE_SLICE_KEYS": (1, 3),
+    "_COMMIT_SLICE_ROWS": (1, 3),
+    "_PART_OPERATIONS": (2, 4),
+}
+_SLICED_READS = {
+    "MAX_RUN_SECONDS": (-1,),
+    "KEYS_PER_SLICE": (1, 3),
+    "_SHORT_RANGE_KEYS": (2, 16),
+    "SMALL_RESPONSE_BYTES": (1000,),
+    "BATCH_ROWS": (1, 3),
+    "PART_BYTES": (1000,),
+}
+_SMALL_CHUNKS = {"SNAPSHOT_CHUNK_BYTES": (500,), "_CHUNK_BYTES": (500,)}
 
 _LAGGING_MEMBERS = _script("lagging_members", append_bytes=(100, 1000))
 _INSTALLED_SNAPSHOTS = _script(
     "installed_snapshots",
-    {"RETAINED_LOG_BYTES": (1,), "SNAPSHOT_CHUNK_BYTES": (500,)},
+    _SMALL_CHUNKS | _SLICED_WRITES | {"RETAINED_LOG_BYTES": (1,)},
     snapshot_count=(10,),
     catch_up_entries=(1,),
     v2_events=(10,),
     append_bytes=(100,),
+    slice_ms=(0,),
 )
 _LEASE_RACES = _script(
     "lease_races lock_queues",
     flags={"experimental-enable-lease-checkpoint": "true"},
     budget_percent=(0,),
-    append_bytes=(1 << 20,),
+    append_bytes=(1000,),
+    snapshot_count=(100_000,),
 )
 _ACCOUNTS = _script(
-    "full_disks changing_permissions", {"_SMALL_LEASE_KEYS": (1,)}, size=(1,), keys=(3, 8)
+    "full_disks changing_permissions",
+    {"_SMALL_LEASE_KEYS": (1,)},
+    size=(1,),
+    keys=(3, 8),
+    token_seconds=(2,),
 )
 _SLICES = _script(
     "sliced_requests late_watchers",
-    _SMALL_CACHE
-    | {"WORK_BUDGET_KEYS": (0, 2), "LARGE_TXN_OPERATIONS": (4, 4, 1024), "SLICE_KEYS": (1, 3)}
-    | {"_COMMIT_SLICE_ROWS": (1, 3), "MAX_RUN_SECONDS": (-1,), "SNAPSHOT_CHUNK_BYTES": (500,)}
-    | {"_PART_OPERATIONS": (2, 4), "KEYS_PER_SLICE": (1, 3)},
+    _SMALL_CACHE | _SMALL_CHUNKS | _SLICED_WRITES | _SLICED_READS,
     size=(1,),
     keys=(12,),
     slice_ms=(1,),
     varied_calls=(1,),
+    history_bytes=(0, 0, 20_000),
     budget_percent=(10, 30, 60),
 )
 _STORED_DATA = _script(
     "v2_sequences stored_indexes full_disks",
-    _SMALL_CACHE | {"RECENT_ROWS": (0, 5), "SEGMENT_ROWS": (8,), "_CHUNK_BYTES": (500,)},
+    _SMALL_CACHE
+    | _SMALL_CHUNKS
+    | {"RECENT_ROWS": (0, 5), "SEGMENT_ROWS": (8,), "NODES_PER_SWEEP": (1,)},
     size=(1, 1, 3),
     snapshot_count=(10, 30),
 )
+_CRASHES = _script(
+    "crashes_at_each_moment",
+    _SLICED_WRITES | {"FLUSH_THRESHOLD_ROWS": (1, 16, 512), "RETAINED_LOG_BYTES": (1,)},
+    size=(1,),
+    snapshot_count=(10,),
+    catch_up_entries=(1,),
+    slice_ms=(0, 1),
+    checked_commits=(20,),
+)
+_RESTORES = _script(
+    "exact_restores",
+    backup_minutes=(60,),
+    continuous=(1,),
+    small_buffers=(0,),
+    counts_as_large=(0,),
+    drill_ms=(NEVER_MS,),
+)
 
-TURNS = (_LAGGING_MEMBERS, _SLICES, _INSTALLED_SNAPSHOTS, _ACCOUNTS, _LEASE_RACES, _STORED_DATA) * 2
-"""Each takes about a second, and has races that half of the seeds miss."""
+TURNS = (
+    *(_LAGGING_MEMBERS, _SLICES, _INSTALLED_SNAPSHOTS, _CRASHES, _LEASE_RACES, _STORED_DATA),
+    *(_ACCOUNTS, _RESTORES),
+    *(_LAGGING_MEMBERS, _SLICES, _INSTALLED_SNAPSHOTS, _CRASHES, _LEASE_RACES, _STORED_DATA),
+)
+"""Those with races, which half of the seeds miss, come twice."""

@@ -14,6 +14,7 @@ from tests.simulation.model.state import Rejected, kind_of, response, without
 from tests.simulation.system.clock import SECOND
 from vard_http.pb._fences import is_hand_back_fence
 from vard_http.pb.protobuf import encode
+from vard_http.raft import NOBODY
 
 INVALID_TOKEN = "invalid auth token"
 
@@ -100,7 +101,9 @@ class V3Call:
         if not world.choices.situations:
             return world.choices.calm
         is_prompt = world.system.scheduler.now - self._sent_at < SECOND
-        return is_prompt and self._host.is_serving and self._host.leaders_seen == self._leaders_seen
+        host = self._host
+        has_leader = host.is_serving and host.replica.leader != NOBODY
+        return is_prompt and has_leader and host.leaders_seen == self._leaders_seen
 
     def _is_justified(self, text):
         request = self._request

@@ -4,10 +4,12 @@ Unlike those in `scenarios`, they run under the oracle, so they need few expecta
 The seed chooses their order, the requests and the timing.
 """
 
+from tests.simulation.members.situations.crashes import crashes_at_each_moment
 from tests.simulation.members.situations.lagging import lagging_members
 from tests.simulation.members.situations.leases import lease_races
 from tests.simulation.members.situations.locks import lock_queues
 from tests.simulation.members.situations.permissions import changing_permissions
+from tests.simulation.members.situations.restores import exact_restores
 from tests.simulation.members.situations.slices import sliced_requests
 from tests.simulation.members.situations.snapshots import installed_snapshots
 from tests.simulation.members.situations.storage import full_disks, stored_indexes
@@ -20,6 +22,8 @@ SITUATIONS = (
     late_watchers,
     stored_indexes,
     full_disks,
+    crashes_at_each_moment,
+    exact_restores,
     lease_races,
     lock_queues,
     installed_snapshots,

@@ -13,6 +13,7 @@ from tests.simulation.members.situations.script import LONG_TTL, Script, attempt
 from tests.simulation.model import v2
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
+from vard_http.raft import NOBODY
 
 _KEY = b"w/a"
 _PATH = f"{V2_ROOT}/a"
@@ -27,6 +28,7 @@ async def lagging_members(world, rng):
     await script.prepare()
     cases = [partial(script.lacks_one_entry, change) for change in script.changes]
     cases += [script.times_out, script.misses_an_election, script.is_deposed, script.is_deposed]
+    cases += [script.awaits_an_earlier_confirmation, script.has_a_full_disk]
     cases += [partial(script.has_uncommitted_entries, count) for count in (1, rng.randint(1, 4))]
     for case in script.shuffled(*cases):
         for user in ("root", _USER):  # A member that has restarted may have forgotten the tokens.
@@ -69,6 +71,25 @@ class _Lagging(Script):
             await self.fill_windows()
             responses = await self._ask(host, [change])
             await asyncio.sleep(0.01)
+        await responses
+
+    async def awaits_an_earlier_confirmation(self):
+        """That must not serve the reads which arrive after the changes."""
+        host = self.rng.choice(self.followers)
+        with self.blocked({(self.leader.address, host.address)}):
+            earlier = await self._ask(host, self.changes[:3])
+            await asyncio.sleep(0.003)
+            await self.fill_windows()
+            later = await self._ask(host, self.changes[:3])
+        await asyncio.gather(earlier, later)
+
+    async def has_a_full_disk(self):
+        host = self.rng.choice(self.hosts)
+        with self.full_disk(host):
+            await attempt(self.send(self.leader, pb.PutRequest(_KEY, b"fills the disk")))
+            await until(lambda: host.replica.leader == NOBODY and self.leader is not host)
+            responses = await self._ask(host, self.changes)
+            await asyncio.sleep(0.2)
         await responses
 
     async def times_out(self):

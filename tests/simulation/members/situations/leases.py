@@ -5,14 +5,13 @@ from unittest.mock import patch
 
 from tests.simulation.durability import require
 from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, until
-from tests.simulation.system.clock import SECOND
 from vard_http.pb import messages as pb
 from vard_http.v3.leases.lessor import LEASE_CHECK_INTERVAL_SECONDS
 
 _SHORT_TTL = 1
-_CHECKPOINTED_TTL = 10
-_CHECKPOINT_SECONDS = 4.5
-"""By then a checkpoint has taken at least two seconds off a lease."""
+_CHECKPOINTED_TTL = 20
+_CHECKPOINT_SECONDS = 6.5
+"""By then a checkpoint has taken at least four seconds off a lease."""
 
 
 async def lease_races(world, rng):
@@ -42,9 +41,7 @@ class _Leases(Script):
         """A quorum confirms the leader at once, but each entry stays unapplied for long."""
         leases = await asyncio.gather(*(self.grant(_SHORT_TTL) for _ in range(24)))
         await asyncio.sleep(0.5)
-        first, second = self.followers
-        slow = (SECOND // 5,)
-        with patch.object(first, "write_times", slow), patch.object(second, "write_times", slow):
+        with self.slow_disks(self.followers, 0.2):
             await attempt(
                 *(
                     self._send_after(
@@ -71,18 +68,36 @@ class _Leases(Script):
 
     async def elections(self):
         """A checkpoint outlasts leaders and restarts, unless a renewal has cleared it."""
-        abandoned, *renewed = [await self.grant(_CHECKPOINTED_TTL) for _ in range(3)]
+        changes = self.shuffled(self._renew_and_hand_over, self._renew_and_crash)
+        changes.append(self._renew_and_hand_over)
+        abandoned = await self.grant(_CHECKPOINTED_TTL)
+        leases = [await self.grant(_CHECKPOINTED_TTL) for _ in changes]
         await asyncio.sleep(_CHECKPOINT_SECONDS)
-        for lease in renewed:
-            await self.write(pb.LeaseKeepAliveRequest(lease))
-            await self._change_leader()
-            for each in renewed:
-                await self.write(pb.LeaseTimeToLiveRequest(each))
+        for change, lease in zip(changes, leases, strict=True):
+            await self.until_settled()
+            await change(pb.LeaseKeepAliveRequest(lease))
+            await self.write(pb.LeaseTimeToLiveRequest(lease))
         left = await self.write(pb.LeaseTimeToLiveRequest(abandoned))
         require(left.TTL < _CHECKPOINTED_TTL - 1, "leases_expire", f"{left.TTL} s are left")
 
-    async def _change_leader(self):
+    async def _renew_and_hand_over(self, renewal):
+        """The successor has stored the checkpoint, and then its end."""
         successor = self.rng.choice(self.followers)
+        await self.restart(successor)
+        await self.write(renewal)
         await self.until_settled()
         await self.restart(successor)
         await self.move_leader(successor)
+
+    async def _renew_and_crash(self, renewal):
+        """The followers confirm the leader, but never get the entry that clears the checkpoint."""
+        leader = self.leader
+        with self.slow_disks(self.followers, 0.2):
+            filling = self.world.spawn(self.fill_windows())
+            await asyncio.sleep(0.01)
+            renewing = self.world.spawn(attempt(self.send(leader, renewal)))
+            await asyncio.sleep(0.05)
+            leader.stop()
+        await until(lambda: self.leader.replica.is_leader)
+        leader.start()
+        await asyncio.gather(filling, renewing)

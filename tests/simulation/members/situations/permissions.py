@@ -3,8 +3,12 @@
 A member caches permissions, and stores accounts apart from keys, so either can miss a change.
 """
 
+import asyncio
+
 from tests.simulation.members.api import PASSWORD
 from tests.simulation.members.clients.accounts import share_lease
+from tests.simulation.members.clients.tokens import idle_tokens
+from tests.simulation.members.clients.watchers import watching
 from tests.simulation.members.situations.script import Script, attempt
 from tests.simulation.model.state import NO_END
 from vard_http.pb import administration as admin
@@ -17,6 +21,7 @@ _OWN_KEY = b"own"
 """The user may always use it, so that a Txn has only one part that may be forbidden."""
 
 _RANGES = ((b"w/a", b""), (b"w/b", b"w/c"), (b"w/c", NO_END))
+_WATCHED = (*_RANGES, *((key, NO_END) for key, _ in _RANGES[:2]), (b"w/a", b"w/c"))
 
 
 async def changing_permissions(world, rng):
@@ -29,7 +34,8 @@ async def changing_permissions(world, rng):
             await script.restart(script.leader)
         for request in undoing:
             await script.step(request)
-    await script.log_in(_USER)
+    await script.log_in_during_a_change()
+    await script.let_tokens_age()
     for _ in range(3):
         await attempt(share_lease(world, script.leader, rng))
 
@@ -127,7 +133,29 @@ class _Permissions(Script):
         await attempt(self.send(self.leader, pb.RangeRequest(_OWN_KEY), _USER))
         await self._probe()
 
+    async def log_in_during_a_change(self):
+        """The password changes after it has been verified, or just before."""
+        for delay in (0, 0.0005, 0.001, 0.002):
+            change = self.world.spawn(self.write(admin.AuthUserChangePasswordRequest(_USER, "new")))
+            await asyncio.sleep(delay * self.rng.random())
+            await self.log_in(_USER)
+            await change
+            await self.step(admin.AuthUserChangePasswordRequest(_USER, PASSWORD))
+
+    async def let_tokens_age(self):
+        """Each use gives a token its full TTL again, whichever others are issued."""
+        await self.log_in(_USER)
+        for _ in range(2):
+            await asyncio.sleep(0.8 * self.world.choices.token_seconds)
+            await self.write(admin.AuthenticateRequest(_USER, PASSWORD))
+            await attempt(self.send(self.leader, pb.RangeRequest(_OWN_KEY), _USER))
+        await attempt(idle_tokens(self.world, self.leader, self.rng))
+        await self.log_in(_USER)
+
     async def _probe(self):
         host = self.leader
+        creates = [pb.WatchCreateRequest(key, end) for key, end in self.rng.sample(_WATCHED, 2)]
+        async with watching(self.world, host, creates, user=_USER):
+            pass
         anonymous = self.send(host, self.rng.choice(self._probes), "")
         await attempt(anonymous, *(self.send(host, each, _USER) for each in self._probes))

@@ -2,12 +2,15 @@
 
 import asyncio
 import contextlib
+import sqlite3
+from unittest.mock import patch
 
 from tests.simulation.members.api import PASSWORD, Failed, method_of
 from tests.simulation.members.clients import v2
 from tests.simulation.members.clients.driver import all_rounds
 from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.nemesis import links_between, reset_peer_connections
+from tests.simulation.system.clock import SECOND
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
@@ -135,6 +138,18 @@ class Script:
     def cut_off(self, host):
         reset_peer_connections(self.world, host)
         with self.blocked(links_between([host], self.hosts)):
+            yield
+
+    def full_disk(self, host):
+        self.world.may_lack_space = True
+        return patch.object(host, "disk_error", sqlite3.SQLITE_FULL)
+
+    @contextlib.contextmanager
+    def slow_disks(self, hosts, seconds):
+        """Each commit takes twice this time."""
+        with contextlib.ExitStack() as stack:
+            for host in hosts:
+                stack.enter_context(patch.object(host, "write_times", (int(seconds * SECOND),)))
             yield
 
     @contextlib.contextmanager

@@ -22,14 +22,14 @@ async def sliced_requests(world, rng):
     await script.put_all()
     creates = [pb.WatchCreateRequest(*_EVERY_KEY, prev_kv=True), script.requests.watch()]
     async with watching(world, host, creates):
-        async with repeating(script.read_key, script.read_anything):
+        async with repeating(script.read_key, script.read_all, script.read_anything):
             for change in script.shuffled(*script.long_writes):
                 await change()
         await script.put_all()
         async with repeating(script.write_key):
             for read in script.shuffled(*script.long_reads):
                 await attempt(read())
-    await script.crash_within_a_txn()
+    await script.read_while_compacted()
     await attempt(check_copy(world, host, copies.online_backup, rng))
 
 
@@ -39,7 +39,7 @@ class _Slices(Script):
         self.long_writes = (self._delete_all, self._revoke_all, self._replace_half, self._back_up)
         self.long_reads = (
             *[self._read_each_key, self._compare_all, self._read_a_range, self._list_lease] * 2,
-            self._read_while_compacted,
+            *[self._compare_each_key] * 4,
             partial(check_copy, world, self.leader, copies.online_backup, rng),
         )
         self._keys = self.requests.keys
@@ -47,6 +47,12 @@ class _Slices(Script):
 
     async def read_key(self):
         read = pb.RangeRequest(self.requests.key(), serializable=self.rng.random() < 0.8)
+        await self.send(self.leader, read)
+
+    async def read_all(self):
+        read = pb.RangeRequest(*_EVERY_KEY, serializable=True)
+        read.keys_only = self.rng.random() < 0.7
+        read.count_only = self.rng.random() < 0.2
         await self.send(self.leader, read)
 
     async def read_anything(self):
@@ -61,8 +67,8 @@ class _Slices(Script):
         put = pb.PutRequest(requests.key(), self.rng.randbytes(4), self._lease)
         await self.send(self.leader, self.rng.choice((put, put, requests.delete())))
 
-    def _puts(self, keys):
-        puts = (pb.PutRequest(key, self.rng.randbytes(60), self._lease, True) for key in keys)
+    def _puts(self, keys, size=60):
+        puts = (pb.PutRequest(key, self.rng.randbytes(size), self._lease, True) for key in keys)
         return [pb.RequestOp(request_put=each) for each in puts]
 
     async def put_all(self):
@@ -108,6 +114,15 @@ class _Slices(Script):
         txns = [pb.TxnRequest([replace(exist, range_end=end)]) for end in ends]
         await attempt(*(self.send(self.leader, each) for each in txns))
 
+    async def _compare_each_key(self):
+        """They hold unless a write has come first."""
+        bound = self.state.latest.number + self.rng.randint(1, 3)
+        compares = [
+            pb.Compare(pb.CompareResult.LESS, pb.CompareTarget.MOD, key, mod_revision=bound)
+            for key in self._keys
+        ]
+        await self.send(self.leader, pb.TxnRequest(compares * 3))
+
     async def _read_a_range(self):
         read = self.requests.range()
         read.key, read.range_end = _EVERY_KEY
@@ -116,20 +131,18 @@ class _Slices(Script):
     async def _list_lease(self):
         await self.send(self.leader, pb.LeaseTimeToLiveRequest(self._lease, keys=True))
 
-    async def _read_while_compacted(self):
-        """A read that has begun keeps its revision."""
-        read = pb.RangeRequest(*_EVERY_KEY, revision=max(1, self.state.latest.number - 5))
-        await attempt(
-            self.world.client.slow_range(self.leader, read, "root", 0.01),
-            self.world.client.range_stream(self.leader, read, "root", 0.01),
-            self.write(pb.CompactionRequest(self.state.latest.number)),
-        )
+    async def read_while_compacted(self):
+        """A read that has begun keeps its revision, while its response waits for the client."""
+        large = await self.write(pb.TxnRequest([], self._puts(self._keys, size=700)))
+        small = await self.write(pb.TxnRequest([], self._puts(self._keys)))
+        read = pb.RangeRequest(*_EVERY_KEY, revision=large.header.revision)
 
-    async def crash_within_a_txn(self):
-        host = self.leader
-        writing = self.world.spawn(self.put_all())
-        if await self.world.moments.until(STAGED, seconds=1):
-            await asyncio.sleep(self.rng.uniform(0, 0.02))
-            host.kill()
-        await writing
-        await self.until_settled()
+        async def compact():
+            await asyncio.sleep(0.005)
+            await self.write(pb.CompactionRequest(small.header.revision))
+
+        await attempt(
+            self.world.client.slow_range(self.leader, read, "root", 0.04),
+            self.world.client.range_stream(self.leader, read, "root", 0.04),
+            compact(),
+        )

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from functools import partial
+from unittest.mock import patch
 
 from tests.simulation.members.clients.requests import PREFIX_END
 from tests.simulation.members.clients.v2 import choose_write
@@ -28,35 +29,38 @@ async def installed_snapshots(world, rng):
     # For this long, a leader retains its log for the receiver of a snapshot.
     world.patch.setattr(snapshot_sender, "TRANSFER_IDLE_TIMEOUT_SECONDS", 0.5)
     script = _Snapshots(world, rng)
+    await script.enable_auth()
     await script.write_some(6)
     cases = (
         partial(script.outrun, v2_writes=3),
         partial(script.outrun, v2_writes=world.choices.v2_events + rng.randrange(-1, 3)),
-        partial(script.outrun, compacts=True),
+        partial(script.outrun, compacts=True, interrupt=script.fill_disk),
         partial(script.outrun, interrupt=script.change_leader),
         partial(script.outrun, interrupt=rng.choice((script.kill_receiver, script.kill_leader))),
+        script.outrun_within_an_entry,
+        script.replace_a_long_tail,
     )
     for case in script.shuffled(*cases):
+        await script.log_in("root")  # A member that has restarted may have forgotten the token.
         await script.until_settled()
-        host = rng.choice(script.followers)
-        await case(host)
+        host = await case()
         await script.until_settled()
         await attempt(read_everything(world, host), watch_everything(world, host))
-    await script.enable_auth()
-    await script.log_in("root")
-    await script.until_settled()
-    await attempt(*(script.send(each, pb.RangeRequest(b"w/a")) for each in script.hosts))
-    await script.restart(host)
+        if rng.random() < 0.3:
+            await script.restart(host)
 
 
 class _Snapshots(Script):
+    """Each case returns the member that has needed the snapshot."""
+
     async def write_some(self, count):
         for _ in range(count):
             requests = self.requests
             await self.write(self.rng.choice((requests.put, requests.put, requests.txn))())
 
-    async def outrun(self, host, *, v2_writes=1, compacts=False, interrupt=None):
+    async def outrun(self, *, v2_writes=1, compacts=False, interrupt=None):
         world = self.world
+        host = self.rng.choice(self.followers)
         lease = await self.grant()
         await attempt(self.send_v2(self.leader, v2.Request("set", _DEEP_PATH, "deep")))
         await self.until_settled()
@@ -80,6 +84,40 @@ class _Snapshots(Script):
             await self.write_some(3)
             await self.until_settled()
             await self.write(pb.LeaseRevokeRequest(lease))
+        return host
+
+    async def outrun_within_an_entry(self):
+        """The follower is applying a long entry, behind which others wait."""
+        host = self.rng.choice(self.followers)
+        puts = [pb.RequestOp(request_put=pb.PutRequest(key)) for key in self.requests.keys]
+        with patch.object(host, "slice_ms", 100):
+            await self.write(pb.TxnRequest([], puts))
+            await self.write(pb.TxnRequest([], puts))
+            await self._write_v2(3)
+            await asyncio.sleep(0.15)
+            with self.cut_off(host):
+                await self.fill_windows()
+                await self.write_some(1)
+                await self._write_until_dropped(self.leader.replica.applied)
+            await self.world.moments.until(RECEIVING, seconds=2)
+        return host
+
+    async def replace_a_long_tail(self):
+        """A deposed leader's log goes beyond the snapshot, and it crashes right after that."""
+        host = self.leader
+        writes = []
+        with self.cut_off(host):
+            await asyncio.wait([self.world.spawn(self.fill_windows())], timeout=0.01)
+            for _ in range(40):
+                writes.append(self.world.spawn(attempt(self.send(host, self.requests.put()))))
+                await asyncio.sleep(0.002)
+            await until(lambda: self.leader is not host and self.leader.replica.is_leader)
+            await self.write_some(2)
+            await self._write_until_dropped(self.leader.replica.applied)
+        if await self.world.moments.until("snapshot installed", seconds=3):
+            host.kill()
+        await asyncio.gather(*writes)
+        return host
 
     def _creates(self):
         """Some begin at a revision that the snapshot will skip, or after it."""
@@ -108,6 +146,14 @@ class _Snapshots(Script):
             await self.move_leader(next(each for each in self.followers if each is not host))
             await self.write_some(self.rng.choice((1, 12)))
             await asyncio.sleep(self.rng.choice((0, 1.5)))
+
+    async def fill_disk(self, host):
+        """This happens at several of the chunks."""
+        for _ in range(3):
+            with self.full_disk(host):
+                await asyncio.sleep(0.003)
+            await asyncio.sleep(self.rng.uniform(0, 0.02))
+            await self.world.moments.until(RECEIVING, seconds=0.6)
 
     async def kill_receiver(self, host):
         host.kill()

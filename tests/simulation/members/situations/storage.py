@@ -1,8 +1,6 @@
 """A disk is full for a while, or a member starts from an index that it has stored."""
 
 import asyncio
-import sqlite3
-from unittest.mock import patch
 
 from tests.simulation.members.clients.v2 import v2_keys
 from tests.simulation.members.clients.v3 import read_everything, v3_keys
@@ -18,7 +16,7 @@ async def full_disks(world, rng):
     script = Script(world, rng)
     for host in {script.leader: None, rng.choice(script.hosts): None}:
         await script.until_settled()
-        with patch.object(host, "disk_error", sqlite3.SQLITE_FULL):
+        with script.full_disk(host):
             for _ in range(3):
                 await _use_all(script)
                 await asyncio.sleep(RETRY_SECONDS / 2)

@@ -5,6 +5,7 @@ from itertools import product
 
 from tests.simulation.durability import require
 from tests.simulation.members import copies
+from tests.simulation.members.clients.watchers import poll_v2, watching_v2
 from tests.simulation.members.drills import check_copy
 from tests.simulation.members.oracle.stores import V2_ROOT
 from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, repeating
@@ -21,11 +22,15 @@ _EXPIRY_SECONDS = _SHORT_TTL + 1.2
 
 async def v2_sequences(world, rng):
     script = _Tree(world, rng)
-    await script.overwrite()
-    await script.change_ttls()
+    for case in script.shuffled(script.overwrite, script.compare, script.change_ttls):
+        await case()
 
 
 class _Tree(Script):
+    @property
+    def _nodes(self):
+        return self.world.v2.step_of(self.leader.replica).state.nodes
+
     async def _send(self, *requests):
         for request in requests:
             await attempt(self.send_v2(self.leader, request))
@@ -55,6 +60,27 @@ class _Tree(Script):
                 await attempt(check_copy(self.world, self.leader, copies.online_backup, self.rng))
         await self._send(Request("delete", _DIRECTORY, recursive=True))
 
+    async def compare(self):
+        """Each condition holds, fails or is absent. A watcher waits for a future index."""
+        actions = ("compareAndSwap", "compareAndDelete")
+        async with watching_v2(self.world, self.leader, V2_ROOT, poll_v2, self.rng.randint(1, 3)):
+            await asyncio.sleep(0.01)
+            for action, value, error in product(actions, ("", "old", "other"), (None, 0, 1)):
+                await self._send(Request("set", _FILE, "old"))
+                index = 0 if error is None else self._nodes[_FILE].modified - error
+                if value or index:
+                    new = "new" if action == "compareAndSwap" else ""
+                    await self._send(
+                        Request(action, _FILE, new, prev_value=value, prev_index=index)
+                    )
+
+    async def _create_again(self):
+        """The member has yet to drop the deadlines of the deleted keys."""
+        sets = [Request("set", f"{_TIMED}/{each}", "old", ttl=LONG_TTL) for each in range(8)]
+        await attempt(*map(self._send, sets))
+        again = (each._replace(value="new", ttl=_SHORT_TTL) for each in sets)
+        await attempt(*map(self._send, (Request("delete", _TIMED, recursive=True), *again)))
+
     def _ttl_changes(self, path, before, after):
         """Returns pairs of a request that creates a node, and one that changes its TTL."""
         file = Request("set", path, "old", ttl=before)
@@ -68,6 +94,7 @@ class _Tree(Script):
         )
 
     async def change_ttls(self):
+        await self._create_again()
         sequences = [
             [request._replace(path=f"{_TIMED}/{before}-{after}-{number}") for request in pair]
             for before, after in product((0, _SHORT_TTL, LONG_TTL), repeat=2)
@@ -78,8 +105,7 @@ class _Tree(Script):
             await self.restart(self.leader)
         await asyncio.sleep(_EXPIRY_SECONDS)
         now = self.leader.clock.time_ns(self.world.system.scheduler.now)
-        nodes = self.world.v2.step_of(self.leader.replica).state.nodes
-        overdue = [path for path, node in nodes.items() if 0 < node.expires < now]
+        overdue = [path for path, node in self._nodes.items() if 0 < node.expires < now]
         require(not overdue, "ttls_expire", overdue)
         await self._send(
             Request("get", _TIMED, recursive=True), Request("delete", _TIMED, recursive=True)

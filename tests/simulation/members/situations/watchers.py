@@ -1,6 +1,7 @@
 """Watchers are behind the store, because they begin in the past or their client pauses."""
 
 import asyncio
+from functools import partial
 
 from tests.simulation.members.clients.requests import PREFIX_END
 from tests.simulation.members.clients.watchers import watching
@@ -13,7 +14,15 @@ _PAUSE_SECONDS = 0.75
 
 async def late_watchers(world, rng):
     script = _Watchers(world, rng)
-    for case in script.shuffled(script.catch_up, script.pause, script.pause_during_a_compaction):
+    cases = (
+        script.catch_up,
+        script.begin_in_the_future,
+        script.begin_at_a_compaction,
+        script.pause,
+        partial(script.pause, compacts=True),
+        partial(script.pause, is_behind=True),
+    )
+    for case in script.shuffled(*cases):
         await case()
 
 
@@ -39,15 +48,33 @@ class _Watchers(Script):
             for _ in range(4):
                 await attempt(self._watch_the_past(), self._watch_the_past())
 
-    async def pause(self, *, compacts=False):
-        every_key = pb.WatchCreateRequest(b"w/", PREFIX_END, progress_notify=True)
-        creates = [every_key, self._create(), self._create()]
+    async def begin_in_the_future(self):
+        latest = self.state.latest.number
+        creates = [pb.WatchCreateRequest(b"w/", PREFIX_END, latest + ahead) for ahead in range(4)]
+        async with watching(self.world, self.leader, creates):
+            for _ in creates:
+                await self._put()
+
+    async def begin_at_a_compaction(self):
+        """The events of that revision remain, also the deletions."""
+        key = self.requests.key()
+        for write in (pb.PutRequest(key), pb.DeleteRangeRequest(key)):
+            revision = (await self.write(write)).header.revision
+            await self.write(pb.CompactionRequest(revision, physical=True))
+            starts = (revision - 1, revision)
+            creates = [pb.WatchCreateRequest(key, start_revision=each) for each in starts]
+            async with watching(self.world, self.leader, creates):
+                pass
+
+    async def pause(self, *, compacts=False, is_behind=False):
+        start = self.state.latest.number + 1
+        for _ in range(8 * is_behind):
+            await self._put(size=1500)
+        every_key = pb.WatchCreateRequest(b"w/", PREFIX_END, start, progress_notify=True)
+        creates = [self._create(), self._create(start), every_key, every_key]
         async with watching(self.world, self.leader, creates, pause_seconds=_PAUSE_SECONDS):
             for _ in range(8):
-                await self._put(size=1500)
+                await self._put(size=8 if is_behind else 1500)
             if compacts:
-                await self.write(pb.CompactionRequest(self.requests.revision()))
+                await self.write(pb.CompactionRequest(max(1, self.requests.revision())))
             await asyncio.sleep(_PAUSE_SECONDS + 0.4)
-
-    async def pause_during_a_compaction(self):
-        await self.pause(compacts=True)

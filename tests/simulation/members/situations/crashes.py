@@ -1,0 +1,62 @@
+"""A busy member crashes once at each kind of write and at each event that it logs."""
+
+import asyncio
+
+from tests.simulation.members.clients import v2, v3
+from tests.simulation.members.clients.requests import PREFIX_END
+from tests.simulation.members.clients.watchers import watch_everything
+from tests.simulation.members.situations.script import Script, attempt, repeating
+from vard_http.pb import messages as pb
+
+_MAX_CRASHES = 14
+_WAIT_SECONDS = 0.04
+"""The clients cause most moments again within this time."""
+
+
+async def crashes_at_each_moment(world, rng):
+    script = _Crashes(world, rng)
+    (host,) = script.hosts
+    at_the_start = set(world.moments.names)
+    with script.slow_disks([host], rng.choice((0.0002, 0.001))):
+        async with script.load():
+            await asyncio.sleep(3 * _WAIT_SECONDS)
+        moments = [each for each in world.moments.names if each not in at_the_start]
+        for moment in script.shuffled(*moments)[:_MAX_CRASHES]:
+            async with script.load():
+                if await world.moments.until(moment, _WAIT_SECONDS):
+                    host.kill(f"is killed at {moment}")
+            await script.until_settled()
+            await attempt(v3.read_everything(world, host))
+    await attempt(watch_everything(world, host))
+
+
+class _Crashes(Script):
+    def load(self):
+        return repeating(*map(self._while_serving, (self._short, self._long, self._v2)))
+
+    def _while_serving(self, write):
+        async def send():
+            if self.hosts[0].is_serving:
+                await write(self.hosts[0])
+
+        return send
+
+    async def _short(self, host):
+        requests = self.requests
+        lease = pb.LeaseGrantRequest(1000, requests.lease_id())
+        writes = (requests.put(), requests.put(), requests.delete(), lease)
+        compaction = pb.CompactionRequest(max(1, requests.revision()))
+        await self.send(host, self.rng.choice((*writes, compaction)))
+
+    async def _long(self, host):
+        sizes = (4, 4, 4, 1500)  # A large value is shared between the log and its row.
+        puts = [
+            pb.RequestOp(request_put=pb.PutRequest(key, self.rng.randbytes(self.rng.choice(sizes))))
+            for key in self.requests.keys
+        ]
+        delete = pb.DeleteRangeRequest(b"w/", PREFIX_END)
+        revocation = pb.LeaseRevokeRequest(self.requests.lease_id())
+        await self.send(host, self.rng.choice((*[pb.TxnRequest([], puts)] * 2, delete, revocation)))
+
+    async def _v2(self, host):
+        await self.send_v2(host, v2.choose_write(self.world, host, self.rng))
