@@ -14,6 +14,7 @@ from tests.simulation.system.releases import CURRENT
 
 VARD_PORT = 8000
 
+SLICE = "a slice"
 STAGED = "staged rows"
 REPLICATING = "replicating several entries"
 RECEIVING = "receiving a snapshot"
@@ -147,7 +148,7 @@ class Host(Machine):
             # Unless a slice takes time, nothing can happen between two.
             self.process.pause(self.slice_ms * SECOND // 1000)
             self.world.count("entry applied in slices")
-            self.world.moments.reach(self, "a slice")
+            self.world.moments.reach(self, SLICE)
             self.world.read_between_slices(self)
             if replica.applied < replica.raft.state.log.configuration_index <= replica.commit_index:
                 self.world.count("change behind a sliced entry")

@@ -9,21 +9,16 @@ MAX_WAIT_SECONDS = 2
 class Moments:
     def __init__(self, rng):
         self._rng = rng
-        self._counts = Counter()
+        self.counts = Counter()
         self._waiting = []
         self._awaited = defaultdict(list)
 
-    @property
-    def names(self):
-        """Returns those that have been reached."""
-        return list(self._counts)
-
     def reach(self, host, name):
         """`name` is a kind of write, a sync, a slice, or the text of a log line."""
-        self._counts[name] += 1
+        self.counts[name] += 1
         for reached in self._awaited.pop(name, ()):
             reached.set_result(host)
-        if self._waiting and self._rng.random() * self._counts[name] < 0.5:
+        if self._waiting and self._rng.random() * self.counts[name] < 0.5:
             self._waiting.pop().set_result((host, name))
 
     async def until(self, name, seconds):

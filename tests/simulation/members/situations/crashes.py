@@ -1,6 +1,7 @@
-"""A busy member crashes once at each kind of write and at each event that it logs."""
+"""A busy member crashes at each kind of write and at each event that it logs."""
 
 import asyncio
+from itertools import cycle, islice
 
 from tests.simulation.members.clients import v2, v3
 from tests.simulation.members.clients.requests import PREFIX_END
@@ -8,7 +9,7 @@ from tests.simulation.members.clients.watchers import watch_everything
 from tests.simulation.members.situations.script import Script, attempt, repeating
 from vard_http.pb import messages as pb
 
-_MAX_CRASHES = 14
+_CRASHES = 24
 _WAIT_SECONDS = 0.04
 """The clients cause most moments again within this time."""
 
@@ -16,12 +17,12 @@ _WAIT_SECONDS = 0.04
 async def crashes_at_each_moment(world, rng):
     script = _Crashes(world, rng)
     (host,) = script.hosts
-    at_the_start = set(world.moments.names)
+    at_the_start = world.moments.counts.copy()
     with script.slow_disks([host], rng.choice((0.0002, 0.001))):
         async with script.load():
             await asyncio.sleep(3 * _WAIT_SECONDS)
-        moments = [each for each in world.moments.names if each not in at_the_start]
-        for moment in script.shuffled(*moments)[:_MAX_CRASHES]:
+        moments = script.shuffled(*(world.moments.counts - at_the_start))
+        for moment in islice(cycle(moments), _CRASHES):
             async with script.load():
                 if await world.moments.until(moment, _WAIT_SECONDS):
                     host.kill(f"is killed at {moment}")
@@ -32,7 +33,7 @@ async def crashes_at_each_moment(world, rng):
 
 class _Crashes(Script):
     def load(self):
-        return repeating(*map(self._while_serving, (self._short, self._long, self._v2)))
+        return repeating(*map(self._while_serving, (self._short, self._long, self._long, self._v2)))
 
     def _while_serving(self, write):
         async def send():

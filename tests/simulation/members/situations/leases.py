@@ -85,6 +85,7 @@ class _Leases(Script):
         successor = self.rng.choice(self.followers)
         await self.restart(successor)
         await self.write(renewal)
+        await self.write(self.requests.put())  # Otherwise a start would replay the last entries.
         await self.until_settled()
         await self.restart(successor)
         await self.move_leader(successor)
@@ -92,9 +93,9 @@ class _Leases(Script):
     async def _renew_and_crash(self, renewal):
         """The followers confirm the leader, but never get the entry that clears the checkpoint."""
         leader = self.leader
-        with self.slow_disks(self.followers, 0.2):
+        with self.slow_disks(self.followers, 0.25):
             filling = self.world.spawn(self.fill_windows())
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(0.15)
             renewing = self.world.spawn(attempt(self.send(leader, renewal)))
             await asyncio.sleep(0.05)
             leader.stop()

@@ -10,6 +10,7 @@ from tests.simulation.members.clients import v2
 from tests.simulation.members.clients.driver import all_rounds
 from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.nemesis import links_between, reset_peer_connections
+from tests.simulation.model.v3 import NO_SPACE
 from tests.simulation.system.clock import SECOND
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
@@ -83,12 +84,12 @@ class Script:
         return v2.send(self.world, host, request)
 
     async def write(self, request):
-        """Repeats it until its outcome is known. Returns the response, or None for a rejection."""
+        """Returns the response, or None for a rejection. After a passing error it repeats it."""
         while True:
             try:
                 return await self.send(self.leader, request)
             except Failed as error:
-                if error.is_rejection and not error.needs_login:
+                if error.is_rejection and not (error.needs_login or NO_SPACE in str(error)):
                     return None
             await asyncio.sleep(_POLL_SECONDS)
 

@@ -9,7 +9,7 @@ from tests.simulation.members import copies
 from tests.simulation.members.clients.requests import PREFIX_END
 from tests.simulation.members.clients.watchers import watching
 from tests.simulation.members.drills import check_copy
-from tests.simulation.members.host import STAGED
+from tests.simulation.members.host import SLICE, STAGED
 from tests.simulation.members.situations.script import Script, attempt, repeating
 from vard_http.pb import messages as pb
 
@@ -93,11 +93,12 @@ class _Slices(Script):
         await self.write(pb.TxnRequest([], self.shuffled(delete, read, *self._puts(keys[middle:]))))
 
     async def _back_up(self):
-        async def back_up_when_staged():
-            await self.world.moments.until(STAGED, seconds=0.1)
+        async def back_up_at(moment):
+            await self.world.moments.until(moment, seconds=0.1)
             await check_copy(self.world, self.leader, copies.online_backup, self.rng)
 
-        await attempt(back_up_when_staged(), self.put_all())
+        await attempt(back_up_at(STAGED), self.put_all())
+        await attempt(back_up_at(SLICE), self.write(pb.DeleteRangeRequest(*_EVERY_KEY)))
 
     async def _read_each_key(self):
         """The option keeps the Ranges from being executed as one."""

@@ -105,18 +105,15 @@ class _Snapshots(Script):
     async def replace_a_long_tail(self):
         """A deposed leader's log goes beyond the snapshot, and it crashes right after that."""
         host = self.leader
-        writes = []
+        tail = [v2.Request("set", f"{V2_ROOT}/a", f"{number}") for number in range(40)]
         with self.cut_off(host):
-            await asyncio.wait([self.world.spawn(self.fill_windows())], timeout=0.01)
-            for _ in range(40):
-                writes.append(self.world.spawn(attempt(self.send(host, self.requests.put()))))
-                await asyncio.sleep(0.002)
+            writes = self.world.spawn(attempt(*(self.send_v2(host, each) for each in tail)))
             await until(lambda: self.leader is not host and self.leader.replica.is_leader)
             await self.write_some(2)
             await self._write_until_dropped(self.leader.replica.applied)
         if await self.world.moments.until("snapshot installed", seconds=3):
             host.kill()
-        await asyncio.gather(*writes)
+        await writes
         return host
 
     def _creates(self):

@@ -28,16 +28,21 @@ def _other_hash():
 
 @contextlib.contextmanager
 def _other_key(drill, choose=None):
-    """One key, on any page of the comparison, has another value or is missing."""
+    """On any page of the comparison, a key has another value, is missing, or has a twin."""
     choose = choose or drill.rng.choice([min, max, drill.rng.choice])
     key = choose(sorted(drill.state.latest.keys))
-    is_missing = drill.rng.random() < 0.5
+    change = drill.rng.choice(
+        (
+            lambda kv: [replace(kv, value=b"wrong")],
+            lambda kv: [],
+            lambda kv: [kv, replace(kv, key=kv.key + b"\0")],  # No key lies between the two.
+        )
+    )
 
     def alter(page):
         kvs = [decode(pb.KeyValue, each) for each in page.kvs]
-        others = [each for each in kvs if each.key != key]
-        wrong = [replace(each, value=b"wrong") for each in kvs if each.key == key]
-        return replace(page, kvs=[*map(encode, others if is_missing else others + wrong)])
+        changed = [new for kv in kvs for new in (change(kv) if kv.key == key else [kv])]
+        return replace(page, kvs=[*map(encode, changed)])
 
     with _other_hash(), link.altering(pb.RangeResponse, alter):
         yield
