@@ -57,6 +57,7 @@ _INSTALLED_SNAPSHOTS = _script(
 )
 _LEASE_RACES = _script(
     "lease_races lock_queues",
+    {"FLUSH_THRESHOLD_ROWS": (1,)},
     flags={"experimental-enable-lease-checkpoint": "true"},
     budget_percent=(0,),
     append_bytes=(1000,),
@@ -64,7 +65,7 @@ _LEASE_RACES = _script(
 )
 _ACCOUNTS = _script(
     "full_disks changing_permissions",
-    {"_SMALL_LEASE_KEYS": (1,)},
+    {"_SMALL_LEASE_KEYS": (1,), "FLUSH_THRESHOLD_ROWS": (1,)},
     size=(1,),
     keys=(3, 8),
     token_seconds=(2,),

@@ -77,8 +77,8 @@ class _Lagging(Script):
         """That must not serve the reads which arrive after the changes."""
         host = self.rng.choice(self.followers)
         with self.blocked({(self.leader.address, host.address)}):
-            earlier = await self._ask(host, self.changes[:3])
-            await asyncio.sleep(0.003)
+            earlier = self.world.spawn(attempt(self.send(host, pb.RangeRequest(_KEY))))
+            await asyncio.sleep(0.01)
             await self.fill_windows()
             later = await self._ask(host, self.changes[:3])
         await asyncio.gather(earlier, later)

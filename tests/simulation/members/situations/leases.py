@@ -4,10 +4,13 @@ import asyncio
 from unittest.mock import patch
 
 from tests.simulation.durability import require
+from tests.simulation.members.nemesis import reset_peer_connections
 from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, until
+from tests.simulation.system.clock import SECOND
 from vard_http.pb import messages as pb
 from vard_http.v3.leases.lessor import LEASE_CHECK_INTERVAL_SECONDS
 
+_DISTANCE = SECOND // 25
 _SHORT_TTL = 1
 _CHECKPOINTED_TTL = 20
 _CHECKPOINT_SECONDS = 6.5
@@ -85,7 +88,6 @@ class _Leases(Script):
         successor = self.rng.choice(self.followers)
         await self.restart(successor)
         await self.write(renewal)
-        await self.write(self.requests.put())  # Otherwise a start would replay the last entries.
         await self.until_settled()
         await self.restart(successor)
         await self.move_leader(successor)
@@ -93,12 +95,12 @@ class _Leases(Script):
     async def _renew_and_crash(self, renewal):
         """The followers confirm the leader, but never get the entry that clears the checkpoint."""
         leader = self.leader
-        with self.slow_disks(self.followers, 0.25):
-            filling = self.world.spawn(self.fill_windows())
-            await asyncio.sleep(0.15)
+        distances = {each.address: _DISTANCE for each in self.followers}
+        with patch.object(self.world.system.network, "distances", distances):
             renewing = self.world.spawn(attempt(self.send(leader, renewal)))
-            await asyncio.sleep(0.05)
+            await asyncio.sleep(2.5 * _DISTANCE / SECOND)
+            reset_peer_connections(self.world, leader)
             leader.stop()
         await until(lambda: self.leader.replica.is_leader)
         leader.start()
-        await asyncio.gather(filling, renewing)
+        await renewing

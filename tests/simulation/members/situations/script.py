@@ -129,7 +129,9 @@ class Script:
         await attempt(self.world.api.call(self.leader, "Maintenance/MoveLeader", request))
 
     async def restart(self, host):
-        """After a clean stop, a member replays no entry, and so depends on what it has stored."""
+        """A member stores its state with a later entry. Without one, it would replay the log."""
+        await self.write(pb.PutRequest(b"filler"))
+        await self.until_settled()
         member = host.member
         host.terminate()
         await until(lambda: host.member is not member)

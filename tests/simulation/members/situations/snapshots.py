@@ -105,7 +105,7 @@ class _Snapshots(Script):
     async def replace_a_long_tail(self):
         """A deposed leader's log goes beyond the snapshot, and it crashes right after that."""
         host = self.leader
-        tail = [v2.Request("set", f"{V2_ROOT}/a", f"{number}") for number in range(40)]
+        tail = [v2.Request("set", f"{V2_ROOT}/a", f"{number}") for number in range(80)]
         with self.cut_off(host):
             writes = self.world.spawn(attempt(*(self.send_v2(host, each) for each in tail)))
             await until(lambda: self.leader is not host and self.leader.replica.is_leader)
