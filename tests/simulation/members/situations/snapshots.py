@@ -16,6 +16,7 @@ from tests.simulation.members.clients.watchers import (
     watching_v2,
 )
 from tests.simulation.members.host import RECEIVING
+from tests.simulation.members.nemesis import links_between
 from tests.simulation.members.oracle.stores import V2_ROOT
 from tests.simulation.members.situations.script import Script, attempt, until
 from tests.simulation.model import v2
@@ -105,15 +106,17 @@ class _Snapshots(Script):
     async def replace_a_long_tail(self):
         """A deposed leader's log goes beyond the snapshot, and it crashes right after that."""
         host = self.leader
-        tail = [v2.Request("set", f"{V2_ROOT}/a", f"{number}") for number in range(80)]
-        with self.cut_off(host):
-            writes = self.world.spawn(attempt(*(self.send_v2(host, each) for each in tail)))
+        writes = []
+        with self.blocked(links_between([host], self.hosts)):
+            for _ in range(50):
+                writes.append(self.world.spawn(attempt(self.send(host, pb.PutRequest(b"w/a")))))
+                await asyncio.sleep(0.003)  # They must not share an entry.
             await until(lambda: self.leader is not host and self.leader.replica.is_leader)
             await self.write_some(2)
             await self._write_until_dropped(self.leader.replica.applied)
         if await self.world.moments.until("snapshot installed", seconds=3):
             host.kill()
-        await writes
+        await asyncio.gather(*writes)
         return host
 
     def _creates(self):
