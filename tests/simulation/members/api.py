@@ -130,7 +130,7 @@ class Api:
         member = host.member
         headers = [_ROOT]
         if target == "/vard/history" and body["api"] == 3:
-            token = host.site.tokens.get("root")
+            token = token or host.site.tokens.get("root")
             headers = []
         if token or target.startswith("/v3"):
             headers = [("Authorization", token)] if token else []

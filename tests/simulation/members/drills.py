@@ -54,6 +54,9 @@ async def check_copy(world, host, make, rng):
     steps = check_content(world, content)
     if make is copies.online_backup and host.release is CURRENT:
         check_chunk_sizes(content)
+        stated = content.header.revision
+        is_stated = stated == steps[1].state.latest.number or not steps[1].parent
+        require(is_stated, "restores_are_exact", f"the backup states revision {stated}")
     if make is copies.etcd_snapshot:
         require_all(steps, [None, intervals[1].own])
     elif make in copies.COMPLETE and (is_on_disk or make is copies.online_backup):

@@ -82,7 +82,7 @@ class _Account:
     async def try_access(self, rng):
         method, access = rng.choice((("GET", "read"), ("DELETE", "write")))
         path = rng.choice(_PATHS)
-        recursive = rng.random() < 0.3
+        recursive = rng.random() < 0.4
         password = self._password if rng.random() < 0.95 else "first"
         is_granted = any(
             path.startswith(each[:-1]) if each.endswith("*") else path == each and not recursive
@@ -92,4 +92,8 @@ class _Account:
         target = f"/v2/keys{path}?recursive={recursive}"
         status, _ = await self._send(method, target, login=f"{self._name}:{password}")
         require(status == (404 if is_allowed else 401), "permissions_hold", (target, status))
+        if access == "read":
+            query = {"api": 2, "key": b64encode(path.encode()).decode(), "below": recursive}
+            status, _ = await self._send("POST", "/vard/history", query, f"{self._name}:{password}")
+            require((status != 401) == is_allowed, "permissions_hold", (query, status))
         self._world.count("checked operation")

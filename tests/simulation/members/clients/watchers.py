@@ -132,7 +132,7 @@ def watching_v2(world, host, path, receive, skipped=0):
         with _receiving(receive(world, host, host.member, target, events)) as receiver:
             has_begun.set()
             await block_has_ended.wait()
-            await _wait_until(lambda: not events.is_due, receiver)
+            await _wait_until(lambda: not events.is_due, receiver, 0.01)
 
     return _beside_block(world, watch)
 

@@ -48,7 +48,7 @@ _SMALL_CHUNKS = {"SNAPSHOT_CHUNK_BYTES": (500,), "_CHUNK_BYTES": (500,)}
 _LAGGING_MEMBERS = _script("lagging_members", append_bytes=(100, 1000))
 _INSTALLED_SNAPSHOTS = _script(
     "installed_snapshots",
-    _SMALL_CHUNKS | _SLICED_WRITES | {"RETAINED_LOG_BYTES": (1,)},
+    _SMALL_CHUNKS | _SLICED_WRITES | {"RETAINED_LOG_BYTES": (1,), "LARGE_TXN_OPERATIONS": (4,)},
     snapshot_count=(10,),
     catch_up_entries=(1,),
     v2_events=(10,),
@@ -72,7 +72,11 @@ _ACCOUNTS = _script(
 )
 _SLICES = _script(
     "sliced_requests late_watchers",
-    _SMALL_CACHE | _SMALL_CHUNKS | _SLICED_WRITES | _SLICED_READS,
+    _SMALL_CACHE
+    | _SMALL_CHUNKS
+    | _SLICED_WRITES
+    | _SLICED_READS
+    | {"MAX_BUFFERED_ROWS": (3, 3, 1000)},
     size=(1,),
     keys=(12,),
     slice_ms=(1,),
@@ -84,13 +88,17 @@ _STORED_DATA = _script(
     "v2_sequences stored_indexes full_disks",
     _SMALL_CACHE
     | _SMALL_CHUNKS
-    | {"RECENT_ROWS": (0, 5), "SEGMENT_ROWS": (8,), "NODES_PER_SWEEP": (1,)},
+    | {"RECENT_ROWS": (0, 5), "SEGMENT_ROWS": (8,), "NODES_PER_SWEEP": (1,)}
+    | {"_STALE_ENTRY_ALLOWANCE": (1,), "MAX_RUN_SECONDS": (-1,)},
     size=(1, 1, 3),
+    v2_events=(10,),
     snapshot_count=(10, 30),
 )
 _CRASHES = _script(
     "crashes_at_each_moment",
-    _SLICED_WRITES | {"FLUSH_THRESHOLD_ROWS": (1, 16, 512), "RETAINED_LOG_BYTES": (1,)},
+    _SLICED_WRITES
+    | {"FLUSH_THRESHOLD_ROWS": (1, 16, 512), "RETAINED_LOG_BYTES": (1,)}
+    | {"SLICE_ROWS": (3, 3, 4096), "MIN_SLICE_ROWS": (1,)},
     size=(1,),
     snapshot_count=(10,),
     catch_up_entries=(1,),

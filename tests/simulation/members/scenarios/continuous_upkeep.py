@@ -15,6 +15,7 @@ from tests.simulation.members.scenarios.locations import (
     failing_uploads,
     nearly_full_disk,
     run_backup_cases,
+    slow_uploads,
     truncate,
     until_age,
 )
@@ -41,7 +42,13 @@ _CHANGES = (
 
 
 async def continuous_upkeep(world, rng):
-    cases = (_is_repaired, _every_change_counts, _expires, _only_the_leader_has_the_files)
+    cases = (
+        _is_repaired,
+        _every_change_counts,
+        _upload_is_slow,
+        _expires,
+        _only_the_leader_has_the_files,
+    )
     await run_backup_cases(world, rng, cases)
 
 
@@ -106,6 +113,20 @@ async def _every_change_counts(cluster, locations, rng):
             seconds = await backup_age(host)
             require(seconds >= least, "backups_are_complete", f"age {seconds}: {change_store}")
         await until_age(cluster, host)
+
+
+async def _upload_is_slow(cluster, locations, rng):
+    """A write during an upload is not in that file."""
+    location = locations.new()
+    recording = await _begin(cluster, location, backup_interval="1h")
+    with slow_uploads(1) as begun:
+        await recording.write(3)
+        await until(lambda: begun, "liveness", lambda: "no upload begins")
+        await asyncio.sleep(0.3)
+        await recording.write(rng.choice((2, 3)))
+    with failing_uploads():
+        await asyncio.sleep(2)
+        await _check_age(cluster, location, recording)
 
 
 def _last_reachable(location):

@@ -16,7 +16,8 @@ from tests.simulation.durability import require
 from tests.simulation.members.commands import output_of
 from tests.simulation.members.scenarios import s3
 from tests.simulation.members.scenarios.cluster import PATIENCE_SECONDS, Cluster, run_cases
-from tests.simulation.system import age
+from tests.simulation.system import age, threads
+from tests.simulation.system.clock import SECOND
 from tests.simulation.system.disk import flip_a_bit, read_image, write_image
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.backup.errors import TransferError
@@ -188,6 +189,22 @@ def failing_uploads(*, take_effect=False):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Destination, "store", fail)
         yield
+
+
+@contextmanager
+def slow_uploads(seconds):
+    """Yields a list of the names of those that have begun."""
+    store = Destination.store
+    begun = []
+
+    def store_slowly(destination, name, parts):
+        begun.append(name)
+        threads.sleep(seconds * SECOND)
+        return store(destination, name, parts)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Destination, "store", store_slowly)
+        yield begun
 
 
 @contextmanager

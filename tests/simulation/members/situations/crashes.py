@@ -6,7 +6,8 @@ from itertools import cycle, islice
 from tests.simulation.members.clients import v2, v3
 from tests.simulation.members.clients.requests import PREFIX_END
 from tests.simulation.members.clients.watchers import watch_everything
-from tests.simulation.members.situations.script import Script, attempt, repeating
+from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, repeating
+from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
 _CRASHES = 24
@@ -33,7 +34,9 @@ async def crashes_at_each_moment(world, rng):
 
 class _Crashes(Script):
     def load(self):
-        return repeating(*map(self._while_serving, (self._short, self._long, self._long, self._v2)))
+        return repeating(
+            *map(self._while_serving, (self._short, self._long, self._metadata, self._v2))
+        )
 
     def _while_serving(self, write):
         async def send():
@@ -44,10 +47,18 @@ class _Crashes(Script):
 
     async def _short(self, host):
         requests = self.requests
-        lease = pb.LeaseGrantRequest(1000, requests.lease_id())
+        lease = pb.LeaseGrantRequest(LONG_TTL, requests.lease_id())
         writes = (requests.put(), requests.put(), requests.delete(), lease)
         compaction = pb.CompactionRequest(max(1, requests.revision()))
         await self.send(host, self.rng.choice((*writes, compaction)))
+
+    async def _metadata(self, host):
+        """The second may undo the first before that is stored."""
+        number = self.rng.randrange(10, 14)
+        leases = (pb.LeaseGrantRequest(LONG_TTL, number), pb.LeaseRevokeRequest(number))
+        roles = (admin.AuthRoleAddRequest(f"{number}"), admin.AuthRoleDeleteRequest(f"{number}"))
+        requests = self.shuffled(*self.rng.choice((leases, roles)))
+        await attempt(*(self.send(host, each) for each in requests))
 
     async def _long(self, host):
         sizes = (4, 4, 4, 1500)  # A large value is shared between the log and its row.

@@ -53,6 +53,7 @@ class _Lagging(Script):
         )
         self._numbers = count()
         self._candidate = None
+        self._shared_lease = 0
 
     async def prepare(self):
         await self.enable_auth()
@@ -61,6 +62,8 @@ class _Lagging(Script):
         await self.write(admin.AuthUserGrantRoleRequest(_USER, _ROLE))
         won = await self.write(admin.CampaignRequest(_ELECTION, await self.grant(), b"first"))
         self._candidate = won.leader
+        self._shared_lease = await self.grant()
+        await self.write(pb.PutRequest(b"w/b", lease=self._shared_lease))
         for change in self.changes[: self.rng.randrange(len(self.changes))]:
             await change()
 
@@ -180,9 +183,9 @@ class _Lagging(Script):
 
     async def _toggle_permission(self):
         if self.state.accounts.roles[_ROLE]:
-            await self.write(admin.AuthRoleRevokePermissionRequest(_ROLE, _KEY))
+            await self.write(admin.AuthRoleRevokePermissionRequest(_ROLE, b"w/", PREFIX_END))
         else:
-            permission = admin.Permission(admin.PermissionType.READWRITE, _KEY)
+            permission = admin.Permission(admin.PermissionType.READWRITE, b"w/", PREFIX_END)
             await self.write(admin.AuthRoleGrantPermissionRequest(_ROLE, permission))
         return self._as_user()
 
@@ -196,6 +199,8 @@ class _Lagging(Script):
             read,
             pb.TxnRequest([], [pb.RequestOp(request_range=read)]),
             pb.PutRequest(_KEY, b"%d" % next(self._numbers)),
+            pb.LeaseTimeToLiveRequest(self._shared_lease, keys=True),
+            pb.LeaseKeepAliveRequest(self._shared_lease),
             admin.AuthRoleGetRequest(_ROLE),
             user=_USER,
         )

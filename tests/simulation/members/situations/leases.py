@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 from tests.simulation.durability import require
 from tests.simulation.members.nemesis import reset_peer_connections
-from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, until
+from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, repeating, until
 from tests.simulation.system.clock import SECOND
 from vard_http.pb import messages as pb
 from vard_http.v3.leases.lessor import LEASE_CHECK_INTERVAL_SECONDS
@@ -32,17 +32,18 @@ class _Leases(Script):
         await attempt(*(self.send(host, each) for each in requests))
 
     def _late_requests(self, lease):
+        """They share an entry, in which the first is only sometimes about the lease."""
         renewal = pb.LeaseKeepAliveRequest(lease)
         revocation = pb.LeaseRevokeRequest(lease)
         reuse = pb.LeaseGrantRequest(self.rng.choice((_SHORT_TTL, LONG_TTL)), lease)
         query = pb.LeaseTimeToLiveRequest(lease, keys=True)
-        return self.rng.choice(
-            ((renewal,), (renewal,), (query,), (revocation, reuse), (revocation, reuse, renewal))
-        )
+        others = self.rng.choice(((), (pb.PutRequest(b"w/a"),)))
+        own = ((renewal,), (renewal,), (query,), (revocation, reuse), (revocation, reuse, renewal))
+        return (*others, *self.rng.choice(own))
 
     async def slow_commits(self):
         """A quorum confirms the leader at once, but each entry stays unapplied for long."""
-        leases = await asyncio.gather(*(self.grant(_SHORT_TTL) for _ in range(24)))
+        leases = await asyncio.gather(*(self.grant(_SHORT_TTL) for _ in range(40)))
         await asyncio.sleep(0.5)
         with self.slow_disks(self.followers, 0.2):
             await attempt(
@@ -62,12 +63,20 @@ class _Leases(Script):
         async def renew_late(delay):
             await asyncio.sleep(delay)
             renewal = pb.LeaseKeepAliveRequest(await self.grant(_SHORT_TTL))
-            await self._send_after(_SHORT_TTL + 0.02, self.leader, renewal)
+            await self._send_after(_SHORT_TTL + 0.02, self.rng.choice(self.hosts), renewal)
+
+        def read():
+            """While a round is under way, the reads for the next one gather."""
+            return self.send(self.leader, pb.RangeRequest(b"w/a"))
 
         pause = 0.005
         count = round(3 * LEASE_CHECK_INTERVAL_SECONDS / pause)
-        with patch.object(self.world.system.network, "delays", (2000,)):
-            await attempt(*(renew_late(number * pause) for number in range(count)))
+        distances = {each.address: 4000 for each in self.followers}
+        with patch.object(self.world.system.network, "distances", distances):
+            renewals = self.world.spawn(attempt(*(renew_late(n * pause) for n in range(count))))
+            await asyncio.sleep(_SHORT_TTL)
+            async with repeating(read):
+                await renewals
 
     async def elections(self):
         """A checkpoint outlasts leaders and restarts, unless a renewal has cleared it."""

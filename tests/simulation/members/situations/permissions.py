@@ -4,12 +4,18 @@ A member caches permissions, and stores accounts apart from keys, so either can 
 """
 
 import asyncio
+from base64 import b64encode
+from functools import partial
 
-from tests.simulation.members.api import PASSWORD
+from tests.simulation.durability import require
+from tests.simulation.members import copies
+from tests.simulation.members.api import PASSWORD, Failed
 from tests.simulation.members.clients.accounts import share_lease
 from tests.simulation.members.clients.tokens import idle_tokens
 from tests.simulation.members.clients.watchers import watching
+from tests.simulation.members.drills import check_copy
 from tests.simulation.members.situations.script import Script, attempt
+from tests.simulation.model.permissions import DENIED
 from tests.simulation.model.state import NO_END
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
@@ -21,6 +27,7 @@ _OWN_KEY = b"own"
 """The user may always use it, so that a Txn has only one part that may be forbidden."""
 
 _RANGES = ((b"w/a", b""), (b"w/b", b"w/c"), (b"w/c", NO_END))
+_PREFIXES = ((b"w/a", b""), (b"w/a", b"w/b"), (b"w/b", b"w/c"), (_OWN_KEY, b"owo"))
 _WATCHED = (*_RANGES, *((key, NO_END) for key, _ in _RANGES[:2]), (b"w/a", b"w/c"))
 
 
@@ -30,6 +37,7 @@ async def changing_permissions(world, rng):
     changes = script.changes()
     for change, *undoing in script.shuffled(*changes):
         await script.step(change)
+        await attempt(check_copy(world, script.leader, copies.online_backup, rng))
         if rng.random() < 0.5:
             await script.restart(script.leader)
         for request in undoing:
@@ -44,9 +52,15 @@ def _grant(role, access, key, end=b""):
     return admin.AuthRoleGrantPermissionRequest(role, admin.Permission(access, key, end))
 
 
+def _revocation_of(grant):
+    return admin.AuthRoleRevokePermissionRequest(grant.name, grant.perm.key, grant.perm.range_end)
+
+
 class _Permissions(Script):
     def __init__(self, world, rng):
         super().__init__(world, rng)
+        self._tokens = {}
+        """An ordered set of all that the user has had."""
         accesses = self.shuffled(*admin.PermissionType)
         self._grants = [
             _grant(_ROLE, access, *each) for access, each in zip(accesses, _RANGES, strict=True)
@@ -103,10 +117,10 @@ class _Permissions(Script):
     def changes(self):
         """Returns lists of a change, and the requests that undo it."""
         grant_role = admin.AuthUserGrantRoleRequest(_USER, _ROLE)
-        one, other, _ = self.shuffled(*self._grants)
+        other = self.rng.choice(self._grants)
         access = (other.perm.permType + 1) % len(admin.PermissionType)
         return (
-            [admin.AuthRoleRevokePermissionRequest(_ROLE, one.perm.key, one.perm.range_end), one],
+            *([_revocation_of(each), each] for each in self._grants),
             [_grant(_ROLE, access, other.perm.key, other.perm.range_end), other],
             [admin.AuthUserRevokeRoleRequest(_USER, _ROLE), grant_role],
             [
@@ -128,10 +142,29 @@ class _Permissions(Script):
         )
 
     async def step(self, request):
-        """The first probes use the token from before the change, and log in if that has ended."""
         await self.write(request)
-        await attempt(self.send(self.leader, pb.RangeRequest(_OWN_KEY), _USER))
+        read = pb.RangeRequest(_OWN_KEY)
+        self._tokens[self.world.site.tokens.get(_USER)] = None
+        send = partial(self.world.client.send, self.leader, "KV/Range", read, pb.RangeResponse)
+        await attempt(*map(send, self._tokens))
+        await attempt(self.send(self.leader, read, _USER))  # This logs in if necessary.
         await self._probe()
+        await attempt(self._probe_history(*self.rng.choice(_PREFIXES)))
+
+    async def _probe_history(self, key, end):
+        """It needs the same permission as a Range."""
+        try:
+            await self.send(self.leader, pb.RangeRequest(key, end), _USER)
+            is_allowed = True
+        except Failed as error:
+            if DENIED not in str(error):
+                raise
+            is_allowed = False
+        query = {"api": 3, "key": b64encode(key).decode(), "below": bool(end)}
+        token = self.world.site.tokens.get(_USER)
+        async with self.world.api.open(self.leader, "POST", "/vard/history", query, token) as reply:
+            await reply.read(1 << 20)
+        require((reply.status != 403) == is_allowed, "permissions_hold", (query, reply.status))
 
     async def log_in_during_a_change(self):
         """The password changes after it has been verified, or just before."""

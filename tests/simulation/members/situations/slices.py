@@ -1,7 +1,6 @@
 """Reads arrive between the slices of long writes, and writes between those of long reads."""
 
 import asyncio
-from functools import partial
 
 from msgspec.structs import replace
 
@@ -22,7 +21,7 @@ async def sliced_requests(world, rng):
     await script.put_all()
     creates = [pb.WatchCreateRequest(*_EVERY_KEY, prev_kv=True), script.requests.watch()]
     async with watching(world, host, creates):
-        async with repeating(script.read_key, script.read_all, script.read_anything):
+        async with repeating(script.read_key, script.read_all, script.read_anything, script.watch):
             for change in script.shuffled(*script.long_writes):
                 await change()
         await script.put_all()
@@ -30,7 +29,10 @@ async def sliced_requests(world, rng):
             for read in script.shuffled(*script.long_reads):
                 await attempt(read())
     await script.read_while_compacted()
-    await attempt(check_copy(world, host, copies.online_backup, rng))
+    async with repeating(script.write_key, script.write_key, script.compact):
+        for make in (copies.online_backup, copies.online_backup, copies.etcd_snapshot):
+            await script.put_all()
+            await attempt(check_copy(world, host, make, rng))
 
 
 class _Slices(Script):
@@ -40,7 +42,6 @@ class _Slices(Script):
         self.long_reads = (
             *[self._read_each_key, self._compare_all, self._read_a_range, self._list_lease] * 2,
             *[self._compare_each_key] * 4,
-            partial(check_copy, world, self.leader, copies.online_backup, rng),
         )
         self._keys = self.requests.keys
         self._lease = 0
@@ -61,6 +62,13 @@ class _Slices(Script):
         txn = pb.TxnRequest([self.requests.compare()], [pb.RequestOp(request_range=read)])
         query = pb.LeaseTimeToLiveRequest(self._lease, keys=True)
         await self.send(self.leader, self.rng.choice((read, read, txn, query)))
+
+    async def watch(self):
+        async with watching(self.world, self.leader, [pb.WatchCreateRequest(*_EVERY_KEY)]):
+            await asyncio.sleep(0.01)
+
+    async def compact(self):
+        await self.write(pb.CompactionRequest(self.state.latest.number))
 
     async def write_key(self):
         requests = self.requests

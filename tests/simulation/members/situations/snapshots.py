@@ -91,16 +91,19 @@ class _Snapshots(Script):
         """The follower is applying a long entry, behind which others wait."""
         host = self.rng.choice(self.followers)
         puts = [pb.RequestOp(request_put=pb.PutRequest(key)) for key in self.requests.keys]
-        with patch.object(host, "slice_ms", 100):
+        handler = host.replica._handler
+        with patch.object(host, "slice_ms", 30):
             await self.write(pb.TxnRequest([], puts))
-            await self.write(pb.TxnRequest([], puts))
+            await until(lambda: handler.is_inside_command)
+        with handler.paused():
             await self._write_v2(3)
-            await asyncio.sleep(0.15)
+            await until(lambda: host.replica.commit_index == self.leader.replica.commit_index)
             with self.cut_off(host):
                 await self.fill_windows()
                 await self.write_some(1)
                 await self._write_until_dropped(self.leader.replica.applied)
-            await self.world.moments.until(RECEIVING, seconds=2)
+            await self.world.moments.until("snapshot installed", seconds=3)
+        await self.write(pb.TxnRequest([], puts))
         return host
 
     async def replace_a_long_tail(self):

@@ -10,6 +10,7 @@ from tests.simulation.members.drills import check_copy
 from tests.simulation.members.oracle.stores import V2_ROOT
 from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, repeating
 from tests.simulation.model.v2 import Request
+from vard_http.statemachine.v2 import listing
 
 _DIRECTORY = f"{V2_ROOT}/a"
 _FILE = f"{_DIRECTORY}/a/a"
@@ -21,8 +22,11 @@ _EXPIRY_SECONDS = _SHORT_TTL + 1.2
 
 
 async def v2_sequences(world, rng):
+    world.patch.setattr(listing, "_FIELDS_PER_SLICE", 2 * listing._FIELDS_PER_FILE)
     script = _Tree(world, rng)
-    for case in script.shuffled(script.overwrite, script.compare, script.change_ttls):
+    for case in script.shuffled(
+        script.overwrite, script.compare, script.change_ttls, script.list_all
+    ):
         await case()
 
 
@@ -74,6 +78,20 @@ class _Tree(Script):
                         Request(action, _FILE, new, prev_value=value, prev_index=index)
                     )
 
+    async def list_all(self):
+        """A listing has one state, however long it takes. Watchers begin at each recent index."""
+        paths = [f"{V2_ROOT}/ab/{number // 4}/{number}" for number in range(12)]
+
+        def set_any():
+            return self._send(Request("set", self.rng.choice(paths), self._value()))
+
+        await self._send(*(Request("set", path, "old") for path in paths))
+        async with repeating(set_any, set_any):
+            await self._send(*[Request("get", V2_ROOT, recursive=True)] * 5)
+        for behind in range(1, self.world.choices.v2_events + 3):
+            async with watching_v2(self.world, self.leader, V2_ROOT, poll_v2, -behind):
+                pass
+
     async def _create_again(self):
         """The member has yet to drop the deadlines of the deleted keys."""
         sets = [Request("set", f"{_TIMED}/{each}", "old", ttl=LONG_TTL) for each in range(8)]
@@ -101,6 +119,10 @@ class _Tree(Script):
             for number, pair in enumerate(self._ttl_changes("", before, after))
         ]
         await attempt(*(self._send(*each) for each in self.rng.sample(sequences, 30)))
+        # Enough of these make the member rebuild its heap of deadlines.
+        refresh = Request("update", f"{_TIMED}/refreshed", refresh=True, ttl=LONG_TTL)
+        await self._send(Request("set", refresh.path, "old", ttl=LONG_TTL))
+        await attempt(*(self._send(refresh._replace(ttl=LONG_TTL + n)) for n in range(40)))
         if self.rng.random() < 0.3:
             await self.restart(self.leader)
         await asyncio.sleep(_EXPIRY_SECONDS)
