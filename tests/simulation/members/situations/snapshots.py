@@ -15,7 +15,7 @@ from tests.simulation.members.clients.watchers import (
     watching,
     watching_v2,
 )
-from tests.simulation.members.host import RECEIVING
+from tests.simulation.members.host import RECEIVING, SLICE
 from tests.simulation.members.nemesis import links_between
 from tests.simulation.members.oracle.stores import V2_ROOT
 from tests.simulation.members.situations.script import Script, attempt, until
@@ -90,11 +90,11 @@ class _Snapshots(Script):
     async def outrun_within_an_entry(self):
         """The follower is applying a long entry, behind which others wait."""
         host = self.rng.choice(self.followers)
-        puts = [pb.RequestOp(request_put=pb.PutRequest(key)) for key in self.requests.keys]
+        puts = [pb.RequestOp(request_put=pb.PutRequest(b"long/%d" % n)) for n in range(30)]
         handler = host.replica._handler
         with patch.object(host, "slice_ms", 30):
             await self.write(pb.TxnRequest([], puts))
-            await until(lambda: handler.is_inside_command)
+            await self.world.moments.until(SLICE, seconds=0.3)
         with handler.paused():
             await self._write_v2(3)
             await until(lambda: host.replica.commit_index == self.leader.replica.commit_index)
