@@ -45,12 +45,16 @@ class AuditResult(NamedTuple):
     """All files of a bucket, if one request has returned them."""
 
     @property
-    def is_complete(self) -> bool:
+    def is_restorable(self) -> bool:
+        """An older full backup can stand in for the last one only if it could be verified."""
         if not self.route:
             return False
         base = self.route[0]
-        # An older full backup can stand in for the last one only if it could be verified.
-        if base.is_encrypted and not self._is_latest(base):
+        return not base.is_encrypted or self._is_latest(base)
+
+    @property
+    def is_complete(self) -> bool:
+        if not self.is_restorable:
             return False
         expected = max([self.progress.index, *(piece.index for piece in self.listed)])
         return self.route[-1].index >= expected

@@ -86,7 +86,7 @@ class ContinuousBackup:
         progress = self._replicated.progress
         is_known = is_own(self._replica, progress) and progress.time_ns
         if (
-            not (is_known and result and result.route)
+            not (is_known and result and result.is_restorable)
             or result.progress.timeline != progress.timeline
         ):
             return self._status.metrics(None, 0, 0)

@@ -66,6 +66,7 @@ async def _is_repaired(cluster, locations, rng):
     for location in locations.most_kinds():
         recording = await _begin(cluster, location, backup_interval="1h")
         host = recording.host
+        damaged = []
         for is_full, damage in (
             (False, change),
             (True, rng.choice((change, truncate))),
@@ -87,9 +88,9 @@ async def _is_repaired(cluster, locations, rng):
             await until_age(cluster, host)
             location.require(recording.data)
             cluster.world.count("backup repaired")
-            # A member forgets that an encrypted file has changed, once it does not need it.
-            if location.is_encrypted:
-                (location.directory / piece.name).unlink(missing_ok=True)
+            damaged.append(location.directory / piece.name)
+        for path in damaged:
+            path.unlink(missing_ok=True)
         location.check_encryption()
 
 
