@@ -16,7 +16,7 @@ from tests.simulation.system.releases import CURRENT
 from vard_http.net.fairness import costs
 from vard_http.net.fairness.scheduler import QUEUE_SECONDS
 
-PACKAGES = ("raft", "replica", "statemachine", "storage", "v3", "standby")
+PACKAGES = ("raft", "replica", "statemachine", "storage", "v2", "v3", "standby")
 
 _BUDGET = re.compile(
     r"SLICE|BUDGET|THRESHOLD|BATCH|CHUNK|SEGMENT|STEP|BUFFERED|CACHE_BYTES|LOG_BYTES|STARTUP|FREED"
@@ -30,11 +30,11 @@ _BUDGET = re.compile(
 
 _FIXED = re.compile(
     r"_BITS|PER_(MILLI)?SECOND|FIELDS_PER_|TOKENS_PER_USER|MAX_CACHE_BYTES|TIMEOUTS"
-    r"|DIVISOR|FACTOR|COMMAS|PER_OPERATION|PER_COLLECTION"
+    r"|KEY_SEGMENTS|DIVISOR|FACTOR|COMMAS|PER_OPERATION|PER_COLLECTION"
 )
 """These look like budgets, but are units, layouts, or limits that clients would notice."""
 
-_TIME_BUDGETS = ("MAX_RUN_SECONDS", "CYCLE_BUDGET_SECONDS", "_SLICE_SECONDS")
+_TIME_BUDGETS = ("MAX_RUN_SECONDS", "CYCLE_BUDGET_SECONDS", "_SLICE_SECONDS", "RENDER_SLICE_SECONDS")
 """No virtual time passes within a callback, so these run out only if they are negative."""
 
 _MINIMUM = {

@@ -161,6 +161,7 @@ class Choices:
         """If there are any, the run consists of these."""
         if self.scenarios:
             self.skew_percent = self.priorities = self.small_buffers = self.counts_as_large = 0
+            self.budget_percent = 0  # With a short log in memory, a backup would have more gaps.
             self.catch_up_entries = 5000  # A compacted log can hide that members have diverged.
         self.situations = [each for each in SITUATIONS if each.__name__ in wanted]
         """These precede the random faults."""

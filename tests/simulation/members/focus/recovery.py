@@ -47,7 +47,7 @@ _SALVAGES = Focus(
     fault_shares=(0,),
 )
 
-_SCRIPTED_STARTS = Focus(ALONE | {"budget_percent": (0, 0, 10)}, "scripted_starts")
+_SCRIPTED_STARTS = Focus(ALONE, "scripted_starts")
 _SCRIPTED_RESTORES = _SCRIPTED_STARTS._replace(always="damaged_timelines forked_backups")
 _SCRIPTED_UPKEEP = _SCRIPTED_STARTS._replace(
     always="continuous_upkeep scheduled_upkeep backup_commands damaged_directories old_databases"

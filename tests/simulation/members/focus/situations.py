@@ -89,7 +89,7 @@ _STORED_DATA = _script(
     _SMALL_CACHE
     | _SMALL_CHUNKS
     | {"RECENT_ROWS": (0, 5), "SEGMENT_ROWS": (8,), "NODES_PER_SWEEP": (1,)}
-    | {"_STALE_ENTRY_ALLOWANCE": (1,), "MAX_RUN_SECONDS": (-1,)},
+    | {"_STALE_ENTRY_ALLOWANCE": (1,), "RENDER_SLICE_SECONDS": (-1,)},
     size=(1, 1, 3),
     v2_events=(10,),
     snapshot_count=(10, 30),

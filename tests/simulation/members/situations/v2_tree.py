@@ -86,7 +86,7 @@ class _Tree(Script):
             return self._send(Request("set", self.rng.choice(paths), self._value()))
 
         await self._send(*(Request("set", path, "old") for path in paths))
-        async with repeating(set_any, set_any):
+        async with repeating(*[set_any] * 6):
             await self._send(*[Request("get", V2_ROOT, recursive=True)] * 5)
         for behind in range(1, self.world.choices.v2_events + 3):
             async with watching_v2(self.world, self.leader, V2_ROOT, poll_v2, -behind):
