@@ -112,6 +112,8 @@ _RESTORES = _script(
     small_buffers=(0,),
     counts_as_large=(0,),
     drill_ms=(NEVER_MS,),
+    snapshot_count=(100_000,),  # After a snapshot, a backup may have a gap.
+    budget_percent=(0,),
 )
 
 TURNS = (
