@@ -34,7 +34,12 @@ _FIXED = re.compile(
 )
 """These look like budgets, but are units, layouts, or limits that clients would notice."""
 
-_TIME_BUDGETS = ("MAX_RUN_SECONDS", "CYCLE_BUDGET_SECONDS", "_SLICE_SECONDS", "RENDER_SLICE_SECONDS")
+_TIME_BUDGETS = (
+    "MAX_RUN_SECONDS",
+    "CYCLE_BUDGET_SECONDS",
+    "_SLICE_SECONDS",
+    "RENDER_SLICE_SECONDS",
+)
 """No virtual time passes within a callback, so these run out only if they are negative."""
 
 _MINIMUM = {

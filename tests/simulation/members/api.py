@@ -156,6 +156,8 @@ def method_of(request):
         return "Auth/" + kind.replace("AuthUser", "User").replace("AuthRole", "Role")
     if kind.startswith("Lease"):
         return f"Lease/{kind}"
+    if kind.startswith("Member"):
+        return f"Cluster/{kind}"
     if kind in ("Lock", "Unlock"):
         return f"v3lockpb.Lock/{kind}"
     if kind in ("Campaign", "Proclaim", "Leader", "Resign"):

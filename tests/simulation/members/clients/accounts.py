@@ -67,10 +67,10 @@ async def accounts(world, host, rng):
 
 
 async def administration(world, host, rng):
-    await all_rounds(_administer(world, host, rng), share_lease(world, host, rng))
+    await all_rounds(_administer(world, host, rng), _share_lease(world, host, rng))
 
 
-async def share_lease(world, host, rng):
+async def _share_lease(world, host, rng):
     """A member remembers whether a user may touch all keys of a lease, while these change."""
     call = partial(world.client.call, host)
     lease = await call("Lease/LeaseGrant", pb.LeaseGrantRequest(_LONG_TTL))

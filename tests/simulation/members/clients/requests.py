@@ -109,7 +109,8 @@ class Requests:
     def _branch(self, is_read, depth):
         length = self._rng.choice((0, 1, 1, 1, 2, 2, 5))
         if is_read and self._chance(0.1):  # Many plain Ranges have a path of their own.
-            reads = (pb.RangeRequest(*self.key_range(), limit=length) for _ in range(9))
+            revisions = [0] * 7 + [self.revision() * self._rng.randrange(2) for _ in range(2)]
+            reads = (pb.RangeRequest(*self.key_range(), length, each) for each in revisions)
             return [pb.RequestOp(request_range=each) for each in reads]
         return [self._operation(is_read, depth) for _ in range(length)]
 

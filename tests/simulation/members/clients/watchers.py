@@ -20,6 +20,7 @@ from tests.simulation.model.state import NO_END
 from vard_http.pb import messages as pb
 
 _HISTORY_CLEARED = 401
+_PROGRESS = pb.WatchRequest(progress_request=pb.WatchProgressRequest())
 
 
 @contextlib.contextmanager
@@ -73,7 +74,7 @@ async def _watch_v3(world, host, rng):
             latest = stream.state.latest
             await _wait_until(lambda: stream.has_delivered(latest), receiver)
             while stream.lacks_progress(latest) and not receiver.done():
-                await call.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+                await call.send(_PROGRESS)
                 await asyncio.sleep(0.1)
 
 
@@ -114,8 +115,10 @@ def watching(world, host, creates, *, pause_seconds=0, user="root"):
             for create in creates:
                 stream.creating(create)
                 await call.send(pb.WatchRequest(create_request=create))
+            await call.send(_PROGRESS)
             with _receiving(receive(stream, call, has_begun)) as receiver:
                 await block_has_ended.wait()
+                await call.send(_PROGRESS)
                 latest = stream.state.latest
                 await _wait_until(lambda: stream.has_delivered(latest), receiver, 0.01)
 
@@ -154,7 +157,7 @@ async def watch_everything(world, host):
 
 def _choose_request(stream, requests, rng):
     if rng.random() < 0.25:
-        return pb.WatchRequest(progress_request=pb.WatchProgressRequest())
+        return _PROGRESS
     active = [number for number, each in stream.watchers.items() if not each.is_cancelled]
     if len(active) > rng.randrange(8):
         watch_id = rng.choice(active)

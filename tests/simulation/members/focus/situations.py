@@ -65,7 +65,7 @@ _LEASE_RACES = _script(
 )
 _ACCOUNTS = _script(
     "full_disks changing_permissions",
-    {"_SMALL_LEASE_KEYS": (1,), "FLUSH_THRESHOLD_ROWS": (1,)},
+    {"_SMALL_LEASE_KEYS": (1,), "LARGE_TXN_OPERATIONS": (6,), "FLUSH_THRESHOLD_ROWS": (1,)},
     size=(1,),
     keys=(3, 8),
     token_seconds=(2,),
@@ -91,6 +91,7 @@ _STORED_DATA = _script(
     | {"RECENT_ROWS": (0, 5), "SEGMENT_ROWS": (8,), "NODES_PER_SWEEP": (1,)}
     | {"_STALE_ENTRY_ALLOWANCE": (1,), "RENDER_SLICE_SECONDS": (-1,)},
     size=(1, 1, 3),
+    history_bytes=(0, 5000, 20_000),
     v2_events=(10,),
     snapshot_count=(10, 30),
 )

@@ -42,7 +42,9 @@ def _drill(action, flags=(), **numbers):
     )
 
 
-_COPYING = _drill("copying_drill", {"claim-version": "3.6.4"}, budget_percent=(10,))
+_COPYING = _drill("copying_drill", {"claim-version": "3.6.4"}, budget_percent=(10,))._replace(
+    budgets={"FLUSH_THRESHOLD_ROWS": (1, 1, 512)}
+)
 _DIVERGENCE = _drill("divergence_drill")
 _FENCES = _drill("takeover_drill")
 _SOURCE_MEMBERS = _drill("source_members_drill", size=(3,))

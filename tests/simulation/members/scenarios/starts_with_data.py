@@ -10,6 +10,7 @@ from tests.simulation.members.scenarios.disks import (
     found_another,
     require_kept,
 )
+from vard_http.pb import administration as admin
 
 _OUTDATED = "It must not take part under this ID"
 _UNMERGEABLE = "cannot be merged"
@@ -92,6 +93,22 @@ async def _meets_another_history(cluster, disks, rng):
     await a.exits(_UNMERGEABLE)
     require_kept(a)
     await cluster.serves(data, [b, c])
+
+
+async def _was_removed_while_down(cluster, disks, rng):
+    """Its log still lists it, so only its peers can tell it."""
+    cluster.set(auto_rejoin=False)
+    cluster.boot(disks.current.images)
+    await cluster.serves(disks.current.data)
+    host = cluster.follower
+    others = [each for each in cluster.hosts if each is not host]
+    removal = admin.MemberRemoveRequest(host.replica.me)
+    host.stop()
+    await cluster.insist(lambda: cluster.call("Cluster/MemberRemove", removal))
+    data = disks.current.data | await cluster.write(others[0])
+    host.boot()
+    await host.exits("removed")
+    await cluster.serves(data, others)
 
 
 async def _volumes_of_an_earlier_installation(cluster, disks, rng):
@@ -212,6 +229,7 @@ CASES = (
     _starts_empty_before_the_others,
     _campaigns_empty,
     _meets_another_history,
+    _was_removed_while_down,
     _volumes_of_an_earlier_installation,
     _is_restored_alone,
     _is_restored_again,

@@ -27,6 +27,9 @@ async def crashes_at_each_moment(world, rng):
             async with script.load():
                 if await world.moments.until(moment, _WAIT_SECONDS):
                     host.kill(f"is killed at {moment}")
+            if not host.is_serving and rng.random() < 0.25:
+                with script.full_disk(host):  # It cannot yet delete what the crash has left.
+                    await asyncio.sleep(0.1)
             await script.until_settled()
             await attempt(v3.read_everything(world, host))
     await attempt(watch_everything(world, host))

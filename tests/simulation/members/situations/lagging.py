@@ -27,8 +27,9 @@ async def lagging_members(world, rng):
     script = _Lagging(world, rng)
     await script.prepare()
     cases = [partial(script.lacks_one_entry, change) for change in script.changes]
+    cases.append(partial(script.lacks_one_entry, script.toggle_permission))  # It also undoes that.
     cases += [script.times_out, script.misses_an_election, script.is_deposed, script.is_deposed]
-    cases += [script.awaits_an_earlier_confirmation, script.has_a_full_disk]
+    cases += [*[script.awaits_an_earlier_confirmation] * 3, script.has_a_full_disk, script.is_down]
     cases += [partial(script.has_uncommitted_entries, count) for count in (1, rng.randint(1, 4))]
     for case in script.shuffled(*cases):
         for user in ("root", _USER):  # A member that has restarted may have forgotten the tokens.
@@ -46,7 +47,7 @@ class _Lagging(Script):
             self._put,
             self._set_v2,
             self._toggle_lease,
-            self._toggle_permission,
+            self.toggle_permission,
             self._log_in_again,
             self._proclaim,
             self._add_role,
@@ -84,7 +85,17 @@ class _Lagging(Script):
             await asyncio.sleep(0.01)
             await self.fill_windows()
             later = await self._ask(host, self.changes[:3])
+            await asyncio.sleep(0.003)
         await asyncio.gather(earlier, later)
+
+    async def is_down(self):
+        host = self.rng.choice(self.followers)
+        host.stop()
+        affected = [await change() for change in self.changes]
+        await self.log_in("root")
+        host.start()
+        await until(lambda: host.is_serving)
+        await attempt(*(job for jobs_for in affected for job in jobs_for(host)))
 
     async def has_a_full_disk(self):
         host = self.rng.choice(self.hosts)
@@ -96,9 +107,15 @@ class _Lagging(Script):
         await responses
 
     async def times_out(self):
+        """Reads that share a confirmation still time out one by one."""
         host = self.rng.choice(self.followers)
         with self.cut_off(host):
-            await (await self._ask(host, self.changes))
+            responses = [await self._ask(host, self.changes)]
+            for _ in range(30):
+                read = self.send_v2(host, v2.Request("get", _PATH))
+                responses.append(self.world.spawn(attempt(read)))
+                await asyncio.sleep(0.004)
+            await asyncio.gather(*responses)
 
     async def misses_an_election(self):
         host, successor = self.shuffled(*self.followers)
@@ -135,7 +152,8 @@ class _Lagging(Script):
     async def _ask(self, host, changes):
         """Returns a task that awaits the responses."""
         affected = [await change() for change in changes]
-        return self.world.spawn(attempt(*(job for jobs_for in affected for job in jobs_for(host))))
+        jobs = self.shuffled(*(job for jobs_for in affected for job in jobs_for(host)))
+        return self.world.spawn(attempt(*jobs))
 
     def _sending(self, *requests, user="root"):
         return lambda host: [self.send(host, each, user) for each in requests]
@@ -143,6 +161,7 @@ class _Lagging(Script):
     async def _put(self):
         put = await self.write(pb.PutRequest(_KEY, b"%d" % next(self._numbers)))
         read = pb.RangeRequest(_KEY)
+        latest = pb.RangeRequest(_KEY, revision=put.header.revision)
         listing = pb.RangeRequest(b"w/", PREFIX_END)
         current = pb.RequestOp(request_range=read)
         stale = pb.RequestOp(request_range=pb.RangeRequest(_KEY, serializable=True))
@@ -151,7 +170,7 @@ class _Lagging(Script):
             read,
             listing,
             pb.RangeRequest(_KEY, count_only=True),
-            pb.RangeRequest(_KEY, revision=put.header.revision),
+            latest,
             pb.TxnRequest([], [current]),
             pb.TxnRequest([], [stale, current]),
             pb.TxnRequest([is_absent], [], [current]),
@@ -161,6 +180,7 @@ class _Lagging(Script):
         return lambda host: [
             *sending(host),
             client.range_stream(host, listing, "root", 0),
+            client.range_stream(host, latest, "root", 0),
             client.call_by_json(host, "/v3/kv/range", read, "root"),
             check_copy(self.world, host, copies.online_backup, self.rng),
         ]
@@ -181,7 +201,7 @@ class _Lagging(Script):
             pb.LeaseTimeToLiveRequest(_LEASE_ID, keys=True),
         )
 
-    async def _toggle_permission(self):
+    async def toggle_permission(self):
         if self.state.accounts.roles[_ROLE]:
             await self.write(admin.AuthRoleRevokePermissionRequest(_ROLE, b"w/", PREFIX_END))
         else:

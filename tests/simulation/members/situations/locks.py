@@ -3,9 +3,9 @@
 import asyncio
 
 from tests.simulation.durability import require
-from tests.simulation.members.api import Failed
+from tests.simulation.members.api import Api, Failed, method_of
 from tests.simulation.members.oracle import plain
-from tests.simulation.members.situations.script import Script, until
+from tests.simulation.members.situations.script import Script, attempt, until
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
@@ -102,16 +102,22 @@ async def _observe_leaders(script):
         require(kv.value == value, "watch_complete", f"an observer gets {kv}, not {value}")
 
     name = b"lock-observed"
+    unchecked = Api()  # The oracle expects that any Resign leaves no key.
     method = "v3electionpb.Election/Observe"
     host = script.rng.choice(script.hosts)
     async with script.world.client.stream(host, method, admin.LeaderResponse) as call:
         await call.send(admin.LeaderRequest(name), last=True)
         await asyncio.sleep(_REACTION_SECONDS)
+        lease = await script.grant()
+        resigned = []
         for _ in range(2):
-            lease = await script.grant()
             for value in (b"first", b"second"):
                 won = await script.write(admin.CampaignRequest(name, lease, value))
                 await require_next(value)
-            await script.write(admin.ResignRequest(won.leader))
+            for late in resigned:  # It names the same key, but an earlier candidacy.
+                await attempt(unchecked.call(host, method_of(late), late))
+                require(won.leader.key in script.state.latest.keys, "lock_held_once", late)
+            resigned.append(admin.ResignRequest(won.leader))
+            await script.write(resigned[-1])
             nobody = await script.write(admin.LeaderRequest(name))
             require(nobody is None, "lock_held_once", nobody)

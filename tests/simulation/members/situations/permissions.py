@@ -1,4 +1,4 @@
-"""Makes and undoes each change of the accounts, and repeats the same requests after each step.
+"""Makes and undoes each change of the accounts, and sends a user's requests after each step.
 
 A member caches permissions, and stores accounts apart from keys, so either can miss a change.
 """
@@ -10,7 +10,6 @@ from functools import partial
 from tests.simulation.durability import require
 from tests.simulation.members import copies
 from tests.simulation.members.api import PASSWORD, Failed
-from tests.simulation.members.clients.accounts import share_lease
 from tests.simulation.members.clients.tokens import idle_tokens
 from tests.simulation.members.clients.watchers import watching
 from tests.simulation.members.drills import check_copy
@@ -44,8 +43,7 @@ async def changing_permissions(world, rng):
             await script.step(request)
     await script.log_in_during_a_change()
     await script.let_tokens_age()
-    for _ in range(3):
-        await attempt(share_lease(world, script.leader, rng))
+    await script.share_lease()
 
 
 def _grant(role, access, key, end=b""):
@@ -65,10 +63,13 @@ class _Permissions(Script):
         self._grants = [
             _grant(_ROLE, access, *each) for access, each in zip(accesses, _RANGES, strict=True)
         ]
-        self._probes = [self._in_a_txn(self._choose_part(*each)) for each in _RANGES * 5]
-        self._probes += [self._choose_part(*each) for each in _RANGES * 2]
-        self._probes += [pb.RangeRequest(key) for key, _ in _RANGES]
-        self._probes += [pb.PutRequest(key) for key, _ in _RANGES]
+
+    def _choose_probes(self):
+        return [
+            *(make(key) for make in (pb.RangeRequest, pb.PutRequest) for key, _ in _RANGES),
+            *(self._choose_part(*each) for each in _RANGES * 2),
+            *(self._in_a_txn(self._choose_part(*each)) for each in _RANGES * 5),
+        ]
 
     def _choose_part(self, key, end):
         prev_kv = self.rng.random() < 0.5
@@ -83,7 +84,7 @@ class _Permissions(Script):
 
     def _in_a_txn(self, part, depth=0):
         own = pb.RequestOp(request_range=pb.RangeRequest(_OWN_KEY))
-        if isinstance(part, pb.RangeRequest) and self.rng.random() < 0.4:
+        if isinstance(part, pb.RangeRequest) and self.rng.random() < 0.6:
             return pb.TxnRequest([pb.Compare(key=part.key, range_end=part.range_end)], [own])
         if not depth and self.rng.random() < 0.3:
             part = self._in_a_txn(part, depth + 1)
@@ -93,7 +94,8 @@ class _Permissions(Script):
             pb.DeleteRangeRequest: "request_delete_range",
             pb.TxnRequest: "request_txn",
         }[type(part)]
-        branches = self.shuffled([own], [own, pb.RequestOp(**{field: part})])
+        padding = [own] * self.rng.choice((1, 1, 6))  # A large Txn is authorized in slices.
+        branches = self.shuffled([own], self.shuffled(*padding, pb.RequestOp(**{field: part})))
         return pb.TxnRequest([pb.Compare(self.rng.randrange(2), key=_OWN_KEY)], *branches)
 
     async def prepare(self):
@@ -185,10 +187,28 @@ class _Permissions(Script):
         await attempt(idle_tokens(self.world, self.leader, self.rng))
         await self.log_in(_USER)
 
+    async def share_lease(self):
+        """A member remembers whether the user may touch all keys of a lease, while these change."""
+        await self.write(_grant(_BASE_ROLE, admin.PermissionType.READWRITE, b"shared/", b"shared0"))
+        lease = await self.grant()
+        requests = (
+            pb.LeaseKeepAliveRequest(lease),
+            pb.LeaseTimeToLiveRequest(lease, keys=True),
+            pb.PutRequest(b"shared/a", lease=lease),
+            pb.LeaseLeasesRequest(),
+        )
+        others = self.shuffled(b"shared0", b"shared/c", *(key for key, _ in _RANGES))
+        changes = [(b"shared/a", lease), (b"shared/b", lease)]
+        changes += [(key, each) for key in others for each in (lease, 0)]
+        for key, each in changes:
+            await self.write(pb.PutRequest(key, lease=each))
+            await attempt(*(self.send(self.leader, request, _USER) for request in requests))
+
     async def _probe(self):
         host = self.leader
         creates = [pb.WatchCreateRequest(key, end) for key, end in self.rng.sample(_WATCHED, 2)]
         async with watching(self.world, host, creates, user=_USER):
             pass
-        anonymous = self.send(host, self.rng.choice(self._probes), "")
-        await attempt(anonymous, *(self.send(host, each, _USER) for each in self._probes))
+        probes = self._choose_probes()
+        anonymous = self.send(host, self.rng.choice(probes), "")
+        await attempt(anonymous, *(self.send(host, each, _USER) for each in probes))

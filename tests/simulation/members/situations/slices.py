@@ -1,6 +1,7 @@
 """Reads arrive between the slices of long writes, and writes between those of long reads."""
 
 import asyncio
+from base64 import b64encode
 
 from msgspec.structs import replace
 
@@ -29,6 +30,7 @@ async def sliced_requests(world, rng):
             for read in script.shuffled(*script.long_reads):
                 await attempt(read())
     await script.read_while_compacted()
+    await script.back_up_after_a_purge()
     async with repeating(script.write_key, script.write_key, script.compact):
         for make in (copies.online_backup, copies.online_backup, copies.etcd_snapshot):
             await script.put_all()
@@ -73,7 +75,8 @@ class _Slices(Script):
     async def write_key(self):
         requests = self.requests
         put = pb.PutRequest(requests.key(), self.rng.randbytes(4), self._lease)
-        await self.send(self.leader, self.rng.choice((put, put, requests.delete())))
+        keeping = pb.PutRequest(put.key, put.value, ignore_lease=True)
+        await self.send(self.leader, self.rng.choice((put, put, keeping, requests.delete())))
 
     def _puts(self, keys, size=60):
         puts = (pb.PutRequest(key, self.rng.randbytes(size), self._lease, True) for key in keys)
@@ -139,6 +142,19 @@ class _Slices(Script):
 
     async def _list_lease(self):
         await self.send(self.leader, pb.LeaseTimeToLiveRequest(self._lease, keys=True))
+
+    async def back_up_after_a_purge(self):
+        """A purge hides only compacted revisions. An alarm is a part of the state too."""
+        world = self.world
+        for _ in range(3):
+            await self.put_all()
+        world.operator.purged.add(b"w/")
+        query = {"prefix": b64encode(b"w/").decode()}
+        await attempt(world.api.request(self.leader, "POST", "/vard/history/purge", query))
+        alarm = pb.AlarmRequest(pb.AlarmAction.ACTIVATE, 1, pb.AlarmType.NOSPACE)
+        await self.write(alarm)
+        await attempt(check_copy(world, self.leader, copies.online_backup, self.rng))
+        await self.write(replace(alarm, action=pb.AlarmAction.DEACTIVATE))
 
     async def read_while_compacted(self):
         """A read that has begun keeps its revision, while its response waits for the client."""

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from tests.simulation.members.clients.history import check_past
 from tests.simulation.members.clients.v2 import v2_keys
 from tests.simulation.members.clients.v3 import read_everything, v3_keys
 from tests.simulation.members.clients.watchers import watch_everything
@@ -49,3 +50,4 @@ async def stored_indexes(world, rng):
         else:
             await script.restart(host)
         await attempt(read_everything(world, host), watch_everything(world, host))
+        await attempt(*(check_past(world, host, script.state.latest, rng) for _ in range(5)))

@@ -123,8 +123,7 @@ class _Tree(Script):
         refresh = Request("update", f"{_TIMED}/refreshed", refresh=True, ttl=LONG_TTL)
         await self._send(Request("set", refresh.path, "old", ttl=LONG_TTL))
         await attempt(*(self._send(refresh._replace(ttl=LONG_TTL + n)) for n in range(40)))
-        if self.rng.random() < 0.3:
-            await self.restart(self.leader)
+        await self.restart(self.rng.choice(self.hosts))
         await asyncio.sleep(_EXPIRY_SECONDS)
         now = self.leader.clock.time_ns(self.world.system.scheduler.now)
         overdue = [path for path, node in self._nodes.items() if 0 < node.expires < now]

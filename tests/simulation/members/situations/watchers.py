@@ -16,6 +16,8 @@ async def late_watchers(world, rng):
     script = _Watchers(world, rng)
     cases = (
         script.catch_up,
+        script.catch_up_together,
+        partial(script.pause, ends_early=True),
         script.begin_in_the_future,
         script.begin_at_a_compaction,
         script.pause,
@@ -48,6 +50,23 @@ class _Watchers(Script):
             for _ in range(4):
                 await attempt(self._watch_the_past(), self._watch_the_past())
 
+    async def catch_up_together(self):
+        """Watchers of one range begin at each revision, and some revisions exceed a window."""
+        first = self.state.latest.number + 1
+        for count in self.shuffled(1, 1, 1, 2, 2, 2, 3, 8, 8):
+            keys = self.rng.sample(self.requests.keys, count)
+            puts = [pb.RequestOp(request_put=pb.PutRequest(key, b"value")) for key in keys]
+            await self.write(pb.TxnRequest([], puts))
+
+        async def watch():
+            starts = self.shuffled(*range(first, first + 9))
+            creates = [pb.WatchCreateRequest(b"w/", PREFIX_END, each) for each in starts]
+            async with watching(self.world, self.leader, creates):
+                await self._put()
+
+        for _ in range(2):
+            await attempt(watch(), watch())
+
     async def begin_in_the_future(self):
         latest = self.state.latest.number
         creates = [pb.WatchCreateRequest(b"w/", PREFIX_END, latest + ahead) for ahead in range(4)]
@@ -66,7 +85,8 @@ class _Watchers(Script):
             async with watching(self.world, self.leader, creates):
                 pass
 
-    async def pause(self, *, compacts=False, is_behind=False):
+    async def pause(self, *, compacts=False, is_behind=False, ends_early=False):
+        """If the block ends early, the client asks for the progress while it is behind."""
         start = self.state.latest.number + 1
         for _ in range(8 * is_behind):
             await self._put(size=1500)
@@ -77,4 +97,4 @@ class _Watchers(Script):
                 await self._put(size=8 if is_behind else 1500)
             if compacts:
                 await self.write(pb.CompactionRequest(max(1, self.requests.revision())))
-            await asyncio.sleep(_PAUSE_SECONDS + 0.4)
+            await asyncio.sleep(0 if ends_early else _PAUSE_SECONDS + 0.4)

@@ -162,9 +162,7 @@ async def interrupt_staging(drill):
 
 
 async def _reset_connections(world, host, rng):
-    for connection in list(world.system.network.connections):
-        if connection.process is host.process and connection.other.process.machine in world.hosts:
-            connection.reset()
+    nemesis.reset_peer_connections(world, host)
 
 
 async def overload_watch(drill):
@@ -242,6 +240,21 @@ async def lag_behind(drill):
             await drill.require_refusal("fence")
     is_true = status["source_revision"] == drill.state.latest.number and not status["healthy"]
     require(is_true, "status_is_true", status)
+    await drill.write(0)
+    await drill.until_equal()
+
+
+async def lag_over_a_slow_link(drill):
+    """The source gets a write while its earlier response is on the way."""
+    distances = {host.address: SECOND // 3 for host in drill.source.hosts}
+    with (
+        mock.patch.object(drill.world.system.network, "distances", distances),
+        link.altering(pb.WatchResponse, lambda _: None),
+    ):
+        await asyncio.sleep(drill.rng.uniform(1, 2))
+        await drill.write(0)
+        await drill.write(0)
+        await drill.ask("status")
     await drill.write(0)
     await drill.until_equal()
 
@@ -338,5 +351,6 @@ CASES = (
     change_leases,
     lose_contact,
     lag_behind,
+    lag_over_a_slow_link,
     commit_late,
 )

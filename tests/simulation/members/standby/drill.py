@@ -10,14 +10,13 @@ import contextlib
 from unittest import mock
 
 from tests.simulation.durability import require
-from tests.simulation.members.api import Failed
+from tests.simulation.members.api import Failed, method_of
 from tests.simulation.members.clients.driver import all_rounds
 from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.clients.v3 import LONG_TTL, read_everything
 from tests.simulation.members.oracle.standby import differences
 from tests.simulation.members.standby import link
 from tests.simulation.members.standby.queries import ask
-from tests.simulation.model.state import kind_of
 from vard_http.pb import messages as pb
 from vard_http.standby import differences as settings
 from vard_http.standby import follower, governor, reconciler, verification
@@ -99,15 +98,7 @@ async def _begin(drill):
 
 async def call(site, request):
     """Is repeated after a login, if it needs one."""
-    kind = kind_of(request)
-    if kind.startswith("Auth"):
-        method = "Auth/" + kind.replace("AuthUser", "User").replace("AuthRole", "Role")
-    elif kind.startswith("Lease"):
-        method = f"Lease/{kind}"
-    elif kind.startswith("Member"):
-        method = f"Cluster/{kind}"
-    else:
-        method = {"Alarm": "Maintenance/Alarm", "Compaction": "KV/Compact"}.get(kind, f"KV/{kind}")
+    method = method_of(request)
     try:
         return await site.call(method, request)
     except Failed as error:
