@@ -1,12 +1,14 @@
 """The states that a batch of seeds must reach. A property proves nothing about any other."""
 
+from tests.simulation.members.focus import CYCLE_SEEDS
 from tests.simulation.members.nemesis import FAULTS
+from tests.simulation.members.situations import SITUATIONS
 
-BATCH_SEEDS = 40
+BATCH_SEEDS = CYCLE_SEEDS
 """CI runs this many fixed seeds. Random ones may need ten times as many."""
 
 REQUIRED = {
-    *(fault.__name__ for fault in FAULTS),
+    *(each.__name__ for each in (*FAULTS, *SITUATIONS)),
     "a member has rejoined",
     "change behind a sliced entry",
     "entry applied in slices",

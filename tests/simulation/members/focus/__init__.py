@@ -26,6 +26,9 @@ def _interleave_areas():
 
 _TURNS = _interleave_areas()
 
+CYCLE_SEEDS = len(_TURNS)
+"""Any stretch of this many seeds has every focus."""
+
 
 def focus_of(seed):
     return _TURNS[seed % len(_TURNS)][1]

@@ -27,6 +27,11 @@ _LONE_FORKS = _FORKS._replace(
     action_shares=(0,),
     fork_shares=(0, 0.3),
 )
+_DELETED_FILES = _LONE_FORKS._replace(
+    numbers=_LONE_FORKS.numbers | ALONE | {"duration_percent": (20,), "action_ms": (300,)},
+    always="delete_open_files",
+    fork_shares=(0,),
+)
 _BACKUPS = Focus(
     QUIET
     | {"size": (1, 1, 3), "standby_size": (0,), "backup_minutes": (0.05, 0.05, 60)}
@@ -56,5 +61,5 @@ _SCRIPTED_UPKEEP = _SCRIPTED_STARTS._replace(
 TURNS = (
     *(_BACKUPS, _SCRIPTED_STARTS, _FORKS),
     *(_SALVAGES, _SCRIPTED_RESTORES, _REPAIRS),
-    *(_LONE_FORKS, _SCRIPTED_UPKEEP),
+    *(_LONE_FORKS, _SCRIPTED_UPKEEP, _DELETED_FILES),
 )
