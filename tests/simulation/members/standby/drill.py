@@ -18,8 +18,8 @@ from tests.simulation.members.oracle.standby import differences
 from tests.simulation.members.standby import link
 from tests.simulation.members.standby.queries import ask
 from vard_http.pb import messages as pb
+from vard_http.standby import backlog, follower, governor, reconciler, verification
 from vard_http.standby import differences as settings
-from vard_http.standby import follower, governor, reconciler, verification
 from vard_http.statemachine import ApplierCommand
 from vard_http.statemachine.mvcc.standby import commands
 
@@ -46,6 +46,10 @@ _SAVINGS = (
     (settings, "_MAX_PROBED_OPERATIONS", 0),
 )
 """Shorter waits, and no probing of the source's limits, which costs more than all other checks."""
+
+_BACKLOG_LIMITS = {
+    name: getattr(backlog, name) for name in ("MAX_BYTES", "_REVISIONS_PER_RESPONSE")
+}
 
 
 def action(name, cases, last=None):
@@ -249,9 +253,13 @@ class Drill:
 
     @contextlib.contextmanager
     def without_warnings(self):
-        """A standby recovers from most of its own errors by connecting again, and logs that."""
+        """A standby recovers from most of its own errors by connecting again, and logs that.
+
+        With the smaller limits that a seed may choose, it would rightly warn of its backlog.
+        """
         self.world.is_calm = True
-        yield
+        with mock.patch.multiple(backlog, **_BACKLOG_LIMITS):
+            yield
         self.world.is_calm = False
 
     def unobserved(self):
