@@ -1,7 +1,7 @@
 """Asks `decide_start` about a member's data, before Raft starts and while it makes no progress."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from ssl import SSLContext
 from typing import Final
@@ -192,18 +192,25 @@ class LossDetector:
         self._replica.presence.leave()
 
     async def _wait_for_permission(
-        self, peers: Iterable[Sequence[str]], timeout_seconds: float
+        self, peers: Collection[Sequence[str]], timeout_seconds: float
     ) -> None:
         while not await self._check(peers, timeout_seconds):
             await asyncio.sleep(STARTING_INTERVAL_SECONDS)
             peers = self._replica.known_peer_urls()
             timeout_seconds = TIMEOUT_SECONDS
 
-    async def _check(self, peers: Iterable[Sequence[str]], timeout_seconds: float) -> bool:
-        committed = last_committed(self._raft.state)
-        query = Query(compare=indexes_to_compare(self._raft.state))
-        reports = await survey(peers, query, timeout_seconds, self._make_context)
-        return self._decide(reports, committed)
+    async def _check(self, peers: Collection[Sequence[str]], timeout_seconds: float) -> bool:
+        """Asks again if this member has committed in a new term meanwhile.
+
+        The reports would not show that it has diverged with those entries, and a peer that it has
+        left behind could then prove it outdated.
+        """
+        while True:
+            term, index = last_committed(self._raft.state)
+            query = Query(compare=indexes_to_compare(self._raft.state))
+            reports = await survey(peers, query, timeout_seconds, self._make_context)
+            if last_committed(self._raft.state)[0] == term:
+                return self._decide(reports, (term, index))
 
     def _decide(self, reports: Reports, committed: tuple[int, int] = (0, 0)) -> bool:
         """Returns whether the member may take part now. Raises StartError if it never may."""

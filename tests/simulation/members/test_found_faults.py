@@ -9,11 +9,13 @@ import pytest
 
 from tests.simulation.members.api import Failed
 from tests.simulation.members.run import simulated_world
+from tests.simulation.members.scenarios.cluster import Cluster, until
+from tests.simulation.members.scenarios.disks import make_disks
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import System
 from vard_http.httpapi import history_queries
 from vard_http.pb import messages as pb
-from vard_http.rejoin import repair
+from vard_http.rejoin import detection, repair
 from vard_http.statemachine.mvcc.keys.readers import Fetch, Pause
 
 
@@ -39,6 +41,41 @@ def test_reports_of_different_moments_do_not_advise_forcing(monkeypatch):
         run(world.site.until_serving())
     assert mixed
     assert not [line for line in world.system.lines if "--force-new-cluster" in line]
+
+
+def test_reports_that_were_asked_for_before_a_commit_do_not_outdate_the_majority(monkeypatch):
+    """They say nothing of the entries with which the majority has since diverged."""
+    survey = detection.survey
+    delayed = []
+
+    async def survey_across_the_partition(peers, *arguments):
+        network = world.system.network
+        host = System.running.machine
+        if len(peers) > 1 and host.replica.has_started and network.blocked:
+            delayed.append(host.replica.commit_index)
+            await until(lambda: not network.blocked, "liveness", str)
+        return await survey(peers, *arguments)
+
+    async def scenario():
+        disks = await make_disks(world)
+        cluster = Cluster(world, 3, auto_rejoin=True)
+        cluster.boot(disks.current.images)
+        await cluster.serves(disks.current.data)
+        (former,) = cluster.leaders
+        others = [host for host in cluster.hosts if host is not former]
+        await asyncio.sleep(0.2)
+        monkeypatch.setattr(detection, "STARTING_INTERVAL_SECONDS", 0.05)
+        monkeypatch.setattr(detection, "survey", survey_across_the_partition)
+        with cluster.cut_off(former):
+            cluster.boot(disks.old.images, others)
+            await cluster.serves(disks.old.data, others)
+            data = disks.old.data | await cluster.write(others[0])
+        await former.exits("have committed different entries", may_serve=True)
+        await cluster.serves(data, others)
+
+    with simulated_world("members:scripted_starts", 0, Schedule()) as (world, run):
+        run(scenario())
+    assert delayed
 
 
 def test_a_history_query_that_outlasts_its_member_logs_no_exception(monkeypatch):
