@@ -1,10 +1,9 @@
 """The states that a batch of seeds must reach. A property proves nothing about any other."""
 
-from tests.simulation.members.focus import CYCLE_SEEDS
 from tests.simulation.members.nemesis import FAULTS
 from tests.simulation.members.situations import SITUATIONS
 
-BATCH_SEEDS = CYCLE_SEEDS
+BATCH_SEEDS = 50
 """CI runs this many fixed seeds. Random ones may need ten times as many."""
 
 REQUIRED = {
