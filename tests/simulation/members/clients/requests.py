@@ -1,5 +1,6 @@
 """Random KV requests with every option. There are few keys, so that requests affect each other."""
 
+from tests.simulation.members.api import Failed
 from tests.simulation.model.state import NO_END, KeyValue
 from vard_http.pb import messages as pb
 
@@ -20,6 +21,8 @@ class Requests:
     """Looks at the model's state, to choose numbers at which a result changes."""
 
     def __init__(self, world, host, rng):
+        if host.replica is None:
+            raise Failed("the member has stopped")
         self._rng = rng
         self.keys = _KEYS[: world.choices.keys]
         self._value_bytes = world.choices.value_bytes
