@@ -50,11 +50,13 @@ class AuditResult(NamedTuple):
         if not self.route:
             return False
         base = self.route[0]
-        return not base.is_encrypted or self._is_latest(base)
+        # A leader can fail before it has recorded its upload.
+        is_newer = base.time_ns > self.progress.full_time_ns
+        return not base.is_encrypted or is_newer or self._is_latest(base)
 
     @property
     def is_complete(self) -> bool:
-        if not self.is_restorable:
+        if not self.route or (self.route[0].is_encrypted and not self._is_latest(self.route[0])):
             return False
         expected = max([self.progress.index, *(piece.index for piece in self.listed)])
         return self.route[-1].index >= expected
