@@ -46,20 +46,24 @@ class AuditResult(NamedTuple):
 
     @property
     def is_restorable(self) -> bool:
-        """An older full backup can stand in for the last one only if it could be verified."""
+        """Returns whether the age may rely on `route`, which need not reach the newest state."""
         if not self.route:
             return False
-        base = self.route[0]
         # A leader can fail before it has recorded its upload.
-        is_newer = base.time_ns > self.progress.full_time_ns
-        return not base.is_encrypted or is_newer or self._is_latest(base)
+        is_newer = self.route[0].time_ns > self.progress.full_time_ns
+        return is_newer or self._has_trusted_base()
 
     @property
     def is_complete(self) -> bool:
-        if not self.route or (self.route[0].is_encrypted and not self._is_latest(self.route[0])):
+        if not (self.route and self._has_trusted_base()):
             return False
         expected = max([self.progress.index, *(piece.index for piece in self.listed)])
         return self.route[-1].index >= expected
+
+    def _has_trusted_base(self) -> bool:
+        """An older full backup can stand in for the last one only if it could be verified."""
+        base = self.route[0]
+        return not base.is_encrypted or self._is_latest(base)
 
     def _is_latest(self, base: Piece) -> bool:
         """Returns whether a full backup is the last that the cluster knows of, or follows it."""

@@ -159,9 +159,9 @@ class V3Call:
 
     def _unchanging_outcomes(self, steps):
         users = self._users
-        # A script's members all have the check on the leader, and do not turn auth on meanwhile.
-        is_renewal = self._kind == "LeaseKeepAlive" and not self._world.choices.situations
-        if is_renewal and None in self._authorizations(stale=True):
+        # In a script, the leader always checks the permission again.
+        may_skip_check = self._kind == "LeaseKeepAlive" and not self._world.choices.situations
+        if may_skip_check and None in self._authorizations(stale=True):
             users = [*users, None]  # It is authorized where it arrives, and then forwarded.
         for step in steps:
             for user in users:

@@ -27,7 +27,8 @@ async def lagging_members(world, rng):
     script = _Lagging(world, rng)
     await script.prepare()
     cases = [partial(script.lacks_one_entry, change) for change in script.changes]
-    cases.append(partial(script.lacks_one_entry, script.toggle_permission))  # It also undoes that.
+    # With a second toggle, a member usually misses both a grant and a revocation.
+    cases.append(partial(script.lacks_one_entry, script.toggle_permission))
     cases += [script.times_out, script.misses_an_election, script.is_deposed, script.is_deposed]
     cases += [*[script.awaits_an_earlier_confirmation] * 3, script.has_a_full_disk, script.is_down]
     cases += [partial(script.has_uncommitted_entries, count) for count in (1, rng.randint(1, 4))]

@@ -9,13 +9,12 @@ from tests.simulation.members.api import PASSWORD, Failed, method_of
 from tests.simulation.members.clients import v2
 from tests.simulation.members.clients.driver import all_rounds
 from tests.simulation.members.clients.requests import Requests
+from tests.simulation.members.clients.v3 import LONG_TTL
 from tests.simulation.members.nemesis import links_between, reset_peer_connections
 from tests.simulation.model.v3 import NO_SPACE
 from tests.simulation.system.clock import SECOND
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
-
-LONG_TTL = 1000
 
 _POLL_SECONDS = 0.02
 
@@ -84,7 +83,7 @@ class Script:
         return v2.send(self.world, host, request)
 
     async def write(self, request):
-        """Returns the response, or None for a rejection. After a passing error it repeats it."""
+        """Returns the response, or None for a rejection. It retries after a transient error."""
         while True:
             try:
                 return await self.send(self.leader, request)
