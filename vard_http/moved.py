@@ -306,6 +306,11 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "printable_path": "util.formatting:printable_path",
         "summarize_paths": "util.formatting:summarize_paths",
     },
+    "client.cluster": {
+        "parsed": "client.cluster:json_reader",
+        "listed": "client.cluster:checked_list",
+    },
+    "client.keys": {"Parameters": "client.requests:Parameters"},
     "client.legacy": {},
     "client.legacy.asking": {
         "Asking": "client.base:BaseClient",
@@ -358,6 +363,55 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "AsyncMirror": "client.recipes.mirror:AsyncMirror",
     },
     "client.legacy.space": {"Space": "client.key_api:KeyApi", "Lease": "client.key_api:Lease"},
+    "client.model": {
+        "raise_refusal": "client.model:raise_for_status",
+        "refusal": "client.model:error_from_response",
+    },
+    "client.recipes.locks": {
+        "Holding": "client.recipes.locks:BaseLock",
+        "Standing": "client.recipes.locks:BaseElection",
+    },
+    "client.recipes.queueing": {
+        "Place": "client.recipes.queueing:QueueEntry",
+        "Observing": "client.recipes.queueing:LeaderObserver",
+        "patiently": "client.recipes.queueing:retry_while_unavailable",
+    },
+    "client.transport.authorization": {"basic": "client.transport.authorization:basic_auth_header"},
+    "client.transport.connections": {
+        "Answer": "client.transport.connections:IncomingResponse",
+        "Line": "client.transport.connections:Executor",
+        "run": "legacy._client:run",
+    },
+    "client.transport.endpoints": {"checked": "client.transport.endpoints:normalize_endpoint"},
+    "client.transport.exchange": {
+        "ask": "client.transport.exchange:send_with_redirects",
+        "Reading": "client.transport.exchange:BodyReader",
+    },
+    "client.v3.clients": {
+        "LeasedSpace": "client.v3.clients:V3KeyApi",
+        "Transacting": "client.v3.clients:BaseTxn",
+    },
+    "client.v3.keys": {
+        "end_of": "client.v3.keys:prefix_range_end",
+        "span": "client.v3.keys:key_range",
+        "changed_at": "client.v3.keys:compare_mod_revision",
+        "written": "client.v3.keys:put_operation",
+    },
+    "client.v3.messages": {
+        "ask": "client.v3.messages:rpc_call",
+        "read_answer": "client.v3.messages:read_response",
+        "text": "client.v3.messages:to_base64",
+        "Lines": "client.v3.messages:LineSplitter",
+        "INVALID": "client.v3.messages:INVALID_ARGUMENT",
+        "DENIED": "client.v3.messages:PERMISSION_DENIED",
+        "NO_USERS": "client.v3.messages:AUTH_NOT_ENABLED",
+    },
+    "client.v3.watching": {"Watching": "client.v3.watching:Watcher"},
+    "client.watching": {
+        "Listening": "client.watching:BaseWatcher",
+        "Watching": "client.watching:Watcher",
+        "CHECK_SECONDS": "client.watching:LEADER_CHECK_INTERVAL_SECONDS",
+    },
     "ctl.apis.v3.history": {"values_at": "legacy._past_values:values_through_client"},
     "ctl.commands.data.diff": {"read_state": "legacy._past_values:read_state"},
     "ctl.dump_format": {"read_document": "legacy.files:read_document"},
@@ -371,6 +425,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "httpapi.history_queries": {"values_at": "legacy._past_values:values_on_member"},
     "httpapi.scans": {"DOWNLOAD_BASE_SECONDS": "legacy.constants:DOWNLOAD_BASE_SECONDS"},
     "insight.endpoints": {"Insight": "monitoring.reports.endpoints:ReportEndpoints"},
+    "kube.wire": {"TYPE_META": "legacy.constants:TYPE_META"},
     "monitoring.reports.endpoints": {"Insight": "monitoring.reports.endpoints:ReportEndpoints"},
     "net.fairness.scheduler": {
         "EXCLUSIVE": "legacy._demand:EXCLUSIVE",
@@ -402,6 +457,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "WRITE_BATCH_BYTES": "legacy.constants:WRITE_BATCH_BYTES",
     },
     "server.fairness": {"DEMAND": "legacy._demand:DEMAND"},
+    "server.process": {"raise_open_file_limit": "util.system:raise_open_file_limit"},
     "server.proxy.forwarding": {"WRITE_CHUNK_BYTES": "legacy.constants:WRITE_CHUNK_BYTES"},
     "server.proxy.main": {"IDLE_TIMEOUT_SECONDS": "dial.http.client:IDLE_TIMEOUT_SECONDS"},
     "server.starting": {"run_in_daemon_thread": "legacy.threads:run_in_daemon_thread"},
@@ -533,7 +589,15 @@ class _OldNamesLoader(Loader):
 
     def exec_module(self, module: ModuleType) -> None:
         self._loader.exec_module(module)
-        vars(module)["__getattr__"] = partial(_resolve, module.__name__.removeprefix(_PREFIX))
+        vars(module)["__getattr__"] = partial(_missing_attribute, module)
+
+
+def _missing_attribute(module: ModuleType, name: str) -> object:
+    """Without an `__all__`, `import *` would leave the old names out."""
+    path = module.__name__.removeprefix(_PREFIX)
+    if name == "__all__":
+        return [each for each in (*vars(module), *OLD_NAMES[path]) if not each.startswith("_")]
+    return _resolve(path, name)
 
 
 def _fill_package(package: ModuleType, old_path: str) -> None:

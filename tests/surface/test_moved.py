@@ -50,6 +50,14 @@ def test_an_old_name_yields_the_very_object_of_the_new_one():
             assert getattr(module, name) is pkgutil.resolve_name(f"vard_http.{target}")
 
 
+def test_a_star_import_provides_the_old_names_and_the_present_ones():
+    for path, names in OLD_NAMES.items():
+        imported = {}
+        exec(f"from vard_http.{path} import *", imported)
+        present = [name for name in vars(import_module(f"vard_http.{path}")) if name[0] != "_"]
+        assert imported.keys() >= {*names, *present}, path
+
+
 def test_present_paths_load_no_legacy_code():
     present = {f"vard_http.{NEW_PATHS.get(path, path)}" for path in OLD_NAMES}
     program = f"import sys, {', '.join(sorted(present))}; print(*sys.modules)"

@@ -114,8 +114,3 @@ def checked_list(texts: Sequence[str], least: int = 0) -> list[str]:
     if isinstance(texts, str) or len(texts) < least:
         raise ValueError(f"a list is needed, not {texts!r}")
     return list(texts)
-
-
-# Earlier releases used these names, and programs may still import them.
-parsed = json_reader
-listed = checked_list

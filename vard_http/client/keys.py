@@ -5,7 +5,6 @@ Both v2 clients expose these functions as methods with the same names.
 
 from __future__ import annotations
 
-from vard_http.client import requests
 from vard_http.client.model import Result, read_result
 from vard_http.client.requests import Call, Request, form_request, get_request, key_path, with_query
 
@@ -141,7 +140,3 @@ def _check_options(
         raise ValueError("etcd cannot compare with an empty value; use prev_index")
     if prev_index is not None and prev_index < 1:
         raise ValueError(f"prev_index is a modified_index, 1 or more: {prev_index!r}")
-
-
-# Earlier releases used these names, and programs may still import them.
-Parameters = requests.Parameters

@@ -193,8 +193,3 @@ def _parse_time(text: str) -> datetime.datetime | None:
         return datetime.datetime.fromisoformat(text)
     except ValueError:
         return None
-
-
-# Earlier releases used these names, and programs may still import them.
-raise_refusal = raise_for_status
-refusal = error_from_response

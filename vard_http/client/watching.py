@@ -270,9 +270,3 @@ def _parse_state(response: Response) -> _State:
         return read_result(response).node, index, cluster
     except (errors.KeyNotFound, errors.NotDirectory):
         return None, index, cluster
-
-
-# Earlier releases used these names, and programs may still import them.
-Listening = BaseWatcher
-Watching = Watcher
-CHECK_SECONDS = LEADER_CHECK_INTERVAL_SECONDS

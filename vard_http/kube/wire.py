@@ -8,9 +8,8 @@ from vard_http.pb.protobuf import DecodeError, read_varint, varint
 MAGIC: Final = b"k8s\0"
 """Precedes the envelope, a runtime.Unknown message."""
 
-# These are the envelope's fields: the API version with the kind, and the object itself.
-TYPE_META: Final = 1
 RAW: Final = 2
+"""The envelope's field that holds the object itself."""
 
 # These are wire types, which take the lowest three bits of a tag.
 _VARINT: Final = 0

@@ -25,7 +25,6 @@ from vard_http.net.tls import ReloadingContext, TlsContexts, client_settings, pe
 from vard_http.server.process import (
     max_connections,
     notify,
-    raise_open_file_limit,
     run_watchdog,
     stop_signal,
     unless_stopped,
@@ -33,6 +32,7 @@ from vard_http.server.process import (
 from vard_http.server.routes import PROCESS_ROUTES, V2_ROUTES
 from vard_http.statemachine import Cluster, Member
 from vard_http.util.logger import Logger
+from vard_http.util.system import raise_open_file_limit
 from vard_http.v2.execution import ClientLimits
 from vard_http.web.request import CONTENT_JSON, Request, Response, not_found
 from vard_http.web.route_table import Route

@@ -1,4 +1,4 @@
-"""Handles stop signals, the limit on open files, and notifications to systemd."""
+"""Handles stop signals, and notifications to systemd."""
 
 import asyncio
 import functools
@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Mapping
 from typing import Final, TypeVar
 
 from vard_http.replica import StartError
-from vard_http.util import system
 from vard_http.util.logger import Logger
 
 log = Logger("notify")
@@ -71,9 +70,6 @@ def exit_by_signal(received: signal.Signals) -> int:
         signal.signal(received, signal.SIG_DFL)
         os.kill(os.getpid(), received)
     return 0
-
-
-raise_open_file_limit = system.raise_open_file_limit
 
 
 def max_connections() -> int:

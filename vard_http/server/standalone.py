@@ -13,12 +13,12 @@ from vard_http.server.heap import freeze_growing_index, frozen_afterwards, tune_
 from vard_http.server.member import Member
 from vard_http.server.process import (
     notify,
-    raise_open_file_limit,
     run_watchdog,
     stop_signal,
     unless_stopped,
 )
 from vard_http.util.logger import Logger
+from vard_http.util.system import raise_open_file_limit
 
 log = Logger("server")
 

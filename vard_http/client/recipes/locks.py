@@ -202,8 +202,3 @@ class Election(BaseElection, Lock):
 
 class AsyncElection(BaseElection, AsyncLock):
     """An `Election` for `async with`, whose methods are awaited."""
-
-
-# Earlier releases used these names, and programs may still import them.
-Holding = BaseLock
-Standing = BaseElection

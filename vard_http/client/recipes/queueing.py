@@ -268,9 +268,3 @@ class LeaderObserver:
             value = self.queue.space.posted(entries[0].value or "")
             self._leader = Leader(value, entries[0].created_index)
         return self._leader
-
-
-# Earlier releases used these names, and programs may still import them.
-Place = QueueEntry
-Observing = LeaderObserver
-patiently = retry_while_unavailable

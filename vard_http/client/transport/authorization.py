@@ -15,7 +15,3 @@ def basic_auth_header(username: str | None, password: str | None) -> str | None:
     if not username or ":" in username:
         raise ValueError(f"a username must not be empty or contain a colon: {username!r}")
     return "Basic " + base64.b64encode(f"{username}:{password or ''}".encode()).decode()
-
-
-# Earlier releases used these names, and programs may still import them.
-basic = basic_auth_header

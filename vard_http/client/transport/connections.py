@@ -10,7 +10,6 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Final, TypeVar
 from urllib.parse import urlsplit
 
-from vard_http.client.compat import renamed_keywords
 from vard_http.client.model import Response
 from vard_http.client.transport.exchange import (
     Attempt,
@@ -264,9 +263,3 @@ def _http_request(attempt: Attempt, authorization: str | None) -> http.Request:
         request.body,
         request.repeatable,
     )
-
-
-# Earlier releases used these names, and programs may still import them.
-Answer = IncomingResponse
-Line = Executor
-run = renamed_keywords(line="executor")(run_operation)

@@ -69,7 +69,3 @@ def normalize_endpoint(url: str, *, tls: bool = False) -> str:
         raise ValueError(f"an endpoint has no query, fragment or user: {url!r}")
     _ = parts.port  # raises ValueError for an invalid port
     return text.removesuffix(parts.path) + quote(parts.path, safe="/%:@!$&'()*+,;=")
-
-
-# Earlier releases used these names, and programs may still import them.
-checked = normalize_endpoint

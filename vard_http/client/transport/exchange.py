@@ -211,8 +211,3 @@ def _redirected(attempt: Attempt, location: str, endpoints: Endpoints) -> Attemp
     endpoint = max(known, key=len, default=origin)
     request = replace(attempt.request, target=url.removeprefix(endpoint))
     return replace(attempt, endpoint=endpoint, request=request, trusted=bool(known))
-
-
-# Earlier releases used these names, and programs may still import them.
-ask = send_with_redirects
-Reading = BodyReader

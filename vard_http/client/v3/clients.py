@@ -248,8 +248,3 @@ class AsyncClient(AsyncBaseClient, Operations[AsyncTxn]):
     """An asyncio client for etcd's v3 API. It belongs to one event loop."""
 
     _txn = AsyncTxn
-
-
-# Earlier releases used these names, and programs may still import them.
-LeasedSpace = V3KeyApi
-Transacting = BaseTxn

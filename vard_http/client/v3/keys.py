@@ -170,10 +170,3 @@ def read_range(api: Api, first: Data, end: Data | None, revision: int) -> Operat
     complete = Range(kvs)
     complete.revision = read_revision
     return complete
-
-
-# Earlier releases used these names, and programs may still import them.
-end_of = prefix_range_end
-span = key_range
-changed_at = compare_mod_revision
-written = put_operation

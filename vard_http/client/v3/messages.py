@@ -291,13 +291,3 @@ class AuthenticatedBodyReader:
         self._reader = BodyReader(self._api.endpoints, self._endpoint, request, self._timeout)
         yield from self._reader.start()
         self._reader.raise_if_rejected()
-
-
-# Earlier releases used these names, and programs may still import them.
-ask = rpc_call
-read_answer = read_response
-text = to_base64
-Lines = LineSplitter
-INVALID = INVALID_ARGUMENT
-DENIED = PERMISSION_DENIED
-NO_USERS = AUTH_NOT_ENABLED

@@ -159,7 +159,3 @@ class Watcher(BaseWatcher[Event]):
         call = rpc_call("kv/range", {**self._range, "count_only": True})
         response = yield from self._api.exchange(replace(call, endpoint=endpoint))
         return int(response["header"]["revision"])
-
-
-# Earlier releases used these names, and programs may still import them.
-Watching = Watcher
