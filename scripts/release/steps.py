@@ -34,6 +34,13 @@ FIGURES_AND_CHANGELOG: Final = (
 )
 """The Kubernetes scenarios follow commands in the rest of the manual."""
 
+HARNESSES: Final = ("tests/simulation", "tests/faults", "tests/fuzz", "tests/kubernetes")
+"""None of these imports another, so a fix in one keeps the results of the others."""
+
+
+def _harnesses_except(own: str) -> tuple[str, ...]:
+    return tuple(folder for folder in HARNESSES if folder != own)
+
 
 def _missing_for_python(version: str) -> str | None:
     is_installed = (Path(__file__).parents[2] / "build" / f"python-{version}").exists()
@@ -61,7 +68,11 @@ def _make(target: str, flags: str) -> str:
 
 
 STEPS: Final = (
-    Step("dependencies", [Part("make upgrade")], MANUAL),
+    Step(
+        "dependencies",
+        [Part("make upgrade")],
+        (*MANUAL, "vard_http", "tests", "loadtest", "scripts"),
+    ),
     Step(
         "simulation",
         [
@@ -69,11 +80,19 @@ STEPS: Final = (
             for first in range(0, SEEDS, SEEDS_PER_PART)
             for profile in PROFILES
         ],
-        MANUAL,
+        (*MANUAL, *_harnesses_except("tests/simulation"), "loadtest"),
     ),
-    Step("faults", [Part(_make("faults", "--nodes 5 --seconds 600"))], MANUAL),
-    Step("upgrade", [Part("make check-upgrade")], MANUAL),
-    Step("fuzz", [Part(_make("fuzz", f"--target {target}")) for target in TARGETS], MANUAL),
+    Step(
+        "faults",
+        [Part(_make("faults", "--nodes 5 --seconds 600"))],
+        (*MANUAL, *_harnesses_except("tests/faults"), "loadtest"),
+    ),
+    Step("upgrade", [Part("make check-upgrade")], (*MANUAL, *HARNESSES)),
+    Step(
+        "fuzz",
+        [Part(_make("fuzz", f"--target {target}")) for target in TARGETS],
+        (*MANUAL, *_harnesses_except("tests/fuzz")),
+    ),
     Step(
         "kubernetes",
         [
@@ -81,20 +100,17 @@ STEPS: Final = (
             Part(_make("kubernetes", f"--only {name}"), partial(_missing_for_kubernetes, name))
             for name in kubernetes.SCENARIOS
         ],
-        FIGURES_AND_CHANGELOG,
+        (*FIGURES_AND_CHANGELOG, *_harnesses_except("tests/kubernetes")),
     ),
     Step(
         "soak",
         [Part(_make("kubernetes", "--soak 30"), partial(_missing_for_kubernetes, "soak"))],
-        MANUAL,
+        (*MANUAL, *_harnesses_except("tests/kubernetes")),
     ),
     Step(
         "benchmarks",
-        [
-            Part(_make("bench-compare", f"--rows {suite}"))
-            for suite in dict.fromkeys(group.suite for group in GROUPS)
-        ],
-        MANUAL,
+        [Part(_make("bench-compare", f"--rows {group.name}")) for group in GROUPS],
+        (*MANUAL, "tests"),
     ),
     Step("changelog", [Part(f"make check-release TAG=v{__version__}")]),
     Step("tests", [Part("make test-all CI=1")]),

@@ -3,12 +3,24 @@
 import re
 from pathlib import Path
 
+import grimp
+
 from scripts.release.steps import STEPS
 from tests.simulation.__main__ import seed_range
 from tests.simulation.run import PROFILES
 
 ROOT = Path(__file__).parents[3]
 COMMANDS = [part.command for step in STEPS for part in step.parts]
+PACKAGES = {
+    "simulation": "tests.simulation",
+    "faults": "tests.faults",
+    "upgrade": "tests.releases",
+    "fuzz": "tests.fuzz",
+    "kubernetes": "tests.kubernetes",
+    "soak": "tests.kubernetes",
+    "benchmarks": "loadtest",
+}
+"""The package that each step runs."""
 
 
 def test_each_command_is_unique_and_names_a_target_or_a_script():
@@ -22,6 +34,15 @@ def test_the_parts_cover_2000_seeds_of_each_profile():
     for profile in PROFILES:
         ranges = re.findall(rf"--profile {profile} --seeds ([\d:]+)", " ".join(COMMANDS))
         assert [seed for text in ranges for seed in seed_range(text)] == list(range(2000))
+
+
+def test_no_step_imports_a_folder_whose_changes_it_ignores():
+    graph = grimp.build_graph("tests", "loadtest", "scripts", cache_dir=None)
+    steps = {step.name: step for step in STEPS}
+    for name, package in PACKAGES.items():
+        imported = {package, *graph.find_upstream_modules(package, as_package=True)}
+        ignored = tuple(f"{folder}/" for folder in steps[name].unread)
+        assert not [each for each in imported if f"{each.replace('.', '/')}/".startswith(ignored)]
 
 
 def test_the_checklist_has_each_step_in_its_order():
