@@ -159,8 +159,8 @@ class Snapshots:
         rows = self._database.query("SELECT data, crc FROM snapshot_chunk WHERE id = ?", (key,))
         if not rows:
             raise self._damaged(f"chunk {number} of the snapshot at {index} is missing")
-        data: bytes
-        data, crc = rows[0]
+        row: tuple[bytes, int] = rows[0]
+        data, crc = row
         if blob_checksum(key, 0, data) != crc:
             raise self._damaged(f"chunk {number} of the snapshot at {index} fails its checksum")
         return data

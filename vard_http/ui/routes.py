@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -93,7 +93,8 @@ class WebUi:
         else:
             response = message_response(403, _FORBIDDEN)
         headers = (*response.pairs, *origins.cors(request.headers))
-        fields = msgspec.structs.asdict(response) | {"headers": headers, "cors": False}
+        fields: dict[str, Any] = msgspec.structs.asdict(response)
+        fields |= {"headers": headers, "cors": False}
         # Build a plain Response, because a SuccessResponse would get the headers of /v2/keys.
         return Response(**fields)
 

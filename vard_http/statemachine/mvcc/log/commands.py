@@ -131,9 +131,8 @@ def split_user_command(body: bytes) -> tuple[str, bytes]:
 
 def request_size(body: bytes) -> int:
     """Returns the size in bytes of the client's request in a KIND_V3 body."""
-    address_length: int
     _, _, address_length = _HEADER.unpack_from(body)
-    return len(body) - _HEADER.size - address_length
+    return len(body) - _HEADER.size - int(address_length)
 
 
 def proposal_time(body: bytes, kind: str) -> int:
