@@ -26,13 +26,15 @@ SEEDS_PER_PART: Final = 10 * BATCH_SEEDS
 PYTHONS: Final = ("3.13", "3.14")
 
 MANUAL: Final = ("docs", "*.md")
-FIGURES_AND_CHANGELOG: Final = (
-    "docs/benchmarks",
-    "docs/benchmarks.md",
-    "docs/images",
-    "CHANGELOG.md",
+FOLLOWED_PAGES: Final = ("hand-back.md", "helm-reference.md")
+"""The Kubernetes scenarios run commands from these pages."""
+
+ROOT: Final = Path(__file__).parents[2]
+OTHER_PAGES: Final = tuple(
+    str(path.relative_to(ROOT))
+    for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/*"))
+    if path.name not in FOLLOWED_PAGES
 )
-"""The Kubernetes scenarios follow commands in the rest of the manual."""
 
 HARNESSES: Final = ("tests/simulation", "tests/faults", "tests/fuzz", "tests/kubernetes")
 """None of these imports another, so a fix in one keeps the results of the others."""
@@ -43,7 +45,7 @@ def _harnesses_except(own: str) -> tuple[str, ...]:
 
 
 def _missing_for_python(version: str) -> str | None:
-    is_installed = (Path(__file__).parents[2] / "build" / f"python-{version}").exists()
+    is_installed = (ROOT / "build" / f"python-{version}").exists()
     return None if is_installed or shutil.which("micromamba") else "micromamba"
 
 
@@ -100,7 +102,7 @@ STEPS: Final = (
             Part(_make("kubernetes", f"--only {name}"), partial(_missing_for_kubernetes, name))
             for name in kubernetes.SCENARIOS
         ],
-        (*FIGURES_AND_CHANGELOG, *_harnesses_except("tests/kubernetes")),
+        (*OTHER_PAGES, *_harnesses_except("tests/kubernetes")),
     ),
     Step(
         "soak",

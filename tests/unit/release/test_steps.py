@@ -5,7 +5,7 @@ from pathlib import Path
 
 import grimp
 
-from scripts.release.steps import STEPS
+from scripts.release.steps import FOLLOWED_PAGES, STEPS
 from tests.simulation.__main__ import seed_range
 from tests.simulation.run import PROFILES
 
@@ -43,6 +43,12 @@ def test_no_step_imports_a_folder_whose_changes_it_ignores():
         imported = {package, *graph.find_upstream_modules(package, as_package=True)}
         ignored = tuple(f"{folder}/" for folder in steps[name].unread)
         assert not [each for each in imported if f"{each.replace('.', '/')}/".startswith(ignored)]
+
+
+def test_the_followed_pages_are_those_that_the_kubernetes_scenarios_read():
+    files = (ROOT / "tests" / "kubernetes").rglob("*.py")
+    source = "".join(file.read_text() for file in files if not file.name.startswith("test_"))
+    assert set(re.findall(r'([\w-]+\.md)"', source)) == set(FOLLOWED_PAGES)
 
 
 def test_the_checklist_has_each_step_in_its_order():
