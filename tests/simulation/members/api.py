@@ -75,7 +75,7 @@ class Api:
                 await self.call(host, "Auth/Authenticate", login, user="")
             ).token
         finally:
-            self._logging_in.remove((host.site, user))
+            self._logging_in.discard((host.site, user))
 
     async def send(self, host, method, request, response_type, token):
         member = host.member

@@ -26,6 +26,16 @@ class CheckedApi(Api):
                 raise
         return await super().call(*arguments, **options)
 
+    async def request(self, host, *arguments, token=None, **options):
+        """Root's token can also expire while the final checks read a long watch."""
+        try:
+            return await super().request(host, *arguments, token=token, **options)
+        except Failed as error:
+            if token or not (self._world.is_ending and INVALID_TOKEN in str(error)):
+                raise
+        await self._log_in(host, "root")
+        return await super().request(host, *arguments, **options)
+
     async def send(self, host, method, request, response_type, token):
         send = super().send
         return await self._checked(
