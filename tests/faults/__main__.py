@@ -37,7 +37,7 @@ def main() -> int:
     if unknown := set(faults) - set(FAULTS):
         parser.error(f"unknown faults: {', '.join(sorted(unknown))}")
     out = options.out or Path(tempfile.mkdtemp(prefix="vard-http-campaign-"))
-    violated = 0
+    failures = 0
     for seed in range(options.seed, options.seed + options.runs):
         plan = Plan(
             options.nodes,
@@ -54,8 +54,8 @@ def main() -> int:
         (directory / "report.txt").write_text(text)
         (directory / "report.json").write_bytes(msgspec.json.encode(report))
         print(f"{text}history: {directory}\n", flush=True)
-        violated += report.violated
-    return 1 if violated else 0
+        failures += not report.holds
+    return 1 if failures else 0
 
 
 def describe(report: Report) -> str:

@@ -25,11 +25,13 @@ from tests.faults.grpc_connection import GrpcConnection
 from tests.faults.history import Event, History
 from tests.faults.http import Connection, NoResponse, NotSent, parsed, send_request
 from tests.faults.locks import LOCK, LockClient
+from tests.faults.members import Member
 from tests.faults.nemesis import Nemesis, TimelineEntry
 from tests.faults.shim import compiled
 from tests.faults.testbed import RecoveryFailed, Testbed, state_of
 from tests.faults.watching import DIRECTORIES, Watcher, retained_events
 from tests.faults.workload import Client, ClientContext, RegisterClient, UniqueWriteClient
+from tests.harness.v3 import to_base64
 
 RECOVERY_TIMEOUT_SECONDS: Final = 60.0
 """After the last fault, the cluster has this long for each step of its recovery."""
@@ -65,6 +67,11 @@ class Report(Struct):
     @property
     def violated(self) -> bool:
         return any(verdict.outcome == "violated" for verdict in self.verdicts)
+
+    @property
+    def holds(self) -> bool:
+        """A check that could not be decided shows nothing, so this is stricter than `violated`."""
+        return all(verdict.outcome == "holds" for verdict in self.verdicts)
 
 
 class ClientContexts(NamedTuple):
@@ -150,7 +157,7 @@ async def _run_workload(
         no_more_faults.set()
         try:
             await injecting
-            failures += await _wait_for_recovery(testbed, contexts.v2)
+            failures += await _wait_for_recovery(testbed)
         except RecoveryFailed as error:
             failures.append(str(error))
         no_more_writes.set()
@@ -187,25 +194,33 @@ def _v3_clients(plan: Plan, context: ClientContext) -> list[Client]:
     clients += [v3.Locks(f"l{number}", context, plan.seed) for number in range(3)]
     for role in (holders.Holder, holders.Rival):
         clients += [role(member, context, plan.seed) for member in context.ports]
-    return [*clients, v3.Compactor("c", context, plan.seed)]
+    clients.append(v3.Compactor("c", context, plan.seed))
+    clients.append(v3.AlarmDisarmer("a", context, plan.seed))
+    return clients
 
 
-async def _wait_for_recovery(testbed: Testbed, context: ClientContext) -> list[str]:
-    """Waits until every member accepts a write again. Returns the failures."""
+async def _wait_for_recovery(testbed: Testbed) -> list[str]:
+    """Waits until every member accepts a write in each API again. Returns the failures."""
     testbed.check_unexpected_exits()
     deadline = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     for member in testbed.members:
-        target = f"/v2/keys/peace/{member.name}?value=yes"
-        while True:
-            try:
-                response = await send_request(member.port, "PUT", target)
-                if response.status in (200, 201):
-                    break
-            except (NotSent, NoResponse):
-                await asyncio.sleep(0.05)
+        while not await _accepts_writes(member):
             if time.monotonic() > deadline:
                 return [f"{member.name} accepts no write within {RECOVERY_TIMEOUT_SECONDS:g} s"]
+            await asyncio.sleep(0.05)
     return []
+
+
+async def _accepts_writes(member: Member) -> bool:
+    put = {"key": to_base64(f"/v3/recovered/{member.name}")}
+    try:
+        in_v2 = await send_request(
+            member.port, "PUT", f"/v2/keys/recovered/{member.name}?value=yes"
+        )
+        in_v3 = await send_request(member.port, "POST", "/v3/kv/put", fields=put)
+    except (NotSent, NoResponse):
+        return False
+    return in_v2.status in (200, 201) and in_v3.status == 200
 
 
 async def _revoke_all(testbed: Testbed) -> list[str]:

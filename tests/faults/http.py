@@ -17,7 +17,7 @@ REQUEST_TIMEOUT_SECONDS: Final = 2.0
 
 
 class NotSent(Exception):
-    """The connection failed, so the request certainly had no effect."""
+    """The request certainly had no effect, usually because the connection failed."""
 
 
 class NoResponse(Exception):

@@ -43,6 +43,11 @@ def test_leases_and_hashes_hold_through_one_long_fault(fault: str, tmp_path: Pat
     assert not report.violated, describe(report)
 
 
+def test_v3_is_written_and_checked_again_after_a_small_quota(tmp_path: Path) -> None:
+    report = run_campaign(Plan(3, 4, 1, ["quota"], clients=2, min_faults=1), tmp_path)
+    assert report.holds, describe(report)
+
+
 def test_reads_without_a_quorum_are_reported_when_the_leader_is_isolated(tmp_path: Path) -> None:
     outcomes = set()
     for seed in range(3):

@@ -187,6 +187,17 @@ class Compactor(Client):
         await self.call("kv/compaction", revision=revision)
 
 
+class AlarmDisarmer(Client):
+    """As in etcd, NOSPACE outlasts the small quota that raised it, and stops all v3 writes."""
+
+    async def work(self) -> None:
+        await asyncio.sleep(self.rng.random())
+        listed = await self.call("maintenance/alarm", action="GET") or {}
+        for alarm in listed.get("alarms", ()):
+            if alarm["alarm"] == "NOSPACE":
+                await self.call("maintenance/alarm", action="DEACTIVATE", **alarm)
+
+
 class RevisionWatcher(Watcher):
     """Watches all keys on a stream."""
 

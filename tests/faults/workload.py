@@ -125,6 +125,8 @@ class Client(ABC):
         result = parsed(response)
         if response.status == 200:
             return result
+        if b"database space exceeded" in response.body:
+            raise NotSent("the quota has rejected it")  # The checks fail if it had an effect.
         error = result.get("error")  # a stream reports an object
         code = error["grpc_code"] if isinstance(error, dict) else result.get("code")
         if code in NO_OP_STATUSES:
