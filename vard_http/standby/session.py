@@ -109,9 +109,10 @@ class StandbySession:
         # There, HashKV fails or describes an earlier compaction, and a watch is incomplete.
         is_at_compaction = local.revision == compacted
         was_resumed = not local.state.source_term
+        has_no_event = local.revision == FIRST_REVISION
         if not is_at_compaction and await is_cheap_to_hash(local, connection):
             await verify(local, connection, local.revision)
-        elif is_at_compaction or was_resumed:
+        elif is_at_compaction or was_resumed or has_no_event:
             local.progress.problem = "the standby is being compared with the source"
             await compare_keys(local, connection, local.revision)
         else:

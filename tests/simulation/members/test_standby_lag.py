@@ -51,3 +51,23 @@ def test_a_restart_does_not_lower_the_lag_of_a_copy_that_has_not_been_verified(m
     with simulated_world(PROFILE, 0, Schedule()) as (world, run):
         world.end_monitoring()
         run(restart_before_a_verification(world))
+
+
+async def reconnect_to_an_empty_source(world):
+    for site in world.sites:
+        site.start()
+    await asyncio.sleep(3)
+    world.site.stop()
+    world.site.start()
+    await asyncio.sleep(10)
+    status = json.loads(await world.api.request(world.standby.any_host(), "GET", "/vard/standby"))
+    assert (status["revision"], status["problem"]) == (1, "")
+    assert status["lag_seconds"] < 3
+
+
+def test_a_large_source_that_never_had_a_key_is_followed_again():
+    """Leases or users can make it too large for a hash, and its only revision has no event."""
+    profile = PROFILE.replace("counts_as_large=0", "counts_as_large=1")
+    with simulated_world(profile, 0, Schedule()) as (world, run):
+        world.end_monitoring()
+        run(reconnect_to_an_empty_source(world))
