@@ -121,7 +121,7 @@ CASES = {
     Budget.SCANS: Case(
         [HISTORY] * 30,
         HISTORY,
-        patches={"httpapi.key_history.flush_history": lambda _: asyncio.sleep(0.2)},
+        patches={"httpapi.key_history.flush_history": lambda _: asyncio.sleep(0.2, True)},
     ),
 }
 

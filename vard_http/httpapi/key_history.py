@@ -30,6 +30,10 @@ from vard_http.web.scans import flush_history
 
 _RANGE_PATH: Final = b"/v3/kv/range"
 _HEADERS: Final = ((b"Cache-Control", b"no-store"), CONTENT_JSON)
+_NOT_STORED: Final = (
+    "This member cannot write to its disk, so its history lacks the latest v2 changes:"
+    " ask another member, or free some space"
+)
 
 
 async def history(service: Service, request: Request) -> Response:
@@ -69,7 +73,10 @@ async def history(service: Service, request: Request) -> Response:
     if rejection is not None:
         return rejection
     async with service.history_lock.hold(request.address):
-        await flush_history(service.replica)
+        is_stored = await flush_history(service.replica)
+        # v2's changes are read only from the disk. Without the latest, values would be wrong.
+        if query.api == V2 and not is_stored:
+            return message_response(503, _NOT_STORED)
         try:
             result = await _run_query(service, query)
         except HistoryUnavailable as error:

@@ -85,12 +85,14 @@ def timed(
             seconds = 0.0
 
 
-async def flush_history(replica: ServerReplica) -> None:
-    """Waits until all recorded key history is on disk, unless nothing can be written."""
+async def flush_history(replica: ServerReplica) -> bool:
+    """Waits until all recorded key history is on disk. Returns False if it cannot be written."""
     # Entries are applied during writes, so under load there would always be more.
-    with replica.applying_paused(), suppress(StorageFull):
-        while replica.key_history.has_pending and not replica.are_files_gone:
-            await replica.write_pending_slice()
+    with replica.applying_paused():
+        with suppress(StorageFull):
+            while replica.key_history.has_pending and not replica.are_files_gone:
+                await replica.write_pending_slice()
+        return not replica.key_history.has_pending
 
 
 async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) -> T:

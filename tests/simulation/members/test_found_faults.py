@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import sqlite3
 from base64 import b64decode, b64encode
 from functools import partial
 
@@ -128,6 +129,32 @@ def test_a_change_that_expires_before_an_earlier_one_ends_the_history_of_its_key
             await world.api.request(host, "POST", "/vard/history", query | {"then": first})
 
     profile = "members:size=1,history_bytes=100000,budget_percent=0,v2_events=1,kill"
+    with simulated_world(profile, 0, Schedule()) as (world, run):
+        world.site.start()
+        run(scenario())
+
+
+def test_a_member_that_cannot_store_its_latest_v2_changes_does_not_answer_without_them():
+    """A stored change gets its value from the next one, or else from the present key."""
+
+    async def scenario():
+        await world.site.until_serving()
+        (host,) = world.site.hosts
+        query = {"api": 2, "key": b64encode(b"/a").decode()}
+        await world.api.request(host, "PUT", "/v2/keys/a", "value=1")
+        await asyncio.sleep(3)
+        await world.api.request(host, "PUT", "/v2/keys/a", "value=2")
+        host.disk_error = sqlite3.SQLITE_FULL
+        for each in (query, query | {"then": 1}, query | {"summary": {}}):
+            with pytest.raises(Failed, match=r"503.*cannot write to its disk"):
+                await world.api.request(host, "POST", "/vard/history", each)
+        await world.api.request(host, "POST", "/vard/history", query | {"api": 3})
+        host.disk_error = None
+        await asyncio.sleep(3)
+        page = json.loads(await world.api.request(host, "POST", "/vard/history", query))
+        assert [b64decode(each["value"]) for each in page["changes"]] == [b"2", b"1"]
+
+    profile = "members:size=1,history_bytes=100000,budget_percent=0,full_disk"
     with simulated_world(profile, 0, Schedule()) as (world, run):
         world.site.start()
         run(scenario())
