@@ -75,7 +75,8 @@ async def backup_age(world, host):
 def cluster_of(world, replica):
     """Returns the value of --cluster."""
     history = f"{replica.cluster_id:x}-{tag_of(replica.history_guard.claim().history):x}"
-    return history if world.operator.has_forked else ""
+    operator = world.operator
+    return history if operator.has_forked or operator.has_duplicated_sole_founder else ""
 
 
 @rarely

@@ -29,6 +29,8 @@ class Operator:
     def __init__(self, world):
         self.has_forked = False
         """True once there may be more than one history."""
+        self.has_duplicated_sole_founder = False
+        """The duplicate founds a second cluster: on 0.9, or before a backup exists to stop it."""
         self.is_busy = False
         """True during an action on the whole cluster, which leaves no time to read the logs."""
         self.wanted_history = 0
@@ -93,6 +95,7 @@ class Operator:
         for name in ("name", "initial-cluster", "initial-advertise-peer-urls"):
             copy.flags[name] = real.flags[name]
         copy.has_lost_data = True
+        self.has_duplicated_sole_founder |= "," not in copy.flags["initial-cluster"]
         copy.start()
         await asyncio.sleep(rng.uniform(1, 6))
         copy.stop()
