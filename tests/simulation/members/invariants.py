@@ -7,6 +7,11 @@ class Undetectable(Exception):
     """Ends a run that has met a documented limit, after which Raft guarantees nothing."""
 
 
+def _has_one_voter_and_learners(replica):
+    configuration = replica.raft.configuration
+    return len(configuration.voters) == 1 and bool(configuration.learners)
+
+
 class Invariants:
     def __init__(self, world):
         self._world = world
@@ -17,6 +22,8 @@ class Invariants:
     def check(self, host, replica):
         site = host.site
         if host.is_copy:
+            if host.has_lost_data and replica.is_leader and _has_one_voter_and_learners(replica):
+                raise Undetectable("a learner cannot tell the only voter from its clone")
             return
         if host.old_disk and replica.transport.peers:
             require(host.old_disk != "detected", "verdicts_hold", f"{host.name} takes part again")
