@@ -34,12 +34,18 @@ COUNTED_EVENTS = (
 )
 
 
+def _is_late_read_of_0_9(error):
+    """While 0.9 stops, a watcher's catch-up or a history query can outlast its storage."""
+    is_of_0_9 = type(error).__module__.startswith("vard_http_0_9_0.")
+    return is_of_0_9 and str(error).endswith("the database is closed")
+
+
 def log_event(logger, level, event, fields):
     """Replaces `Logger._log`. An exception that the server logs is a bug."""
     process = System.running
     if level == "debug" or process.is_dead:
         return
-    if fields.get("exc_info"):
+    if fields.get("exc_info") and not _is_late_read_of_0_9(sys.exception()):
         process.system.fail(sys.exception())
     text = " ".join([event, *(f"{key}={value}" for key, value in fields.items())])
     process.system.trace(process.machine.name, text)
