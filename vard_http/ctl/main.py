@@ -24,7 +24,14 @@ from vard_http.ctl.contexts import resolve_options
 from vard_http.ctl.etcdctl_forms import json_alternative
 from vard_http.ctl.global_options import split_global_options
 from vard_http.ctl.goflags import GO_DURATION, GoCommand, GoGroup
-from vard_http.ctl.output.console import CommandError, ExitCode, echo, echo_error, from_client_error
+from vard_http.ctl.output.console import (
+    CommandError,
+    ExitCode,
+    echo,
+    echo_error,
+    from_client_error,
+    ignore_unstarted_requests,
+)
 from vard_http.ctl.session import DEFAULT_ENDPOINTS, V2, V3, Options, Session
 from vard_http.util.invisible import clean_variables
 
@@ -313,6 +320,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         return _run(argv)
     except (click.Abort, KeyboardInterrupt):
+        ignore_unstarted_requests()
         return _INTERRUPTED_EXIT_CODE
     except OSError as error:
         if not isinstance(error, BrokenPipeError):

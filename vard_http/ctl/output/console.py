@@ -4,6 +4,7 @@ import contextlib
 import getpass
 import json
 import sys
+import warnings
 from collections.abc import Iterator
 from enum import IntEnum
 from functools import cache
@@ -136,12 +137,18 @@ def confirm(action: str) -> None:
         raise command_error(ExitCode.BAD_ARGUMENTS, "not confirmed, so nothing was changed")
 
 
+def ignore_unstarted_requests() -> None:
+    """Ctrl-C can arrive between the creation of a request's coroutine and its start."""
+    warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning)
+
+
 @contextlib.contextmanager
 def interruptible() -> Iterator[None]:
     """Makes Ctrl-C exit with status 0, for commands that run until they are interrupted."""
     try:
         yield
     except KeyboardInterrupt:
+        ignore_unstarted_requests()
         raise click.exceptions.Exit(0) from None
 
 
