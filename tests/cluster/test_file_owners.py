@@ -23,7 +23,13 @@ def owner(path):
 
 
 def foreign_files(directory):
-    return [path for path in directory.rglob("*") if owner(path) != SERVICE]
+    paths = directory.rglob("*")
+    return [path for path in paths if owner(path) != SERVICE and not is_unused_temporary(path)]
+
+
+def is_unused_temporary(path):
+    """A kill can come between a file's creation and its chown. No start opens that name again."""
+    return path.suffix == ".partial" and not path.stat().st_size
 
 
 @pytest.mark.parametrize(
