@@ -22,7 +22,8 @@ class Invariants:
     def check(self, host, replica):
         site = host.site
         if host.is_copy:
-            if host.has_lost_data and replica.is_leader and _has_one_voter_and_learners(replica):
+            is_clone = host.has_lost_data  # The hosts of scripted scenarios are copies too.
+            if is_clone and replica.is_leader and _has_one_voter_and_learners(replica):
                 raise Undetectable("a learner cannot tell the only voter from its clone")
             return
         if host.old_disk and replica.transport.peers:
