@@ -81,9 +81,9 @@ class Result(NamedTuple):
 
 
 async def _apply_all(member: Member) -> None:
-    while member.apply_pending():  # noqa: ASYNC110 - the member does nothing by itself
+    """Runs until nothing is left to do. Each pipelined request may take several loop iterations."""
+    while member.apply_pending() or _loop._ready:  # noqa: ASYNC110 - no event says this
         await asyncio.sleep(0)
-    await asyncio.sleep(0)  # a handler's task needs one more loop iteration
 
 
 async def _drive(pieces: Sequence[bytes]) -> Result:
