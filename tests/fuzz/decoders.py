@@ -125,7 +125,8 @@ def check_dump(altered: AlteredDump) -> None:
         assert digest(store) == before, "half a dump was loaded"
         return
     assert altered.fix_checksum or digest(store) == _DIGEST
-    store.get(b"/1", recursive=True, sorted=True, now=NOW).to_json()
+    # The root is the only directory that an edit cannot rename.
+    store.get(b"/", recursive=True, sorted=True, now=NOW).to_json()
 
 
 def check_backup(data: bytes) -> None:
