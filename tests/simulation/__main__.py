@@ -21,6 +21,9 @@ from tests.simulation.result import RunResult
 from tests.simulation.run import PROFILES, SimulationFailed, play
 from tests.simulation.shrink import shrink
 
+DIRECTED_SEEDS = 10
+"""A profile has this many seeds to reach a state that a batch has missed."""
+
 
 def seed_range(text: str) -> range:
     """Parses `A:B` as the seeds A to B-1, and `A` as a single seed."""
@@ -62,11 +65,27 @@ def main() -> int:
                 report(profile, seed, options.steps, failure, skip_shrinking=skip)
         print(summary(profile, results, count, time.process_time() - started))
         is_batch = profile == NAME and len(results) >= 10 * rare_states.BATCH_SEEDS
-        if is_batch and (missing := rare_states.unreached(results)):
-            failures += 1
-            print(f"--- {profile}: no seed has reached: {', '.join(missing)}")
+        if is_batch:
+            for state in rare_states.unreached(results):
+                failures += not reach(state, options.seeds[:DIRECTED_SEEDS], options.steps)
         sys.stdout.flush()
     return 1 if failures else 0
+
+
+def reach(state: str, seeds: range, steps: int) -> bool:
+    """Tries the profile of a state that a batch has missed, and prints the outcome."""
+    if profile := rare_states.PROFILE_BY_STATE.get(state):
+        for seed in seeds:
+            try:
+                result = play(profile, seed, steps)
+            except SimulationFailed as failure:
+                report(profile, seed, steps, failure, skip_shrinking=True)
+                return False
+            if result.event_counts[state]:
+                print(f"{profile}, seed {seed} has reached: {state}")
+                return True
+    print(f"--- {NAME}: no seed has reached: {state}")
+    return False
 
 
 def report(

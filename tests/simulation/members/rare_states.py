@@ -50,5 +50,17 @@ REQUIRED = {
 }
 
 
+SLICED_CHANGES = (
+    "members:size=1,budget_percent=100,slice_ms=4,request_ms=20,action_ms=300,"
+    "add_absent_learners,bulk_writes"
+)
+ALTERED_EVENTS = "members:size=1,standby_size=1,action_ms=500,request_ms=200,alter_event"
+PROFILE_BY_STATE = {
+    "change behind a sliced entry": SLICED_CHANGES,
+    "altered event noticed": ALTERED_EVENTS,
+}
+"""Even 500 random seeds often miss these states. Most seeds of the profile reach its state."""
+
+
 def unreached(runs):
     return sorted(state for state in REQUIRED if not any(run.event_counts[state] for run in runs))

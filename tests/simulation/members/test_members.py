@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from tests.simulation.__main__ import reach
 from tests.simulation.members import rare_states
 from tests.simulation.members.nemesis import FAULTS
 from tests.simulation.members.run import NAME
@@ -13,15 +14,11 @@ from vard_http.replica.requests.waiting import WaitingRequests
 STEPS = 1000
 SHORT_STEPS = 200
 ALL_FAULTS = "members:size=3,fault_ms=50," + ",".join(fault.__name__ for fault in FAULTS)
-SLICED_CHANGES = (
-    "members:size=1,budget_percent=100,slice_ms=4,request_ms=20,action_ms=300,"
-    "add_absent_learners,bulk_writes"
-)
 REJOINS = "members:size=3,auto_rejoin=1,action_ms=500,request_ms=100,wipe_disk,v3_keys"
 UPGRADES = "members:size=3,mixed_releases=1,action_ms=500,request_ms=100,v3_keys"
 NARROW_PROFILES = (
     "members:size=3,auto_rejoin=0,action_ms=500,request_ms=200,remove_member",
-    "members:size=1,standby_size=1,action_ms=500,request_ms=200,alter_event",
+    rare_states.ALTERED_EVENTS,
     "members:size=1,backup_minutes=60,continuous=0,drill_ms=700,request_ms=200,v3_keys",
     "members:size=1,old_kinds=1,keys=20,request_ms=100,burst=4,v3_keys",
 )
@@ -39,12 +36,20 @@ def test_the_properties_hold(seed):
 def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
     runs = [play(NAME, seed, STEPS) for seed in range(rare_states.BATCH_SEEDS)]
     # Few seeds choose all that puts a change of the members behind a sliced entry.
-    runs += [play(SLICED_CHANGES, seed, SHORT_STEPS) for seed in range(3)]
+    runs += [play(rare_states.SLICED_CHANGES, seed, SHORT_STEPS) for seed in range(3)]
     runs += [play(profile, 0, STEPS) for profile in (REJOINS, UPGRADES)]
     runs += [play(profile, seed, STEPS) for profile in NARROW_PROFILES for seed in range(2)]
     runs.append(play(ALL_FAULTS, 0, STEPS))  # Most seeds have few kinds.
     assert sum(run.acknowledged for run in runs) > 4 * len(runs)
     assert rare_states.unreached(runs) == []
+
+
+def test_a_state_that_a_batch_has_missed_needs_a_profile_that_reaches_it(capsys):
+    assert rare_states.PROFILE_BY_STATE.keys() <= rare_states.REQUIRED
+    assert reach("altered event noticed", range(2), STEPS)
+    assert not reach("altered event noticed", range(2), steps=1)
+    assert not reach("lease expired", range(2), STEPS)
+    assert capsys.readouterr().out.count("no seed has reached") == 2
 
 
 def test_leases_hold_through_faults_that_outlast_them():
