@@ -151,5 +151,7 @@ def _parse_response(method: str, data: bytes) -> Response:
 async def state_of(member: Member) -> Mapping[str, Any]:
     """Returns the member's applied state from /vard/state. Raises NotSent or NoResponse."""
     response = await send_request(member.endpoint.private_port, "GET", "/vard/state", timeout=5)
+    if response.status == 503:  # An installed snapshot has replaced the state during the digest.
+        raise NoResponse(response.body.decode())
     state: Mapping[str, Any] = parsed(response)
     return state
