@@ -15,6 +15,7 @@ MAX_CHUNKS_PER_FEED: Final = 100
 
 _MAX_CHUNK_SIZE_DIGITS: Final = 16  # Go parses the size into 64 bits.
 _HEX = re.compile(rb"[0-9A-Fa-f]+")
+_FIELD_NAME = re.compile(rb"[^:\s]+:")
 
 
 class BrokenBody(msgspec.Struct, frozen=True):
@@ -102,9 +103,16 @@ class BodyReader:
             if len(buffer) > MAX_CHUNK_LINE_BYTES:
                 self.error = "header line too long"
             return False
-        line = bytes(buffer[:end]).rstrip(b"\r")
+        line, cr, after_cr = bytes(buffer[:end]).partition(b"\r")
         del buffer[: end + 1]
-        self._parse_line(line)
+        # A proxy may end a line at another place than we do, unless CR and LF only occur together.
+        # A client could then smuggle a request past it (RFC 9112, 7.1; Go's CVE-2025-22871).
+        if not cr:
+            self.error = "chunked line ends with bare LF"
+        elif after_cr:
+            self.error = "invalid CR in chunked line"
+        else:
+            self._parse_line(line)
         return self.remaining is None and self.error is None
 
     def _parse_line(self, line: bytes) -> None:
@@ -113,6 +121,9 @@ class BodyReader:
             self._trailer_bytes += len(line)
             if not line:
                 self.remaining = 0
+            elif not _FIELD_NAME.match(line):
+                # Skipping it could discard the head of the next request.
+                self.error = "malformed MIME header line"
             elif self._trailer_bytes > MAX_TRAILER_BYTES:
                 self.error = "http: suspiciously long trailer after chunked body"
             return

@@ -1,8 +1,8 @@
 """Parses HTTP/1 request heads as Go's net/http does, to accept what etcd accepts.
 
 The parser does no I/O. It checks the request line, header names, Host, Content-Length and
-Transfer-Encoding as Go does. Unlike Go, body.py rejects an empty line in place of a chunk size,
-because a proxy in front of the server might interpret it differently.
+Transfer-Encoding as Go does. body.py is stricter than Go about the lines of a chunked body,
+because a proxy in front of the server might interpret them differently.
 """
 
 import re
@@ -138,7 +138,7 @@ def _check_first_line(buffer: bytearray) -> None:
         if len(buffer) >= MAX_FIRST_LINE_BYTES:
             raise Hangup
         return
-    parts = bytes(buffer[:end]).rstrip(b"\r").split(b" ", 2)
+    parts = bytes(buffer[:end]).removesuffix(b"\r").split(b" ", 2)
     version = _VERSION.fullmatch(parts[2]) if len(parts) == 3 else None
     if version is None or version.group(1) != b"1":
         raise Hangup
@@ -221,7 +221,7 @@ def _keep_alive(headers: dict[bytes, bytes], minor: int) -> bool:
 
 def _parse_request_line(line: bytes) -> tuple[bytes, bytes, int]:
     """Returns the method, the target and the minor version. Raises BadRequest."""
-    parts = line.rstrip(b"\r").split(b" ", 2)
+    parts = line.removesuffix(b"\r").split(b" ", 2)
     if len(parts) != 3 or not _TOKEN.fullmatch(parts[0]):
         raise BadRequest("400 Bad Request")
     if parts[2] == b"HTTP/1.1":

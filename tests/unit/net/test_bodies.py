@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from vard_http.net.body import MAX_CHUNK_LINE_BYTES, BodyReader
@@ -14,7 +16,7 @@ CHUNKED = [
     (b"7\r\nvalue=1\r\n0\r\n\r\n", b"value=1"),
     (b"3\r\nval\r\n4\r\nue=1\r\n0\r\n\r\n", b"value=1"),
     (b"0007;x=y\r\nvalue=1\r\n0\r\nTrailer: t\r\n\r\n", b"value=1"),
-    (b"7 \nvalue=1\r\n0\n\n", b"value=1"),
+    (b"7 \r\nvalue=1\r\n0\r\n\r\n", b"value=1"),
     (b"A\r\n0123456789\r\na\r\n0123456789\r\n0\r\n\r\n", b"0123456789" * 2),
 ]
 
@@ -62,6 +64,10 @@ def test_a_body_of_known_length_is_the_same_wherever_it_is_split() -> None:
         (b"\r\n", "invalid byte in chunk length"),
         (b"7\r\nvalue=1xx", "malformed chunked encoding"),
         (b"7\r\nvalue=1\n0", "malformed chunked encoding"),
+        (b"7;a\nvalue=1\r\n", "chunked line ends with bare LF"),
+        (b"7;a\rb\r\nvalue=1\r\n", "invalid CR in chunked line"),
+        (b"0\r\n \r\n", "malformed MIME header line"),
+        (b"0\r\nGET /a:b HTTP/1.1\r\n", "malformed MIME header line"),
         (b"0" * 16 + b"7\r\n", "http chunk length too large"),
         (b"0" * (MAX_CHUNK_LINE_BYTES + 1), "header line too long"),
     ],
@@ -71,6 +77,17 @@ def test_malformed_chunks_give_gos_error_message(text: bytes, error: str) -> Non
     feed_pieces(body, text)
     assert body.error == error
     assert not body.complete
+
+
+@pytest.mark.parametrize("line_end", [b"\n", b"\r\r\n", b"\rx\r\n", b"\n\r\n"])
+@pytest.mark.parametrize("text", [text for text, _ in CHUNKED])
+def test_only_crlf_ends_a_line_of_a_chunked_body(text: bytes, line_end: bytes) -> None:
+    """Otherwise a client could smuggle a request past a proxy that ends the line elsewhere."""
+    for crlf in re.finditer(b"\r\n", text):
+        body = BodyReader(None, LIMIT)
+        feed_pieces(body, text[: crlf.start()] + line_end + text[crlf.end() :] + NEXT_REQUEST)
+        assert body.error is not None
+        assert not body.complete
 
 
 @pytest.mark.parametrize("length", [10, None])

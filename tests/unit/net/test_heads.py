@@ -116,6 +116,7 @@ def test_invalid_header_fields_are_rejected(fields: bytes, status_line: str) -> 
         (b" /k HTTP/1.1", "400 Bad Request"),
         (b"GET /k HTTP/1.10", "400 Bad Request"),
         (b"GET /k http/1.1", "400 Bad Request"),
+        (b"GET /k HTTP/1.1\r", "400 Bad Request"),
         (b"GET /k b HTTP/1.1", "400 Bad Request"),
         (
             b"GET /k HTTP/2.0",
@@ -150,6 +151,7 @@ def test_a_parse_error_is_written_as_go_writes_it() -> None:
         b"GET /k HTTP/0.9",
         b"GET /k HTTP/2.0",
         b"GET /k b HTTP/1.1",
+        b"GET /k HTTP/1.1\r",
         b"\x16\x03\x01\x00\x05hello",
         b"",
     ],
