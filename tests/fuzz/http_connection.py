@@ -152,11 +152,18 @@ def drive(pieces: Sequence[bytes]) -> Result:
         return _loop.run_until_complete(_drive(pieces))
 
 
+def _without_last_offset(result: Result) -> Result:
+    """If a body is too large to discard, it depends on the pieces where reading stops."""
+    if not result.seen or result.ended == "open":
+        return result
+    return result._replace(seen=[*result.seen[:-1], result.seen[-1]._replace(end=0)])
+
+
 def check_stream(stream: Stream) -> None:
     """Checks that the outcome is the same however the stream is split, and agrees with aiohttp."""
     whole = drive([stream.data])
     pieces = drive(in_pieces(stream.data, stream.cuts))
-    assert pieces == whole
+    assert _without_last_offset(pieces) == _without_last_offset(whole)
     reference: Parsed = _loop.run_until_complete(parse(stream.data))
     compare(stream.data, whole.seen, whole.ended, reference)
 

@@ -100,7 +100,7 @@ def _in_head(pattern: bytes) -> Callable[[bytes], object]:
 
 
 ACCEPTED_ONLY_BY_US: Final[Sequence[Difference]] = (
-    Difference("lines end with a line feed alone", "as in Go", _matcher(rb"(^|[^\r])\n")),
+    Difference("lines end with a line feed alone", "as in Go", _in_head(rb"(^|[^\r])\n")),
     Difference("folded fields", "as in Go: joined with a space", _in_head(rb"\n[ \t]")),
     Difference("a nameless field", "as in Go: skipped", _in_head(rb"\n:")),
     Difference(
@@ -127,12 +127,9 @@ ACCEPTED_ONLY_BY_US: Final[Sequence[Difference]] = (
         _in_head(rb"\ntransfer-encoding:(?=.*\ncontent-length:)|\ncontent-length:.*\ntransfer-enc"),
     ),
     Difference(
-        "Transfer-Encoding in HTTP/1.0",
-        "as in Go: it is ignored, and the connection closes after the response",
-        _in_head(
-            rb"^[^\n]* HTTP/1\.0\r?\n.*\ntransfer-encoding:|"
-            rb"^[^\n]* HTTP/1\.0\r?\ntransfer-encoding:"
-        ),
+        "an empty Content-Length",
+        "as in etcd: there is no body",
+        _in_head(rb"\ncontent-length:[ \t]*\r?\n"),
     ),
     Difference(
         "the same Content-Length twice",
@@ -143,6 +140,11 @@ ACCEPTED_ONLY_BY_US: Final[Sequence[Difference]] = (
         "a repeated field that aiohttp allows only once",
         "as in Go: the first wins; none of them affects framing",
         _in_head(rb"\n(content-type|expect|authorization|origin|upgrade):.*\n\1:"),
+    ),
+    Difference(
+        "unusual bytes in a chunk's extension or a trailer field",
+        "as in Go for extensions; both are discarded",
+        _matcher(rb"\n[0-9a-f]+;(?!\w+(=\w+)?\r\n)|\n0+\r\n(?!(\w+: \w+\r\n)*\r\n)"),
     ),
     Difference(
         "space between a chunk's size and its extension or the line's end",
@@ -192,11 +194,17 @@ def compare(data: bytes, ours: Sequence[ParsedRequest], ended: str, theirs: Pars
         same = request_of_ours._replace(body=None, end=0) == request_of_theirs._replace(
             headers=headers, body=None, end=0
         )
-        same = same and request_of_ours.body in (None, request_of_theirs.body)
+        if not _has_ignored_coding(request_of_ours):
+            same = same and request_of_ours.body in (None, request_of_theirs.body)
         assert same, f"{request_of_ours} is not {request_of_theirs}"
         # aiohttp mistakes the trailer of a chunked body for fields of the next request.
         after_trailer = b"transfer-encoding" in request_of_ours.headers
         start = request_of_ours.end
+    if any(map(_has_ignored_coding, ours[: len(theirs.seen) + 1])):
+        # The parsers disagree about where that request ends, so it must be our last.
+        assert ended != "open"
+        assert not any(map(_has_ignored_coding, ours[:-1]))
+        return
     if len(ours) > len(theirs.seen) and theirs.error != ANOTHER_PROTOCOL:
         request = data[start : ours[len(theirs.seen)].end]
         # Nothing more is read after a watch has started streaming.
@@ -221,6 +229,13 @@ def compare(data: bytes, ours: Sequence[ParsedRequest], ended: str, theirs: Pars
         assert reasons, f"aiohttp accepts {request!r}, ours does not"
 
 
+def _has_ignored_coding(request: ParsedRequest) -> bool:
+    """Like etcd, and unlike aiohttp, we ignore Transfer-Encoding in HTTP/1.0."""
+    return request.minor == 0 and b"transfer-encoding" in request.headers
+
+
 def _closes_connection(request: ParsedRequest) -> bool:
+    if request.body is None and b"expect" in request.headers:
+        return True  # As in Go, a body that is not needed is neither requested nor read.
     connection = request.headers.get(b"connection", b"").lower()
     return b"close" in connection or (request.minor == 0 and b"keep-alive" not in connection)
