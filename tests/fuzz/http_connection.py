@@ -153,7 +153,7 @@ def drive(pieces: Sequence[bytes]) -> Result:
 
 
 def _without_last_offset(result: Result) -> Result:
-    """If a body is too large to discard, it depends on the pieces where reading stops."""
+    """We stop reading a body that is too large to discard, at an offset that varies by split."""
     if not result.seen or result.ended == "open":
         return result
     return result._replace(seen=[*result.seen[:-1], result.seen[-1]._replace(end=0)])

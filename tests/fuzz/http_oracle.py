@@ -142,9 +142,14 @@ ACCEPTED_ONLY_BY_US: Final[Sequence[Difference]] = (
         _in_head(rb"\n(content-type|expect|authorization|origin|upgrade):.*\n\1:"),
     ),
     Difference(
-        "unusual bytes in a chunk's extension or a trailer field",
-        "as in Go for extensions; both are discarded",
-        _matcher(rb"\n[0-9a-f]+;(?!\w+(=\w+)?\r\n)|\n0+\r\n(?!(\w+: \w+\r\n)*\r\n)"),
+        "unusual bytes, other than CR and LF, in a chunk's extension",
+        "as in Go: it is discarded",
+        _matcher(rb"\n[0-9a-f]+;(?!\w+(=\w+)?\r\n)[^\r\n]*\r\n"),
+    ),
+    Difference(
+        "unusual bytes, other than CR and LF, in a trailer field",
+        "it is discarded, and every parser sees it end at the same place",
+        _matcher(rb"\n0+\r\n(?!(\w+: \w+\r\n)*\r\n)([^:\s]+:[^\r\n]*\r\n)+\r\n"),
     ),
     Difference(
         "space between a chunk's size and its extension or the line's end",
