@@ -24,6 +24,7 @@ from pathlib import Path
 _FSYNC = 74
 _FDATASYNC = 75
 _SECCOMP = 317
+_PIDFD_OPEN = 434
 
 # From linux/bpf_common.h, linux/prctl.h and linux/seccomp.h.
 _LOAD = 0x20
@@ -74,6 +75,14 @@ def _install_filter() -> int:
     return listener
 
 
+def _open_own_pidfd() -> int:
+    """conda-forge's Python lacks `os.pidfd_open`, and importing vard_http would slow each start."""
+    pidfd: int = ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_OPEN, os.getpid(), 0)
+    if pidfd < 0:
+        sys.exit(f"cannot slow down syncs: pidfd_open: {os.strerror(ctypes.get_errno())}")
+    return pidfd
+
+
 def _delay_syncs(listener: int, process: int, setting: Path) -> None:
     waiting: deque[tuple[float, int]] = deque()
     """Holds the time of arrival and the ID of each call."""
@@ -102,7 +111,7 @@ def _delay_syncs(listener: int, process: int, setting: Path) -> None:
 
 def main(setting: str, *command: str) -> None:
     ours, helpers = socket.socketpair()
-    process = os.pidfd_open(os.getpid())
+    process = _open_own_pidfd()
     if os.fork() == 0:
         ours.close()
         os.setsid()  # The helper's memory and time must not count as the server's.
