@@ -122,9 +122,13 @@ class ClientHandler(RequestHandler):
             if type(match.read) is Watch:
                 watch = partial(start_watch, v2_api, credentials=credentials, writer=writer)
             v2_api.handle_keys(match, body, credentials, writer.respond, watch, writer)
+        elif isinstance(body, bytes):
+            self._serve_endpoint(head, match, body, writer)
+        elif self.body_limit(head, match):
+            # An empty body is no substitute: v3 would execute it as a request with default fields.
+            writer.respond(message_response(400, f"failed to read request body: {body.error}"))
         else:
-            data = body if isinstance(body, bytes) else b""
-            self._serve_endpoint(head, match, data, writer)
+            self._serve_endpoint(head, match, b"", writer)
 
     def _serve_endpoint(
         self, head: Head, match: Match, body: bytes, writer: ResponseWriter

@@ -73,8 +73,10 @@ class PeerHandler(RequestHandler):
     def serve(
         self, head: Head, route: bytes, body: bytes | BrokenBody, writer: ResponseWriter
     ) -> None:
-        data = b"" if isinstance(body, BrokenBody) else body
-        self.spawn(self._respond(route, data, writer), writer)
+        if isinstance(body, BrokenBody):
+            writer.respond(plain_error(400, f"failed to read request body: {body.error}".encode()))
+        else:
+            self.spawn(self._respond(route, body, writer), writer)
 
     async def _respond(self, route: bytes, body: bytes, writer: ResponseWriter) -> None:
         if route in self._post_handlers:
