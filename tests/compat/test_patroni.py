@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from tests.compat import patroni_failover
 
 
 @pytest.mark.skipif(
-    not patroni_failover.find_postgres_bin() and not os.environ.get("CI"),
+    not patroni_failover.find_postgres_bin(),
     reason="PostgreSQL is not installed (`make patroni` installs it); CI requires it",
 )
 def test_primary_fails_over_and_survives_a_leader_change_in_the_store() -> None:

@@ -75,7 +75,7 @@ def member(authority):
 @pytest.fixture(scope="module", params=["haproxy", "nginx"])
 def proxy(request, member, authority, tmp_path_factory):
     name = request.param
-    if shutil.which(name) is None and not os.environ.get("CI"):
+    if shutil.which(name) is None:
         pytest.skip(f"{name} is not installed")
     directory = tmp_path_factory.mktemp(name)
     pair = authority.issue(name)

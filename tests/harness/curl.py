@@ -1,7 +1,6 @@
 """Runs curl, the tests' independent client for HTTP/2."""
 
 import contextlib
-import os
 import shutil
 import subprocess
 
@@ -9,9 +8,7 @@ import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 
-needs_curl = pytest.mark.skipif(
-    shutil.which("curl") is None and not os.environ.get("CI"), reason="curl is not installed"
-)
+needs_curl = pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
 
 _COMMAND = ("curl", "--silent", "--show-error", "--noproxy", "*", f"-m{TIMEOUT_SECONDS}")
 

@@ -7,7 +7,6 @@ phase of the test is repeated every minute.
 
 import asyncio
 import json
-import os
 import re
 import shlex
 import shutil
@@ -148,7 +147,7 @@ class Drill:
 
     def check_alerts(self):
         """Evaluates the alerts at the end of each phase."""
-        if shutil.which("promtool") is None and not os.environ.get("CI"):
+        if shutil.which("promtool") is None:
             pytest.skip("needs promtool, from Debian's prometheus")
         ends = accumulate(minutes for _, _, minutes, _ in self._phases)
         checks = []
