@@ -8,6 +8,10 @@
 
 Every cause compares two members, so leadership stays where it is if all disks are slow. No two
 causes can undo each other: a member that is too slow to keep the leadership is too slow to get it.
+
+Disks that lag in turn would still pass the leadership round and round. Each election restarts the
+transfer of a snapshot and the TTLs of leases, so neither would ever end. Therefore a leader that
+has recently lost the leadership for its disk gives it up again only for a long hang.
 """
 
 from collections.abc import Sequence
@@ -19,6 +23,9 @@ SLOWER_FACTOR: Final = 5
 
 HANG_FACTOR: Final = 10
 """A step of a checkpoint takes several syncs, so a slow disk pauses for longer than one write."""
+
+LONG_HANG_ELECTION_TIMEOUTS: Final = 5
+"""With the default settings, this is still shorter than the request timeout."""
 
 FIT_FACTOR: Final = 2
 """A slow member gets the leadership for its priority only if it is not this much slower."""
@@ -46,6 +53,8 @@ class Leader(NamedTuple):
     voters: int
     was_transferred: bool = False
     """The previous leader has chosen it, perhaps in order to stop or to be removed."""
+    was_reelected: bool = False
+    """Its disk has recently cost it the leadership of an earlier term."""
 
 
 class Candidate(NamedTuple):
@@ -90,7 +99,7 @@ def choose_transfer(
     can_elect = 2 * hung < leader.voters
     for cause, qualifies in (
         (Cause.HANGS, lambda each: can_elect and _relieves_hang(leader, each, election_timeout)),
-        (Cause.SLOW, lambda each: _is_far_faster(leader, each)),
+        (Cause.SLOW, lambda each: not leader.was_reelected and _is_far_faster(leader, each)),
         (Cause.PRIORITY, lambda each: _is_preferred(leader, each)),
     ):
         if qualified := [*filter(qualifies, candidates)]:
@@ -107,7 +116,8 @@ def _hangs_too(leader: Leader, candidate: Candidate) -> bool:
 
 
 def _relieves_hang(leader: Leader, candidate: Candidate, election_timeout: float) -> bool:
-    limit = max(election_timeout, HANG_FACTOR * (candidate.write_seconds or 0.0))
+    timeouts = LONG_HANG_ELECTION_TIMEOUTS if leader.was_reelected else 1
+    limit = max(timeouts * election_timeout, HANG_FACTOR * (candidate.write_seconds or 0.0))
     return candidate.is_ahead and leader.stalled_seconds >= limit
 
 

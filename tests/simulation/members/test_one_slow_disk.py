@@ -154,6 +154,35 @@ def test_leadership_stays_if_all_disks_are_slow(sync_seconds):
     simulate(scenario)
 
 
+async def stall(host):
+    await hang(host, 2)
+
+
+async def slow_down(host):
+    set_sync(host, 0.2)
+    await asyncio.sleep(4)
+    set_sync(host, FAST_SECONDS)
+
+
+@pytest.mark.parametrize("disturb", [stall, slow_down])
+@pytest.mark.parametrize("size", [3, 5])
+def test_leadership_does_not_circulate_if_the_disk_of_every_leader_lags(disturb, size):
+    """Each election restarts the transfer of a snapshot, so a member would never catch up."""
+
+    async def scenario(world):
+        term = (await start(world)).replica.term
+        for _ in range(size + 2):
+            await asyncio.gather(load(world, 5, rate=10), disturb(leader_of(world)))
+        leader = leader_of(world)
+        assert term < leader.replica.term <= term + size
+
+        latencies, _ = await asyncio.gather(load(world, 9, rate=10), hang(leader, 8))
+        assert not latencies.errors
+        assert leader_of(world) is not leader
+
+    simulate(scenario, PROFILE.replace("size=3", f"size={size}"))
+
+
 def test_slow_disks_elect_a_leader():
     async def scenario(world):
         leader = await start(world)

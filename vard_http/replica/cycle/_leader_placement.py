@@ -34,7 +34,10 @@ _RETRY_ELECTION_TIMEOUTS: Final = {Cause.HANGS: 2, Cause.SLOW: 30, Cause.PRIORIT
 _REPORTED_HANG_SECONDS: Final = 2.0
 
 PROBATION_SECONDS: Final = 300.0
-"""After its disk has cost it the leadership, a member reports no raised priority for this long."""
+"""After its disk has cost it the leadership, a member reports no raised priority for this long.
+
+If it is elected nevertheless, it stays unless its disk hangs for long; see `_leader_choice`.
+"""
 
 
 class LeaderPlacement:
@@ -56,6 +59,7 @@ class LeaderPlacement:
         self._attempted_at = 0.0
         self._attempted_term = 0
         self._probation_until = 0.0
+        self._probation_term = 0
         self._has_reported_hang = False
 
     def check(self, now: float) -> None:
@@ -113,6 +117,7 @@ class LeaderPlacement:
             sustained_write_seconds=sustained(waits, RECENT_APPENDS),
             voters=len(self._raft.configuration.voters),
             was_transferred=self._leadership.was_transferred,
+            was_reelected=now < self._probation_until and self._probation_term != self._raft.term,
         )
 
     def _candidates(self, now: float) -> Iterator[Candidate]:
@@ -153,6 +158,7 @@ class LeaderPlacement:
             log.info(f"transferring leadership: {transfer.cause.value}", to=to)
         else:
             self._probation_until = now + PROBATION_SECONDS
+            self._probation_term = self._raft.term
             log.warning(f"transferring leadership: {transfer.cause.value}", to=to)
         self._raft.transfer_leadership(transfer.to)
         self._raft.tick(self._raft.state.now)  # It sends TimeoutNow if the log is complete there.
