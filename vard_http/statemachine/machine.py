@@ -68,6 +68,12 @@ Command: TypeAlias = StoreCommand | AuthoredCommand | ClientRequest | ApplierCom
 VERSION_WAIT_SECONDS: Final = 5.0
 """A leader waits this long for all members to start before it sets the cluster version."""
 
+VERSION_RETRY_SECONDS: Final = 7.0
+"""A leader proposes the version again only after this long, which is the default request timeout.
+
+Until then the first proposal may be waiting for a disk, and a second would use up another v2 index.
+"""
+
 MAX_EXPIRED_NODES_PER_SYNC: Final = 2000
 """One `sync` deletes this many nodes, in about 10 ms, plus any that expire at the same instant."""
 
@@ -83,6 +89,9 @@ class ServerMachine:
 
     _partial_sync_time: int | None = None
     """On a leader, this is the time in a proposed `sync` that leaves expired nodes for the next."""
+
+    _version_proposed_at: float | None = None
+    """On a leader, this is for how long it had led when it last proposed the cluster version."""
 
     _checked_cluster: Cluster | None = None
     _authors_supported = False
@@ -220,10 +229,17 @@ class ServerMachine:
             cutoff = self.store.cutoff(now, MAX_EXPIRED_NODES_PER_SYNC)
             self._partial_sync_time = cutoff if cutoff < now else None
             yield Sync(cutoff)
-        if self.cluster.version is None:
-            all_started = all(member.has_started for member in self.cluster.members.values())
-            if all_started or leader_seconds > VERSION_WAIT_SECONDS:
-                yield Set(now, members.VERSION, members.CLUSTER_VERSION)
+        if self.cluster.version is None and self._is_version_due(leader_seconds):
+            self._version_proposed_at = leader_seconds
+            yield Set(now, members.VERSION, members.CLUSTER_VERSION)
+
+    def _is_version_due(self, leader_seconds: float) -> bool:
+        proposed_at = self._version_proposed_at
+        # If `leader_seconds` has decreased, that proposal was lost with an earlier term.
+        if proposed_at is not None and 0 <= leader_seconds - proposed_at < VERSION_RETRY_SECONDS:
+            return False
+        all_started = all(member.has_started for member in self.cluster.members.values())
+        return all_started or leader_seconds > VERSION_WAIT_SECONDS
 
     def sweep(self) -> bool:
         return self.store.sweep()

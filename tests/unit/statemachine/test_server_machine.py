@@ -81,6 +81,16 @@ def test_the_version_waits_a_limited_time_for_unstarted_members() -> None:
     assert len(list(machine.due_commands(NOW, leader_seconds=6.0))) == 1
 
 
+@pytest.mark.parametrize(
+    ("leader_seconds", "is_due"), [(2.0, False), (2.5, False), (8.9, False), (9.0, True), (0, True)]
+)
+def test_the_version_is_due_again_only_after_a_timeout_or_an_election(leader_seconds, is_due):
+    machine = old()
+    join(machine, 7, old())
+    assert list(machine.due_commands(NOW, leader_seconds=2.0))
+    assert bool(list(machine.due_commands(NOW, leader_seconds))) == is_due
+
+
 def test_a_new_kind_is_proposed_only_when_every_member_knows_it(new: ServerMachine) -> None:
     join(new, 1, like=new)
     join(new, 2, like=old())
@@ -198,7 +208,7 @@ def test_expiring_in_slices_gives_the_same_result_as_in_one_step(
     outcome: object = MORE_DUE
     remaining = []
     while outcome is MORE_DUE:
-        (command, _) = sliced.due_commands(later, leader_seconds=99.0)
+        command = next(sliced.due_commands(later, leader_seconds=99.0))
         outcome = sliced.apply(2, command)
         remaining.append(len(sliced.store.peek(b"/1").children))  # type: ignore[union-attr]
     assert outcome is None

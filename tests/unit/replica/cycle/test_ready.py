@@ -229,6 +229,30 @@ async def test_a_new_cluster_records_its_member_and_its_version(replica: ServerR
     assert replica.cluster.version == "3.4.0"
 
 
+async def test_a_new_cluster_on_a_slow_disk_sets_its_version_once(storage, monkeypatch):
+    """Each write of the version uses up a v2 index, which clients see."""
+    replica = make_replica(storage)
+    disk = DiskSpy(storage, monkeypatch)
+    due_commands = replica.machine.due_commands
+    ticks = []
+
+    def block_disk_once_published(now, leader_seconds):
+        if replica.published.done():
+            disk.gate.clear()
+            ticks.append(leader_seconds)
+        return due_commands(now, leader_seconds)
+
+    monkeypatch.setattr(replica.machine, "due_commands", block_disk_once_published)
+    replica.start()
+    await until(lambda: len(ticks) >= 3)
+    monkeypatch.setattr(replica.machine, "due_commands", due_commands)
+    disk.gate.set()
+    await wait_until_ready(replica)
+    event = await propose(replica)
+    await replica.stop()
+    assert event.index == 4
+
+
 async def test_acknowledged_writes_survive_a_restart(
     replica: ServerReplica, tmp_path: Path
 ) -> None:
