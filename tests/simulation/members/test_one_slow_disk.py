@@ -13,6 +13,7 @@ from tests.simulation.system.clock import SECOND
 from tests.simulation.system.releases import CURRENT, last_release
 from vard_http.pb.administration import MemberAddRequest, MemberRemoveRequest, MoveLeaderRequest
 from vard_http.pb.messages import PutRequest, RangeRequest
+from vard_http.replica.cycle import _leader_placement
 
 PROFILE = (
     "members:size=3,budget_percent=0,append_bytes=1048576,skew_percent=0,slice_ms=0,pre_vote=1,"
@@ -181,6 +182,27 @@ def test_leadership_does_not_circulate_if_the_disk_of_every_leader_lags(disturb,
         assert leader_of(world) is not leader
 
     simulate(scenario, PROFILE.replace("size=3", f"size={size}"))
+
+
+@pytest.mark.parametrize("disturb", [stall, slow_down])
+def test_a_reelected_leader_transfers_again_after_its_probation(disturb, monkeypatch):
+    probation_seconds = 40
+    monkeypatch.setattr(_leader_placement, "PROBATION_SECONDS", probation_seconds)
+
+    async def moves_leadership(world):
+        leader = leader_of(world)
+        await asyncio.gather(load(world, 5, rate=10), disturb(leader))
+        return leader_of(world) is not leader
+
+    async def scenario(world):
+        await start(world)
+        moves = [await moves_leadership(world) for _ in range(4)]
+        assert moves[0]
+        assert not moves[-1]
+        await asyncio.sleep(probation_seconds)
+        assert await moves_leadership(world)
+
+    simulate(scenario)
 
 
 def test_slow_disks_elect_a_leader():
