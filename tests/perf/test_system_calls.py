@@ -18,15 +18,27 @@ import pytest
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server
 from tests.harness.wire import FORM, Connection
+from vard_http.peer.incoming_streams import ACKNOWLEDGE_DELAY_SECONDS
 
 REQUESTS: Final = 300
 
-# For each write the leader sends two AppendEntries, a response, and sometimes a commit notice.
-# A frame of SQLite's WAL takes two pwrite64 calls, and some writes spill into a second page.
-LEADER: Final = {"fdatasync": 1.1, "write": 4.2, "pwrite64": 2.4}
-FOLLOWER: Final = {"fdatasync": 1.1, "write": 1.3, "pwrite64": 2.4}
-HEARTBEATS: Final = 20
-"""The leader's heartbeats to two followers cost this many writes a second."""
+# For each write the leader sends two AppendEntries and a response, and a follower one reply.
+# A frame of SQLite's WAL takes two pwrite64 calls.
+PER_WRITE: Final = {
+    "leader": {"fdatasync": 1, "write": 3, "pwrite64": 2},
+    "follower": {"fdatasync": 1, "write": 1, "pwrite64": 2},
+}
+MARGIN: Final = 0.5
+"""Allows for a checkpoint and for entries that span two pages, but not for another call each."""
+
+# Timers cause calls too, so a slow machine makes more of them for the same requests.
+HEARTBEATS: Final = 2 * 10
+COMMIT_NOTICES: Final = 2 * 200  # To two followers, once in `Settings.notice_delay`.
+ACKNOWLEDGEMENTS: Final = 1 / ACKNOWLEDGE_DELAY_SECONDS
+PER_SECOND: Final = {
+    "leader": {"fdatasync": 2, "write": HEARTBEATS + COMMIT_NOTICES, "pwrite64": 10},
+    "follower": {"fdatasync": 2, "write": HEARTBEATS + ACKNOWLEDGEMENTS, "pwrite64": 10},
+}
 
 _CALL: Final = re.compile(r"\d+ +(\w+)\(")
 _WAKES: Final = re.compile(r" write\(\d+, .*, 8(\) += 8| <unfinished \.\.\.>)$")
@@ -40,7 +52,7 @@ def cluster() -> Iterator[Cluster]:
 
 @contextlib.contextmanager
 def traced(server: Server, report: Path) -> Iterator[None]:
-    command = ["strace", "-f", "-e", f"trace=fsync,{','.join(LEADER)}", "-o", str(report)]
+    command = ["strace", "-f", "-e", "trace=fsync,fdatasync,write,pwrite64", "-o", str(report)]
     command += ["-p", str(server.pid)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
         assert tracer.stderr is not None
@@ -68,10 +80,10 @@ def counts(report: Path) -> Counter[str]:
 
 
 @pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
-@pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.parametrize("role", PER_WRITE)
 def test_a_write_stays_within_its_system_calls(cluster: Cluster, role: str, tmp_path: Path) -> None:
     leader, (follower, other) = cluster.leader(), cluster.followers()
-    server, budget = (leader, LEADER) if role == "leader" else (follower, FOLLOWER)
+    server = leader if role == "leader" else follower
     report = tmp_path / "strace"
     with leader.connect() as connection:
         put(connection, 0)
@@ -85,7 +97,7 @@ def test_a_write_stays_within_its_system_calls(cluster: Cluster, role: str, tmp_
         if server is follower:
             other.resume()
     counted = counts(report)
-    counted["write"] -= round(seconds * HEARTBEATS)
     assert counted["fdatasync"] >= REQUESTS * 0.3, "it does not sync what it acknowledges"
-    for name, limit in budget.items():
-        assert counted[name] <= REQUESTS * limit, (name, counted)
+    for name, calls in PER_WRITE[role].items():
+        limit = REQUESTS * (calls + MARGIN) + seconds * PER_SECOND[role][name]
+        assert counted[name] <= limit, (name, counted, seconds)
