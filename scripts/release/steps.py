@@ -39,9 +39,12 @@ OTHER_PAGES: Final = tuple(
 HARNESSES: Final = ("tests/simulation", "tests/faults", "tests/fuzz", "tests/kubernetes")
 """None of these imports another, so a fix in one keeps the results of the others."""
 
+NOT_RUN: Final = ("tests/*/test_*.py", "scripts/release/steps.py")
+"""Only the last steps collect test modules. A changed command in this list has no result anyway."""
 
-def _harnesses_except(own: str) -> tuple[str, ...]:
-    return tuple(folder for folder in HARNESSES if folder != own)
+
+def _tests_except(own_harness: str) -> tuple[str, ...]:
+    return (*NOT_RUN, *(folder for folder in HARNESSES if folder != own_harness))
 
 
 def _missing_for_python(version: str) -> str | None:
@@ -82,18 +85,18 @@ STEPS: Final = (
             for first in range(0, SEEDS, SEEDS_PER_PART)
             for profile in PROFILES
         ],
-        (*MANUAL, *_harnesses_except("tests/simulation"), "loadtest"),
+        (*MANUAL, *_tests_except("tests/simulation"), "loadtest"),
     ),
     Step(
         "faults",
         [Part(_make("faults", "--nodes 5 --seconds 600"))],
-        (*MANUAL, *_harnesses_except("tests/faults"), "loadtest"),
+        (*MANUAL, *_tests_except("tests/faults"), "loadtest"),
     ),
-    Step("upgrade", [Part("make check-upgrade")], (*MANUAL, *HARNESSES)),
+    Step("upgrade", [Part("make check-upgrade")], (*MANUAL, *NOT_RUN, *HARNESSES)),
     Step(
         "fuzz",
         [Part(_make("fuzz", f"--target {target}")) for target in TARGETS],
-        (*MANUAL, *_harnesses_except("tests/fuzz")),
+        (*MANUAL, *_tests_except("tests/fuzz")),
     ),
     Step(
         "kubernetes",
@@ -102,17 +105,17 @@ STEPS: Final = (
             Part(_make("kubernetes", f"--only {name}"), partial(_missing_for_kubernetes, name))
             for name in kubernetes.SCENARIOS
         ],
-        (*OTHER_PAGES, *_harnesses_except("tests/kubernetes")),
+        (*OTHER_PAGES, *_tests_except("tests/kubernetes")),
     ),
     Step(
         "soak",
         [Part(_make("kubernetes", "--soak 30"), partial(_missing_for_kubernetes, "soak"))],
-        (*MANUAL, *_harnesses_except("tests/kubernetes")),
+        (*MANUAL, *_tests_except("tests/kubernetes")),
     ),
     Step(
         "benchmarks",
         [Part(_make("bench-compare", f"--rows {group.name}")) for group in GROUPS],
-        (*MANUAL, "tests"),
+        (*MANUAL, *NOT_RUN, "tests"),
     ),
     Step("changelog", [Part(f"make check-release TAG=v{__version__}")]),
     Step("tests", [Part("make test-all CI=1")]),

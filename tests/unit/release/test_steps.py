@@ -1,6 +1,7 @@
 """Checks the list of a release's steps without running any."""
 
 import re
+from fnmatch import fnmatch
 from pathlib import Path
 
 import grimp
@@ -36,13 +37,21 @@ def test_the_parts_cover_2000_seeds_of_each_profile():
         assert [seed for text in ranges for seed in seed_range(text)] == list(range(2000))
 
 
-def test_no_step_imports_a_folder_whose_changes_it_ignores():
+def is_ignored(module, step):
+    path = module.replace(".", "/")
+    return any(
+        f"{path}/".startswith(f"{pattern}/") or fnmatch(f"{path}.py", pattern)
+        for pattern in step.unread
+    )
+
+
+def test_no_step_imports_a_module_whose_changes_it_ignores():
     graph = grimp.build_graph("tests", "loadtest", "scripts", cache_dir=None)
     steps = {step.name: step for step in STEPS}
     for name, package in PACKAGES.items():
-        imported = {package, *graph.find_upstream_modules(package, as_package=True)}
-        ignored = tuple(f"{folder}/" for folder in steps[name].unread)
-        assert not [each for each in imported if f"{each.replace('.', '/')}/".startswith(ignored)]
+        run = {package, *(each for each in graph.find_descendants(package) if ".test_" not in each)}
+        imported = run.union(*map(graph.find_upstream_modules, run))
+        assert not [each for each in imported if is_ignored(each, steps[name])], name
 
 
 def test_the_followed_pages_are_those_that_the_kubernetes_scenarios_read():
