@@ -188,13 +188,20 @@ class Scenario:
             and not any(map(self.is_missing, derived))
         )
 
+    def read_served_and_decoded(self, path, key):
+        """Returns both forms of one version. The kubelet may update a pod between two reads."""
+        while True:
+            served = self.request("GET", path)
+            decoded = yaml.safe_load(self.vardctl("get", "--decode", "--show-secrets", key).out)
+            if self.request("GET", path) == served:
+                return served, decoded
+
     def check_decoding(self):
         for path in (f"{SHOP}/pods", f"{SHOP}/configmaps", f"{SHOP}/secrets"):
             name = self.request("GET", path)["items"][0]["metadata"]["name"]
-            served = self.request("GET", f"{path}/{name}")
-            del served["metadata"]["managedFields"]
             key = f"/registry/{path.rpartition('/')[2]}/shop/{name}"
-            decoded = yaml.safe_load(self.vardctl("get", "--decode", "--show-secrets", key).out)
+            served, decoded = self.read_served_and_decoded(f"{path}/{name}", key)
+            del served["metadata"]["managedFields"]
             if decoded != served:
                 raise Failure(f"{key} is decoded as {decoded}, but served as {served}")
         lines = self.kubernetes("changes", "--namespace=shop").out.splitlines()
