@@ -190,11 +190,16 @@ class Scenario:
 
     def read_served_and_decoded(self, path, key):
         """Returns both forms of one version. The kubelet may update a pod between two reads."""
-        while True:
+        served = decoded = None
+
+        def read_both():
+            nonlocal served, decoded
             served = self.request("GET", path)
             decoded = yaml.safe_load(self.vardctl("get", "--decode", "--show-secrets", key).out)
-            if self.request("GET", path) == served:
-                return served, decoded
+            return self.request("GET", path) == served
+
+        self.plane.wait(read_both, f"{key} to stop changing")
+        return served, decoded
 
     def check_decoding(self):
         for path in (f"{SHOP}/pods", f"{SHOP}/configmaps", f"{SHOP}/secrets"):
