@@ -19,29 +19,36 @@ from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server
 from tests.harness.wire import FORM, Connection
 from vard_http.peer.incoming_streams import ACKNOWLEDGE_DELAY_SECONDS
+from vard_http.raft.state import Settings
 
 REQUESTS: Final = 300
+
+SHORT_BYTES: Final = 64
+"""A shorter `write` has neither an entry nor a response to a client.
+
+Those are counted separately, because their limit is so high that it would hide any other.
+"""
 
 # For each write the leader sends two AppendEntries and a response, and a follower one reply.
 # A frame of SQLite's WAL takes two pwrite64 calls.
 PER_WRITE: Final = {
-    "leader": {"fdatasync": 1, "write": 3, "pwrite64": 2},
-    "follower": {"fdatasync": 1, "write": 1, "pwrite64": 2},
+    "leader": {"fdatasync": 1, "write": 3, "short write": 0, "pwrite64": 2},
+    "follower": {"fdatasync": 1, "write": 0, "short write": 1, "pwrite64": 2},
 }
 MARGIN: Final = 0.5
 """Allows for a checkpoint and for entries that span two pages, but not for another call each."""
 
 # Timers cause calls too, so a slow machine makes more of them for the same requests.
 HEARTBEATS: Final = 2 * 10
-COMMIT_NOTICES: Final = 2 * 200  # To two followers, once in `Settings.notice_delay`.
+COMMIT_NOTICES: Final = 2 * 1000 / Settings().notice_delay  # The delay is in milliseconds.
 ACKNOWLEDGEMENTS: Final = 1 / ACKNOWLEDGE_DELAY_SECONDS
 PER_SECOND: Final = {
-    "leader": {"fdatasync": 2, "write": HEARTBEATS + COMMIT_NOTICES, "pwrite64": 10},
-    "follower": {"fdatasync": 2, "write": HEARTBEATS + ACKNOWLEDGEMENTS, "pwrite64": 10},
+    "leader": {"fdatasync": 2, "short write": HEARTBEATS + COMMIT_NOTICES, "pwrite64": 10},
+    "follower": {"fdatasync": 2, "short write": HEARTBEATS + ACKNOWLEDGEMENTS, "pwrite64": 10},
 }
 
 _CALL: Final = re.compile(r"\d+ +(\w+)\(")
-_WAKES: Final = re.compile(r" write\(\d+, .*, 8(\) += 8| <unfinished \.\.\.>)$")
+_WRITTEN_BYTES: Final = re.compile(r" write\(\d+, .*, (\d+)(?:\) += | <unfinished)")
 
 
 @pytest.fixture(scope="module")
@@ -73,10 +80,15 @@ def counts(report: Path) -> Counter[str]:
 
     The number of those depends on the machine's load.
     """
-    lines = report.read_text(errors="replace").splitlines()
-    called = (_CALL.match(line) for line in lines if not _WAKES.search(line))
-    # SQLite uses fdatasync or fsync, depending on how it was built.
-    return Counter(call[1].replace("fsync", "fdatasync") for call in called if call)
+    counted: Counter[str] = Counter()
+    for line in report.read_text(errors="replace").splitlines():
+        if write := _WRITTEN_BYTES.search(line):
+            if (size := int(write[1])) != 8:
+                counted["short write" if size < SHORT_BYTES else "write"] += 1
+        elif call := _CALL.match(line):
+            # SQLite uses fdatasync or fsync, depending on how it was built.
+            counted[call[1].replace("fsync", "fdatasync")] += 1
+    return counted
 
 
 @pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
@@ -99,5 +111,5 @@ def test_a_write_stays_within_its_system_calls(cluster: Cluster, role: str, tmp_
     counted = counts(report)
     assert counted["fdatasync"] >= REQUESTS * 0.3, "it does not sync what it acknowledges"
     for name, calls in PER_WRITE[role].items():
-        limit = REQUESTS * (calls + MARGIN) + seconds * PER_SECOND[role][name]
+        limit = REQUESTS * (calls + MARGIN) + seconds * PER_SECOND[role].get(name, 0)
         assert counted[name] <= limit, (name, counted, seconds)
