@@ -103,13 +103,12 @@ def test_only_a_read_is_retried_when_a_reused_connection_breaks(repeatable: bool
         threading.Thread(target=serve, args=(listening,), daemon=True).start()
         with Client(f"http://127.0.0.1:{listening.getsockname()[1]}") as client:
             client.request("GET", "/")
-            if repeatable:
-                client.request("GET", "/")
-                assert requests == [b"GET"] * 3
-            else:
+            if not repeatable:
                 with pytest.raises(OutcomeUnknown):
                     client.request("PUT", "/")
-                assert requests == [b"GET", b"PUT"]
+            # Both cases use the second connection, so the server never accepts on a closed socket.
+            client.request("GET", "/")
+            assert requests == [b"GET", b"GET" if repeatable else b"PUT", b"GET"]
 
 
 async def test_a_connection_closed_while_the_loop_was_blocked_is_not_reused(
