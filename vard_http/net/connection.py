@@ -79,6 +79,24 @@ _CLOSING: Final = State.CLOSING
 class Http1Connection(asyncio.Protocol, Http1Writer):
     """Serves one client's connection, provided that `limiter` admits it."""
 
+    # With 30 or more attributes in its `__dict__`, CPython needs 1.3 KB more for each instance.
+    __slots__ = (
+        "_after_post",
+        "_body",
+        "_charge",
+        "_eof",
+        "_flow",
+        "_has_reservation",
+        "_head_cache",
+        "_is_first_request",
+        "_processing",
+        "_progress_bytes",
+        "_request_bytes",
+        "_route",
+        "_scanned",
+        "_secure",
+    )
+
     _flow: Flow
 
     def __init__(self, handler: RequestHandler, limiter: ConnectionLimiter) -> None:

@@ -25,6 +25,16 @@ _PING_PAYLOAD: Final = bytes(8)
 class GrpcConnection(Http2Connection):
     """Serves a client's gRPC calls through `server`, and its other requests through `handler`."""
 
+    # With 30 or more attributes in its `__dict__`, CPython needs 1.3 KB more for each instance.
+    __slots__ = (
+        "_pings",
+        "_server",
+        "deadlines",
+        "has_user",
+        "last_pinged_at",
+        "max_message_bytes",
+    )
+
     def __init__(
         self, server: GrpcServer, limiter: ConnectionLimiter, handler: RequestHandler | None = None
     ) -> None:
