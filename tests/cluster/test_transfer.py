@@ -34,6 +34,7 @@ from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM
 from tests.unit.backup.support import files
 from vard_http.backup.archive import read_backup
+from vard_http.backup.execution import WORKER_THREADS
 from vard_http.statemachine.v2 import Node
 
 
@@ -269,7 +270,8 @@ def test_a_killed_import_resumes_without_rewriting_keys(server: Server, target: 
     assert {key: after[key] for key in copied} == copied
     written = int(output.partition("; ")[2].split()[0])
     assert len(copied) < 800
-    assert 800 - len(copied) - 8 <= written <= 800 - len(copied)
+    # The writes that were in flight at the kill can be applied after `copied` was read.
+    assert 800 - len(copied) - WORKER_THREADS <= written <= 800 - len(copied)
 
 
 def test_conflicting_keys_in_the_target_are_only_replaced_with_overwrite(
