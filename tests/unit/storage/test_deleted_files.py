@@ -9,16 +9,19 @@ from unittest import mock
 
 import pytest
 
+from vard_http.storage import database as module
 from vard_http.storage import drafts
-from vard_http.storage.database import WAL_LIMIT_BYTES, Database
+from vard_http.storage.database import MAX_CHECKPOINT_PAGES, WAL_LIMIT_BYTES, Database
 from vard_http.storage.errors import StorageCorrupt, StorageGone
 
 COUNT = "SELECT count(*) FROM value"
 
 
 @pytest.fixture
-def database(tmp_path):
+def database(tmp_path, monkeypatch):
     """Has one row, and is opened through a symbolic link."""
+    # `vacuum` counts its pages. With a low random threshold, that would look like a suspicion.
+    monkeypatch.setattr(module, "CHECKPOINT_PAGES", [MAX_CHECKPOINT_PAGES])
     (tmp_path / "volume").mkdir()
     (tmp_path / "data").symlink_to("volume")
     path = tmp_path / "data" / "vard.db"
