@@ -59,11 +59,14 @@ _WAL_FIRST_SALT = slice(16, 20)
 """It is random in a new WAL, and grows by one whenever the WAL restarts."""
 _WAL_CHECKSUM_OFFSET = 24
 
-# The header of a WAL frame. Its checksum covers the header's first two words and the page.
+# The header of a WAL frame. Its checksum covers the two words before the salts, and the page.
 FRAME_HEADER_BYTES = 24
-_FRAME_CHECKSUMMED_BYTES = 8
+_FRAME_SALTS_OFFSET = 8
 
-_MARK_LENGTHS = range(1, 512)
+_SECTOR_BYTES = 512
+"""A power loss keeps or drops each sector as a whole. Larger sectors are multiples of this."""
+
+_MARK_LENGTHS = range(1, _SECTOR_BYTES)
 """A mark is shorter than a sector, so that a torn page is never taken for one."""
 
 _PREFETCH_BYTES = 1 << 20
@@ -216,20 +219,12 @@ def scan_wal(content: bytes) -> WalScan | None:
     if not _is_wal_header(header):
         return None
     page_size = int.from_bytes(header[_WAL_PAGE_SIZE], "big")
-    # Frames with other salts are left over from before the WAL was last restarted.
     salts = header[_WAL_SALTS]
     frames = list(_frames(content, page_size))
-    valid_count = _count_valid(content, frames, page_size, _byte_order(header))
-
-    # SQLite writes the frames after a commit only once that commit is durable. So if a bad frame is
-    # followed by a commit and then by further frames, a crash cannot have caused it.
-    next_commit = len(frames)
-    for number in range(valid_count, len(frames)):
-        if frames[number].salts == salts and frames[number].database_size:
-            next_commit = number
-            break
+    verifier = _FrameVerifier(content, frames, page_size)
+    valid_count = verifier.count_valid()
     damage = ""
-    if any(frame.salts == salts for frame in frames[next_commit + 1 :]):
+    if verifier.is_durable(valid_count):
         damage = f"frame {valid_count + 1} is altered, and durable writes follow it"
 
     commit_ends = (number + 1 for number in range(valid_count) if frames[number].database_size)
@@ -296,22 +291,61 @@ def _frames(content: bytes, page_size: int) -> Iterator[Frame]:
         yield Frame(page, size, salts, (first, second))
 
 
-def _count_valid(content: bytes, frames: list[Frame], page_size: int, order: str) -> int:
-    """Returns how many leading frames have this WAL's salts and a correct checksum."""
-    salts = content[_WAL_SALTS]
-    # Each checksum continues from the previous one, starting with that of the WAL's header.
-    running: tuple[int, int] = struct.unpack_from(">II", content, _WAL_CHECKSUM_OFFSET)
-    frame_bytes = FRAME_HEADER_BYTES + page_size
-    for number, frame in enumerate(frames):
-        start = _WAL_HEADER_BYTES + number * frame_bytes
-        if frame.salts != salts or not frame.page:
-            return number
-        page = content[start + FRAME_HEADER_BYTES : start + frame_bytes]
-        running = _checksum(content[start : start + _FRAME_CHECKSUMMED_BYTES], running, order)
-        running = _checksum(page, running, order)
-        if running != frame.checksums:
-            return number
-    return len(frames)
+class _FrameVerifier:
+    """Tells this WAL's writes from what they overwrite. Frames are numbered from 0."""
+
+    def __init__(self, content: bytes, frames: list[Frame], page_size: int) -> None:
+        self._content = content
+        self._frames = frames
+        self._frame_bytes = FRAME_HEADER_BYTES + page_size
+        self._order = _byte_order(content)
+        self._salts = content[_WAL_SALTS]
+        """Frames with other salts are left over from before the WAL was last restarted."""
+
+    def count_valid(self) -> int:
+        """Returns how many leading frames are intact."""
+        total = len(self._frames)
+        return next((number for number in range(total) if not self._is_intact(number)), total)
+
+    def is_durable(self, number: int) -> bool:
+        """Returns whether a later transaction proves that this frame was synced.
+
+        SQLite begins a transaction only once the one before it is durable. The salts alone do not
+        identify a later one: a write that failed, as on a full disk, leaves frames that have them.
+        Those include no commit, and their checksums do not continue from one.
+        """
+        commits = [each for each in range(number, len(self._frames)) if self._is_commit(each)]
+        if len(commits) != 1:
+            return len(commits) > 1
+        following = commits[0] + 1
+        return following < len(self._frames) and self._is_intact(following)
+
+    def _is_commit(self, number: int) -> bool:
+        frame = self._frames[number]
+        if frame.salts != self._salts or not frame.database_size:
+            return False
+        # In one frame of 64, a sector ends just before the salts. A power loss can then keep them,
+        # and leave the database size of an earlier WAL's commit in front of them.
+        is_split = (self._start(number) + _FRAME_SALTS_OFFSET) % _SECTOR_BYTES == 0
+        return not is_split or self._is_intact(number)
+
+    def _is_intact(self, number: int) -> bool:
+        """Each checksum continues from the one stored before it, the first from the header's."""
+        frame = self._frames[number]
+        if frame.salts != self._salts or not frame.page:
+            return False
+        previous: tuple[int, int] = (
+            self._frames[number - 1].checksums
+            if number
+            else struct.unpack_from(">II", self._content, _WAL_CHECKSUM_OFFSET)
+        )
+        start = self._start(number)
+        header = self._content[start : start + _FRAME_SALTS_OFFSET]
+        page = self._content[start + FRAME_HEADER_BYTES : start + self._frame_bytes]
+        return _checksum(header + page, previous, self._order) == frame.checksums
+
+    def _start(self, number: int) -> int:
+        return _WAL_HEADER_BYTES + number * self._frame_bytes
 
 
 def _checksum(data: bytes, seed: tuple[int, int], order: str) -> tuple[int, int]:
