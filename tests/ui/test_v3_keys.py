@@ -269,8 +269,8 @@ def test_without_v2_the_page_shows_the_keys_of_v3(browser: Browser) -> None:
 
 def test_without_v2_root_of_v3_adds_and_removes_a_member(browser: Browser) -> None:
     settings = {"enable_v2": False, "bcrypt_cost": 4, "strict_reconfig_check": False}
-    # The page's first health check loads code and certificates. On a busy machine that outlasts the
-    # default election timeout, and the election would fail the login.
+    # The page's health check makes both members render their metrics, in one process. On a busy
+    # machine that outlasts the default election timeout, and the election would fail the login.
     with embed.Cluster(2, election_timeout=5000, **settings) as members, embed.Server() as absent:
         absent.stop()
         enable_v3_auth(members.leader)

@@ -112,10 +112,10 @@ def ui_routes(ui: WebUi) -> list[Route]:
         ui.route("POST", "/ui/leader", partial(move_leader, ui.peers)),
         ui.route("GET,PUT,POST,DELETE", "/ui/v2/*", relay),
         ui.route("POST", "/ui/v3/*", relay),
-        ui.route("GET", "/ui/check", lambda *arguments: ui.poller.check(*arguments)),
-        ui.route("GET", "/ui/status/*", lambda *arguments: ui.poller.status(*arguments)),
+        ui.route("GET", "/ui/check", ui.check),
+        ui.route("GET", "/ui/status/*", ui.status),
         ui.route("GET", "/ui/figures", ui.sampler.handle),
-        ui.route("GET", "/ui/figures-of/*", lambda *arguments: ui.poller.figures(*arguments)),
+        ui.route("GET", "/ui/figures-of/*", ui.figures_of),
         # The page, its files, CORS preflights, and the responses to unknown paths and methods.
         Route(ANY_METHOD, "/ui/*", ui.page, cors=False),
     ]

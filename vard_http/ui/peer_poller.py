@@ -73,6 +73,7 @@ class PeerPoller:
     def __init__(
         self, service: Service, tls: TlsContexts | None, statistics: ApiStatistics, peers: PeerRelay
     ) -> None:
+        self._service = service
         self._peers = peers
         self._statistics = statistics
         self._tls = tls
@@ -85,7 +86,10 @@ class PeerPoller:
 
     def _make_client(self) -> AsyncClient:
         """Returns a new client, so that it uses the current certificates."""
-        context = None if self._tls is None else self._tls.client_context()
+        members = self._service.replica.cluster.members.values()
+        has_https = any(_is_https(url) for member in members for url in member.client_urls)
+        # Without certificates of its own, a member would stall to load the system's.
+        context = self._tls.client_context() if self._tls is not None and has_https else None
         return AsyncClient(tls=context, timeout=PEER_TIMEOUT_SECONDS)
 
     async def status(self, service: Service, request: Request) -> Response:
@@ -184,9 +188,13 @@ class MemberRequester:
         return await self._client.request(method, path, endpoint=url)
 
 
+def _is_https(url: str) -> bool:
+    return url.startswith("https:")
+
+
 def _prefers_peer_port(client_url: str) -> bool:
     """This member's certificates may not suit that port, which would log each failed handshake."""
-    return client_url.startswith("https:")
+    return _is_https(client_url)
 
 
 async def _read_peer_port(peers: PeerRelay, id: int, path: str) -> ClientResponse | None:

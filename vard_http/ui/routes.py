@@ -1,6 +1,7 @@
 """Checks the host and origin of requests below /ui. server/routes.py lists them."""
 
 import asyncio
+import importlib
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import cached_property, partial
@@ -63,6 +64,7 @@ class WebUi:
         self._service = service
         self._tls = tls
         self._statistics = statistics
+        self._is_poller_imported = False
         self.sampler = MetricsSampler(statistics)
 
     @cached_property
@@ -71,6 +73,25 @@ class WebUi:
         from vard_http.ui.peer_poller import PeerPoller
 
         return PeerPoller(self._service, self._tls, self._statistics, self.peers)
+
+    async def check(self, service: Service, request: Request) -> Response:
+        """Handles GET /ui/check."""
+        return await (await self._load_poller()).check(service, request)
+
+    async def status(self, service: Service, request: Request) -> Response:
+        """Handles GET /ui/status and /ui/status/ID."""
+        return await (await self._load_poller()).status(service, request)
+
+    async def figures_of(self, service: Service, request: Request) -> Response:
+        """Handles GET /ui/figures-of/ID."""
+        return await (await self._load_poller()).figures(service, request)
+
+    async def _load_poller(self) -> "PeerPoller":
+        """Imports in a thread, because the client takes long enough to delay heartbeats."""
+        if not self._is_poller_imported:
+            await asyncio.to_thread(importlib.import_module, "vard_http.ui.peer_poller")
+            self._is_poller_imported = True
+        return self.poller
 
     def route(self, methods: str, path: str, handler: Handler, *, v2: bool = False) -> Route:
         """Returns a route to `handler` that only the UI's own pages and non-browsers can use."""
