@@ -103,7 +103,8 @@ def wal_path(path: Path) -> Path:
 def check_files(path: Path) -> None:
     """Raises StorageError unless `path` is a complete database of this program with its whole WAL.
 
-    The remains of a transaction that a crash interrupted are removed from the end of the WAL.
+    The remains of a transaction that a crash interrupted are removed from the end of the WAL, and
+    the rest is made durable.
     """
     with path.open("rb") as file:
         header = file.read(_HEADER_BYTES)
@@ -138,6 +139,8 @@ def check_files(path: Path) -> None:
         raise damaged(wal, f"it is older or newer than {path.name} (take both from the same copy)")
     if scan is not None and scan.has_remains:
         _truncate_wal(wal, scan.end)
+    elif scan is not None:
+        _sync_wal(wal)
 
 
 def lacks_wal(header: bytes, size: int, scan: WalScan | None) -> bool:
@@ -266,6 +269,15 @@ def _truncate_wal(path: Path, size: int) -> None:
         system.fsync(file.fileno())
 
 
+def _sync_wal(path: Path) -> None:
+    """Completes the last commit of a process that was killed before its sync ended.
+
+    SQLite would append to it without a sync. A power loss could then tear it and keep later frames.
+    """
+    with path.open("rb") as file:
+        system.fsync(file.fileno())
+
+
 def _byte_order(wal_header: bytes) -> str:
     """Returns the `struct` prefix for the byte order of the WAL's checksums."""
     magic = int.from_bytes(wal_header[_WAL_MAGIC_FIELD], "big")
@@ -310,15 +322,13 @@ class _FrameVerifier:
     def is_durable(self, number: int) -> bool:
         """Returns whether a later transaction proves that this frame was synced.
 
-        SQLite begins a transaction only once the one before it is durable. The salts alone do not
-        identify a later one: a write that failed, as on a full disk, leaves frames that have them.
-        Those include no commit, and their checksums do not continue from one.
+        SQLite writes the frames after a commit only once that commit is durable. They need not be
+        intact, because the damage in question may have reached them too.
         """
-        commits = [each for each in range(number, len(self._frames)) if self._is_commit(each)]
-        if len(commits) != 1:
-            return len(commits) > 1
-        following = commits[0] + 1
-        return following < len(self._frames) and self._is_intact(following)
+        for later in range(number, len(self._frames)):
+            if self._is_commit(later):
+                return any(frame.salts == self._salts for frame in self._frames[later + 1 :])
+        return False
 
     def _is_commit(self, number: int) -> bool:
         frame = self._frames[number]

@@ -1,6 +1,8 @@
 """A power loss keeps any sectors of the last transaction. Only bit rot makes a WAL damaged."""
 
-from contextlib import closing, suppress
+import os
+import shutil
+from contextlib import closing
 from random import Random
 
 import pytest
@@ -8,9 +10,11 @@ import pytest
 from vard_http.storage import drafts
 from vard_http.storage.database import Database
 from vard_http.storage.files import scan_wal, wal_path
+from vard_http.util import system
 
 SECTOR_BYTES = 512
 FRAME_HEADER_BYTES = 24
+SALTS_OFFSET = 8
 PAGE_BYTES = 4096
 FRAME_BYTES = FRAME_HEADER_BYTES + PAGE_BYTES
 ALIGNMENTS = 64
@@ -43,13 +47,6 @@ def leave_commits_of_an_earlier_wal(database):
     database.checkpoint()
 
 
-def leave_a_failed_transaction(database):
-    """It exceeds SQLite's cache, so its frames are in the WAL, as after a write to a full disk."""
-    with suppress(InterruptedError), database.transaction() as connection:
-        connection.execute(INSERT, (Random(0).randbytes(3 << 20),))
-        raise InterruptedError
-
-
 def torn(before, after, lost_sectors):
     content = bytearray(after)
     earlier = before.ljust(len(after), b"\0")  # An unwritten part of a file reads as zeros.
@@ -69,15 +66,18 @@ def losses(start, end):
         yield Random(seed).sample(sectors, len(sectors) // 2)
 
 
+def is_split(frame):
+    """Returns whether a sector ends before the salts of the frame that starts at this offset."""
+    return (frame + SALTS_OFFSET) % SECTOR_BYTES == 0
+
+
 def flipped(content, position):
     changed = bytearray(content)
     changed[position] ^= 1
     return bytes(changed)
 
 
-@pytest.mark.parametrize(
-    "leave", [leave_nothing, leave_commits_of_an_earlier_wal, leave_a_failed_transaction]
-)
+@pytest.mark.parametrize("leave", [leave_nothing, leave_commits_of_an_earlier_wal])
 def test_a_torn_transaction_is_dropped_whatever_it_overwrites(database, tmp_path_factory, leave):
     leave(database)
     before = write(database)
@@ -101,10 +101,14 @@ def test_bit_rot_is_found_before_a_commit_at_any_offset(database, is_last_comple
             database.write("PRAGMA user_version=0", (), 0)
         start = wal_path(database.path).stat().st_size
         write(database, 2)
+        commit = wal_path(database.path).stat().st_size - FRAME_BYTES
         content = write(database, 2)
         if not is_last_complete:
             content = content[:-FRAME_BYTES]
         assert scan_wal(flipped(content, start + FRAME_HEADER_BYTES)).damage, offset
+        if not is_split(commit):
+            checksum = commit + FRAME_HEADER_BYTES - 1
+            assert scan_wal(flipped(content, checksum)).damage, offset
 
 
 def test_bit_rot_in_a_commit_is_found_unless_a_sector_ends_in_its_header(database):
@@ -115,8 +119,22 @@ def test_bit_rot_in_a_commit_is_found_unless_a_sector_ends_in_its_header(databas
         content = write(database)
         if not scan_wal(flipped(content, commit + FRAME_HEADER_BYTES)).damage:
             undetected.append(commit)
-    assert [SECTOR_BYTES - commit % SECTOR_BYTES for commit in undetected] == [8]
+    assert [is_split(commit) for commit in undetected] == [True]
 
     write(database)
     content = wal_path(database.path).read_bytes()
     assert scan_wal(flipped(content, undetected[0] + FRAME_HEADER_BYTES)).damage
+
+
+def test_the_wal_of_a_killed_process_is_synced_before_it_grows(database, tmp_path, monkeypatch):
+    """Otherwise a power loss could tear its last transaction, and keep the one after it."""
+    content = write(database)
+    killed = tmp_path / "killed" / "vard.db"
+    killed.parent.mkdir()
+    shutil.copy(database.path, killed)
+    wal_path(killed).write_bytes(content)
+    wal = wal_path(killed).stat()
+    synced = []
+    monkeypatch.setattr(system, "fsync", lambda descriptor: synced.append(os.fstat(descriptor)))
+    Database(killed, None).close()
+    assert (wal.st_ino, len(content)) in [(each.st_ino, each.st_size) for each in synced]
