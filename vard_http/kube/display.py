@@ -28,7 +28,7 @@ class _Dumper(yaml.SafeDumper):
 
 def _represent_string(dumper: _Dumper, text: str) -> yaml.ScalarNode:
     style = None
-    implicit_tag = dumper.resolve(yaml.ScalarNode, text, (True, False))  # type: ignore[no-untyped-call]
+    implicit_tag = dumper.resolve(yaml.ScalarNode, text, (True, False))
     has_controls = not text.replace("\n", "").isprintable()
     if has_controls or implicit_tag != _STRING_TAG or _NOT_A_STRING_IN_GO.fullmatch(text):
         style = '"'
