@@ -42,6 +42,9 @@ HARNESSES: Final = ("tests/simulation", "tests/faults", "tests/fuzz", "tests/kub
 NOT_RUN: Final = ("tests/*/test_*.py", "scripts/release/steps.py")
 """Only the last steps collect test modules. A changed command in this list has no result anyway."""
 
+CHART: Final = "config/helm"
+"""Only the Kubernetes scenarios and the last steps read it."""
+
 
 def _tests_except(own_harness: str) -> tuple[str, ...]:
     return (*NOT_RUN, *(folder for folder in HARNESSES if folder != own_harness))
@@ -76,7 +79,7 @@ STEPS: Final = (
     Step(
         "dependencies",
         [Part("make upgrade")],
-        (*MANUAL, "vard_http", "tests", "loadtest", "scripts"),
+        (*MANUAL, CHART, "vard_http", "tests", "loadtest", "scripts"),
     ),
     Step(
         "simulation",
@@ -85,18 +88,18 @@ STEPS: Final = (
             for first in range(0, SEEDS, SEEDS_PER_PART)
             for profile in PROFILES
         ],
-        (*MANUAL, *_tests_except("tests/simulation"), "loadtest"),
+        (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
     ),
     Step(
         "faults",
         [Part(_make("faults", "--nodes 5 --seconds 600"))],
-        (*MANUAL, *_tests_except("tests/faults"), "loadtest"),
+        (*MANUAL, CHART, *_tests_except("tests/faults"), "loadtest"),
     ),
-    Step("upgrade", [Part("make check-upgrade")], (*MANUAL, *NOT_RUN, *HARNESSES)),
+    Step("upgrade", [Part("make check-upgrade")], (*MANUAL, CHART, *NOT_RUN, *HARNESSES)),
     Step(
         "fuzz",
         [Part(_make("fuzz", f"--target {target}")) for target in TARGETS],
-        (*MANUAL, *_tests_except("tests/fuzz")),
+        (*MANUAL, CHART, *_tests_except("tests/fuzz")),
     ),
     Step(
         "kubernetes",
@@ -115,7 +118,7 @@ STEPS: Final = (
     Step(
         "benchmarks",
         [Part(_make("bench-compare", f"--rows {group.name}")) for group in GROUPS],
-        (*MANUAL, *NOT_RUN, "tests"),
+        (*MANUAL, CHART, *NOT_RUN, "tests"),
     ),
     Step("changelog", [Part(f"make check-release TAG=v{__version__}")]),
     Step("tests", [Part("make test-all CI=1")]),
