@@ -93,7 +93,7 @@ def enlarge_volumes(release):
         *patch, orphan = commands_in(release.refuses(reason, persistence={"size": size}))
         node.shell("\n".join([*(f"{line} --dry-run=client" for line in patch), orphan]))
         release.apply(persistence={"size": size})
-    node.kubectl("delete", "pvc/data-store-2", "pod/store-2")
+    node.lose_volumes("store-2")
     release.await_members()
     require("1536Mi" in str(node.get("persistentvolumeclaims/data-store-2")), "the new size")
 

@@ -32,10 +32,6 @@ def run(programs, directory):
     print(f"Passed: the chart's members keep all {len(writer.acknowledged)} acknowledged writes.")
 
 
-def lose_volumes(node, *pods):
-    node.kubectl("delete", *(f"pvc/data-{pod}" for pod in pods), *(f"pod/{pod}" for pod in pods))
-
-
 class Lifecycle:
     def __init__(self, release, writer):
         self._release = release
@@ -67,7 +63,7 @@ class Lifecycle:
             release.apply()
         require(release.voters() == staying, "the same members after restarts")
         with self._writer.step("lose a pod with its volume"):
-            lose_volumes(self._node, "store-0")
+            self._node.lose_volumes("store-0")
             release.await_members()
         require(release.voters()["store-0"] != staying["store-0"], "a new ID")
         require(self._secrets() == secrets, "unchanged Secrets")
@@ -97,7 +93,7 @@ def restore(source, keys):
     release.apply(replicaCount=3, startFromSnapshot={"enabled": True, "existingClaim": "backups"})
     with release.client(0) as client:
         client.put("/later", "")
-    lose_volumes(release.node, "restored-0")  # It must rejoin, and not restore again.
+    release.node.lose_volumes("restored-0")  # It must rejoin, and not restore again.
     release.await_members()
     release.require_keys([*keys, "/later"])
     release.uninstall()
@@ -146,7 +142,7 @@ def lose_quorum(node):
         node.wait(has_restarted, "the restart")
 
     for was_forced in (False, True):
-        lose_volumes(node, "forced-0", "forced-1")
+        node.lose_volumes("forced-0", "forced-1")
         if was_forced:
             restart()
         node.kubectl("annotate", "pod/forced-2", f"{FORCE_ANNOTATION}=true")

@@ -85,3 +85,12 @@ def test_every_alert_links_to_the_section_that_explains_it():
 def test_the_upgrade_guide_is_for_this_version():
     series = ".".join(__version__.split(".")[:2])
     assert f"/opt/vard-http-{series}\n" in linked_section("docs/upgrade.md#rollback")
+
+
+def test_no_command_waits_for_the_deletion_of_a_pod():
+    """kubectl 1.34 can wait forever if a StatefulSet replaces the pod at once."""
+    files = [*PAGES, *(ROOT / "config/helm/vard-http/templates").iterdir()]
+    text = "\n".join(file.read_text() for file in files)
+    commands = re.findall(r"kubectl [^`\n]*\bdelete [^`\n]*\bpods?\b[^`\n]*", text)
+    assert commands
+    assert not [command for command in commands if "--wait=false" not in command]

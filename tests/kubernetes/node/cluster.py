@@ -102,6 +102,23 @@ class Node:
             raise Failure(f"GET {path}: status {status}, {text[:300]!r}")
         return json.loads(text) if status == 200 else None
 
+    def delete(self, *paths):
+        """Returns when each object is gone or has been replaced.
+
+        kubectl's own wait can hang on a replacement with the same name (Kubernetes issue 135562).
+        """
+
+        def uids():
+            return {found["metadata"]["uid"] for found in map(self.get, paths) if found}
+
+        old = uids()
+        self.kubectl("delete", "--wait=false", "--ignore-not-found", *paths)
+        self.wait(lambda: old.isdisjoint(uids()), f"the deletion of {', '.join(paths)}")
+
+    def lose_volumes(self, *pods):
+        claims = (f"persistentvolumeclaims/data-{pod}" for pod in pods)
+        self.delete(*claims, *(f"pods/{pod}" for pod in pods))
+
     def secret(self, name):
         data = self.get(f"secrets/{name}")["data"]
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
@@ -124,9 +141,9 @@ class Node:
         for path in paths:
             path.rename(path.with_suffix(".away"))
         if pods:
-            self.kubectl("delete", "pod", *pods)
+            self.delete(*(f"pods/{pod}" for pod in pods))
         yield
         for path in paths:
             path.with_suffix(".away").rename(path)
         if pods:  # Otherwise the kubelet's backoff takes up to two minutes.
-            self.kubectl("delete", "pod", "--ignore-not-found", *pods)
+            self.delete(*(f"pods/{pod}" for pod in pods))

@@ -92,6 +92,7 @@ ca: /etc/vard-http/{{ $side }}/ca.crt
 {{- end }}
 {{- end }}
 
+{{/* kubectl 1.34 can wait forever for a pod that is replaced at once (Kubernetes issue 135562). */}}
 {{- define "vard.deletePods" -}}
-kubectl --namespace {{ .Release.Namespace }} delete pod -l app.kubernetes.io/name={{ include "vard.name" . }},app.kubernetes.io/instance={{ .Release.Name }}
+kubectl --namespace {{ .Release.Namespace }} delete pod --wait=false -l app.kubernetes.io/name={{ include "vard.name" . }},app.kubernetes.io/instance={{ .Release.Name }}
 {{- end }}
