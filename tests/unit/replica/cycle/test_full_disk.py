@@ -1,13 +1,17 @@
 """Checks that a member survives a full disk at any write, and recovers afterwards."""
 
 import asyncio
+import contextlib
 import random
 import re
+import threading
 import time
+from functools import partial
 
 import pytest
 from structlog.testing import capture_logs
 
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import until
 from tests.unit.replica.support import (
     KEY,
@@ -76,6 +80,23 @@ def disk_log_events(lines):
     return [event.partition(":")[0] for event in events if re.search("the disk |disk space", event)]
 
 
+@contextlib.contextmanager
+def delayed_commits(disks):
+    """Makes each commit on `disks` wait for the end of the block before it succeeds or fails."""
+    resumed = threading.Event()
+
+    def after_resuming(is_full):
+        resumed.wait(TIMEOUT_SECONDS)
+        return is_full()
+
+    for disk in disks:
+        disk.is_full = partial(after_resuming, disk.is_full)
+    try:
+        yield
+    finally:
+        resumed.set()
+
+
 async def test_a_single_member_serves_reads_and_resumes_when_space_is_freed(storage):
     replica = make_member(storage)
     disk = FillableDisk(storage)
@@ -127,15 +148,27 @@ async def test_a_single_member_starts_on_a_full_disk_with_all_acknowledged_write
     await replica.stop()
 
 
-async def test_a_leader_with_a_full_disk_steps_down_and_catches_up_later(tmp_path):
+@pytest.mark.parametrize("slower", ["followers", "leader"])
+async def test_a_leader_with_a_full_disk_steps_down_and_catches_up_later(tmp_path, slower):
+    """The leader replicates while it writes, so the followers may commit before its write fails."""
     network = Network()
     replicas = [make_member(new_storage(tmp_path / f"{me}", me, 3), network) for me in (1, 2, 3)]
     disks = {replica: FillableDisk(replica.storage) for replica in replicas}
     await start_with_first_as_leader(replicas)
     *others, full = sorted(replicas, key=lambda replica: replica.is_leader)
     disks[full].is_full = lambda: True
-    assert isinstance(await propose(full), DiskFull)
+    if slower == "followers":
+        with delayed_commits([disks[replica] for replica in others]):
+            assert isinstance(await propose(full), DiskFull)
+    else:
+        with delayed_commits([disks[full]]):
+            assert isinstance(await propose(full), Event)
+            index = full.applied
+            holders = [each for each in replicas if each.raft.state.log.durable_index >= index]
+            assert holders == others
+        await until(lambda: full.quota.alarm)
     assert full.leader == NOBODY
+    assert isinstance(await propose(full), DiskFull)
     await until(lambda: all(replica.leader not in (NOBODY, full.me) for replica in others))
     assert isinstance(await propose(others[0], put(b"meanwhile")), Event)
     assert isinstance(await read(full), DiskFull), "it would be stale"
