@@ -26,6 +26,11 @@ def build_failure(
     trace: str, error: BaseException, profile: str, seed: int, steps: int
 ) -> SimulationFailed:
     """Wraps `error` in a SimulationFailed with the trace and a command to reproduce it."""
-    description = " ".join(f"{type(error).__name__}: {error}".split())
     command = f"python -m tests.simulation --profile {profile} --seeds {seed} --steps {steps}"
-    return SimulationFailed(f"{trace}\n{description}\nto reproduce: {command}")
+    return report_failure(trace, error, command)
+
+
+def report_failure(trace: str, error: BaseException, how_to_reproduce: str) -> SimulationFailed:
+    """Wraps `error` in a SimulationFailed with the trace and one line on how to reproduce it."""
+    description = " ".join(f"{type(error).__name__}: {error}".split())
+    return SimulationFailed(f"{trace}\n{description}\nto reproduce: {how_to_reproduce}")

@@ -11,15 +11,17 @@ import prometheus_client
 import pytest
 
 from tests.simulation.budgets import choose_budgets
-from tests.simulation.failure import build_failure
+from tests.simulation.failure import build_failure, report_failure
 from tests.simulation.members.backup_endings import AUDIT_SECONDS
 from tests.simulation.members.choices import Choices
 from tests.simulation.members.host import log_event
 from tests.simulation.members.invariants import Undetectable
 from tests.simulation.members.oracle import old_limits
+from tests.simulation.members.script import run_cases
 from tests.simulation.members.standby import SMALL_MESSAGE_BYTES
 from tests.simulation.members.world import World
 from tests.simulation.result import RunResult
+from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import Machine, Process, System
 from tests.simulation.system.releases import CURRENT
 from tests.simulation.system.seams import simulated_system
@@ -38,6 +40,9 @@ SECONDS_PER_STEP = 0.01
 
 EVENTS_PER_STEP = 800
 """A run with more has a member that spins. Most need under a tenth of that."""
+
+MAX_CASE_EVENTS = 1000 * EVENTS_PER_STEP
+"""A scripted case may by default take as many events as a random run."""
 
 TRACE_LINES = 150
 
@@ -155,27 +160,47 @@ def run_members(profile, seed, steps, schedule, *, full_trace=False):
     """Raises SimulationFailed with the end of the trace, or with all of it."""
     with simulated_world(profile, seed, schedule) as (world, run):
         _shorten_metrics(world.patch)
-        system = world.system
-        system.max_steps = EVENTS_PER_STEP * max(steps, 1000)
-
-        def trace():
-            lines = system.lines if full_trace else system.lines[-TRACE_LINES:]
-            return "\n".join(lines).replace(str(world.root), "")
-
+        world.system.max_steps = EVENTS_PER_STEP * max(steps, 1000)
         try:
             run(world.run(steps * SECONDS_PER_STEP))
         except Undetectable:
             world.count("ended at a documented limit")
         except Exception as error:
-            raise build_failure(trace(), error, profile, seed, steps) from error
-        counts = system.counts
-        return RunResult(
-            system.scheduler.steps,
-            system.scheduler.now // 1000,
-            len(world.invariants.leaders),
-            len(world.invariants.entries),
-            counts["write acknowledged"],
-            counts["ledger read"],
-            counts,
-            trace() if full_trace else "",
-        )
+            raise build_failure(_trace(world, full_trace), error, profile, seed, steps) from error
+        return _result(world, full_trace)
+
+
+def play_case(case, seed, *, max_events=MAX_CASE_EVENTS, full_trace=False):
+    """Plays one scripted case in a new world, and returns its RunResult.
+
+    Raises SimulationFailed with the trace if the case fails, or takes more than `max_events`.
+    """
+    with simulated_world(case.profile, seed, Schedule()) as (world, run):
+        _shorten_metrics(world.patch)
+        world.system.max_steps = max_events
+        try:
+            run(run_cases(world, [case]))
+        except Exception as error:
+            how = f"the case {case.name} with the profile {case.profile} and the seed {seed}"
+            raise report_failure(_trace(world, full_trace), error, how) from error
+        return _result(world, full_trace)
+
+
+def _trace(world, is_full):
+    lines = world.system.lines if is_full else world.system.lines[-TRACE_LINES:]
+    return "\n".join(lines).replace(str(world.root), "")
+
+
+def _result(world, has_trace):
+    system = world.system
+    counts = system.counts
+    return RunResult(
+        system.scheduler.steps,
+        system.scheduler.now // 1000,
+        len(world.invariants.leaders),
+        len(world.invariants.entries),
+        counts["write acknowledged"],
+        counts["ledger read"],
+        counts,
+        _trace(world, is_full=True) if has_trace else "",
+    )
