@@ -8,17 +8,16 @@ from random import Random
 
 from tests.simulation.members import drills, forks, nemesis, operator, standby
 from tests.simulation.members.altered_events import alter_event
+from tests.simulation.members.cases import cases_named
 from tests.simulation.members.clients import accounts, history, v2, v3, vard, watchers, workloads
 from tests.simulation.members.clients.tokens import idle_tokens
 from tests.simulation.members.clients.v2_accounts import v2_accounts
 from tests.simulation.members.damaged_wals import wal_drill
-from tests.simulation.members.focus import focus_of
+from tests.simulation.members.focus import focus_of, turns_with
 from tests.simulation.members.focus.base import ANYTHING
 from tests.simulation.members.hand_back import hand_back
 from tests.simulation.members.lost_sources import replace_source
 from tests.simulation.members.salvages import salvage_drill
-from tests.simulation.members.scenarios import SCENARIOS
-from tests.simulation.members.situations import SITUATIONS
 from tests.simulation.system.releases import CURRENT, last_release
 
 WORKLOADS = (
@@ -123,17 +122,27 @@ class Choices:
         It fixes some NUMBERS. If it names faults, actions or clients, the run has no others, and
         no standby or backup unless it asks for one. `quota_bytes=N` adds --quota-mode=recover, and
         a client that fills that quota.
+
+        A profile such as `members:lease_races` or `members:lease_races.elections` names a suite or
+        a case instead. Its seeds take turns among the foci that have that suite.
         """
         words = [word.partition("=") for word in profile.partition(":")[2].split(",") if word]
         named = {name for name, _, value in words if not value}
         fixed = {name: int(value) for name, _, value in words if value}
-        _reject_unknown(named, fixed)
+        cases = cases_named(named)
+        _reject_unknown(named, fixed, cases)
+        focus = ANYTHING if words else focus_of(seed)
+        if cases:  # As in a seed with this focus, only the focus narrows the choices.
+            turns = turns_with(cases)
+            focus = turns[seed % len(turns)]
+            words = named = ()
+        self.cases = cases or cases_named(() if words else focus.always.split())
+        """If there are any, the run consists of these scripted cases."""
         if named:
             fixed = {"standby_size": 0, "backup_minutes": 0, "checked_commits": 0} | fixed
         if words:
             fixed = {"auto_resize": 0, "quota_bytes": 0, "quota_alarm": 0, "continuous": 1} | fixed
         rng = Random(f"{seed} choices")
-        focus = ANYTHING if words else focus_of(seed)
         for name, values in NUMBERS.items():
             setattr(self, name, fixed.get(name, rng.choice(focus.numbers.get(name, values))))
         for name, values in VARIANTS.items():
@@ -156,15 +165,6 @@ class Choices:
             self.append_bytes = 1 << 20
             self.unstable_bytes = 16 << 20
             self.catch_up_entries = 5000
-        wanted = named or focus.always.split()
-        self.scenarios = [each for each in SCENARIOS if each.__name__ in wanted]
-        """If there are any, the run consists of these."""
-        if self.scenarios:
-            self.skew_percent = self.priorities = self.small_buffers = self.counts_as_large = 0
-            self.budget_percent = 0  # With a short log in memory, a backup would have more gaps.
-            self.catch_up_entries = 5000  # A compacted log can hide that members have diverged.
-        self.situations = [each for each in SITUATIONS if each.__name__ in wanted]
-        """These precede the random faults."""
         self.budgets = focus.budgets
         self.skew = self.skew_percent / 100
         self.turn_times = rng.choice(((20, 100), (20, 100, 2000)))
@@ -229,10 +229,12 @@ class Choices:
         }
 
 
-def _reject_unknown(named, fixed):
+def _reject_unknown(named, fixed, cases):
     items = (*nemesis.FAULTS, *operator.ACTIONS, *operator.ROUTINE, *FORKS, *WORKLOADS)
     items += STANDBY_ACTIONS
-    items += SCENARIOS + SITUATIONS
-    unknown = (named - {item.__name__ for item in items}) | (fixed.keys() - {*NUMBERS, *VARIANTS})
+    known = {item.__name__ for item in items}
+    if cases:  # A scripted run has no random faults, actions or clients.
+        known = {name for case in cases for name in (case.suite, case.name)}
+    unknown = (named - known) | (fixed.keys() - {*NUMBERS, *VARIANTS})
     if unknown:
         raise ValueError(f"the profile has unknown choices: {', '.join(sorted(unknown))}")

@@ -1,7 +1,7 @@
 """What `vardctl standby hand-back` does, with an operator's --switch that may be wrong.
 
-This is sound under any fault. A run without faults goes through `standby/hand_backs.py` instead,
-which also explains what stands in for etcd.
+This is sound under any fault. `standby/hand_backs.py` has the scripted cases, and explains what
+stands in for etcd.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.commands import new_path
 from tests.simulation.members.drills import check_content
-from tests.simulation.members.standby import drill, hand_backs
+from tests.simulation.members.standby import hand_backs
 from vard_http.backup.recovery.restore import read_snapshot_file
 from vard_http.pb.messages import AlarmType
 from vard_http.standby._hand_back.journal import Journal, Step
@@ -34,9 +34,6 @@ _MISTAKES = (
 async def hand_back(operator, site, rng):
     world = operator.world
     async with operator.forking(site):
-        if drill.is_alone(world, hand_back) and len(site.hosts) == 1:
-            await drill.run_cases(world, rng, hand_backs.fill, hand_backs.CASES)
-            return
         etcd = hand_backs.new_etcd(world, rng.choice((1, 1, 3)))
         try:
             await _HandBack(world, site, etcd, rng).run()

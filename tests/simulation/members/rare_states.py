@@ -1,13 +1,16 @@
 """The states that a batch of seeds must reach. A property proves nothing about any other."""
 
+from tests.simulation.members.cases import CASES
 from tests.simulation.members.nemesis import FAULTS
-from tests.simulation.members.situations import SITUATIONS
 
 BATCH_SEEDS = 50
-"""CI runs this many fixed seeds. Random ones may need ten times as many."""
+"""CI takes its fixed seeds from this many. Random ones may need ten times as many."""
+
+_SUITES = {case.suite for case in CASES}
 
 REQUIRED = {
-    *(each.__name__ for each in (*FAULTS, *SITUATIONS)),
+    *(fault.__name__ for fault in FAULTS),
+    *_SUITES,
     "a member has rejoined",
     "change behind a sliced entry",
     "entry applied in slices",
@@ -61,6 +64,18 @@ PROFILE_BY_STATE = {
 }
 """Even 500 random seeds often miss these states. Most seeds of the profile reach its state."""
 
+CASE_BY_STATE = {
+    "backup repaired": "continuous_upkeep.is_repaired",
+    "hand-back undone": "hand_back_drill.interrupt_undo",
+    "handed back": "hand_back_drill.move_three_members",
+    "standby stopped": "divergence_drill.lose_source",
+    "token expired": "changing_permissions.let_tokens_age",
+}
+"""In CI, the test of the case requires its state, which few or no seeds without a script reach."""
 
-def unreached(runs):
-    return sorted(state for state in REQUIRED if not any(run.event_counts[state] for run in runs))
+REQUIRED_WITHOUT_CASES = REQUIRED - _SUITES - CASE_BY_STATE.keys()
+
+
+def unreached(runs, required=REQUIRED):
+    """Returns the required states that none of the runs has reached."""
+    return sorted(state for state in required if not any(run.event_counts[state] for run in runs))

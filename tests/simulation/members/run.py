@@ -161,8 +161,9 @@ def run_members(profile, seed, steps, schedule, *, full_trace=False):
     with simulated_world(profile, seed, schedule) as (world, run):
         _shorten_metrics(world.patch)
         world.system.max_steps = EVENTS_PER_STEP * max(steps, 1000)
+        cases = world.choices.cases
         try:
-            run(world.run(steps * SECONDS_PER_STEP))
+            run(run_cases(world, cases) if cases else world.run(steps * SECONDS_PER_STEP))
         except Undetectable:
             world.count("ended at a documented limit")
         except Exception as error:

@@ -10,8 +10,9 @@ import pytest
 
 from tests.simulation.members.api import Failed
 from tests.simulation.members.run import simulated_world
-from tests.simulation.members.scenarios.cluster import Cluster, until
+from tests.simulation.members.scenarios.cluster import Cluster
 from tests.simulation.members.scenarios.disks import make_disks
+from tests.simulation.members.script import until
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import System
 from vard_http.httpapi import history_queries
@@ -54,7 +55,7 @@ def test_reports_that_were_asked_for_before_a_commit_do_not_outdate_the_majority
         host = System.running.machine
         if len(peers) > 1 and host.replica.has_started and network.blocked:
             delayed.append(host.replica.commit_index)
-            await until(lambda: not network.blocked, "liveness", str)
+            await until(lambda: not network.blocked)
         return await survey(peers, *arguments)
 
     async def scenario():
@@ -74,7 +75,7 @@ def test_reports_that_were_asked_for_before_a_commit_do_not_outdate_the_majority
         await former.exits("have committed different entries", may_serve=True)
         await cluster.serves(data, others)
 
-    with simulated_world("members:scripted_starts", 0, Schedule()) as (world, run):
+    with simulated_world("members:starts_with_data", 0, Schedule()) as (world, run):
         run(scenario())
     assert delayed
 

@@ -6,6 +6,8 @@ import pytest
 
 from tests.simulation.__main__ import reach
 from tests.simulation.members import rare_states
+from tests.simulation.members.choices import Choices
+from tests.simulation.members.focus import CYCLE_SEEDS
 from tests.simulation.members.nemesis import FAULTS
 from tests.simulation.members.run import NAME
 from tests.simulation.run import SimulationFailed, play
@@ -35,14 +37,20 @@ def test_the_properties_hold(seed):
 
 
 def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
-    runs = [play(NAME, seed, STEPS) for seed in range(rare_states.BATCH_SEEDS)]
+    """Leaves out the seeds with scripted cases, because test_cases.py plays each of those."""
+    seeds = [seed for seed in range(rare_states.BATCH_SEEDS) if not Choices(NAME, seed).cases]
+    runs = [play(NAME, seed, STEPS) for seed in seeds]
     # Few seeds choose all that puts a change of the members behind a sliced entry.
     runs += [play(rare_states.SLICED_CHANGES, seed, SHORT_STEPS) for seed in range(3)]
     runs += [play(profile, 0, STEPS) for profile in (REJOINS, UPGRADES)]
     runs += [play(profile, seed, STEPS) for profile in NARROW_PROFILES for seed in range(2)]
     runs.append(play(ALL_FAULTS, 0, STEPS))  # Most seeds have few kinds.
     assert sum(run.acknowledged for run in runs) > 4 * len(runs)
-    assert rare_states.unreached(runs) == []
+    assert rare_states.unreached(runs, rare_states.REQUIRED_WITHOUT_CASES) == []
+
+
+def test_the_batch_has_every_focus():
+    assert rare_states.BATCH_SEEDS >= CYCLE_SEEDS
 
 
 def test_a_state_that_a_batch_has_missed_needs_a_profile_that_reaches_it(capsys):

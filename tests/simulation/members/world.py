@@ -1,4 +1,7 @@
-"""Runs one seed: a period with faults and mistakes, the remedies, and the final checks."""
+"""Runs one seed: a period with faults and mistakes, the remedies, and the final checks.
+
+In a scripted run, `script.run_cases` takes the place of `World.run`.
+"""
 
 import asyncio
 import contextlib
@@ -59,6 +62,8 @@ class World:
         """It has no timeout, so a missing response fails the run."""
         self.vard_clients = {}
         self.is_calm = False
+        self.is_in_situation = False
+        """If so, a script of `situations` controls all faults, and the oracle is stricter."""
         self.is_ending = False
         self.may_lack_space = "quota-mode" in choices.flags or any(
             fault in choices.faults for fault in (small_quota, full_disk)
@@ -77,7 +82,9 @@ class World:
         """The cluster that clients use, and the one that they have used first."""
         self.standby = self._make_standby() if self.choices.standby_size else None
         self._schedule = schedule
+        self._rng = system.stream("world")
         self._unfinished = []
+        self._remedies = None
         self._remedy_seconds = choices.remedy_ms / 1000
         workloads = (_write_ledger, _check_ledger, *choices.workloads)
         permitted = [each for each in workloads if schedule.permits(("client", each.__name__))]
@@ -140,49 +147,53 @@ class World:
         self.system.counts[event] += 1
 
     async def run(self, seconds):
+        """Runs random faults and actions for about this long, and then the final checks."""
         choices = self.choices
-        rng = self.system.stream("world")
-        if choices.scenarios:
-            for scenario in choices.scenarios:
-                await scenario(self, rng)
-                self.count(scenario.__name__)
-            return
         if choices.old_directories:
-            await self._in_time(open_old_directories(self, rng))
-        self.start_oracle()
-        self.site.start()
-        if self.standby:
-            asyncio.get_running_loop().call_later(choices.standby_delay, self.standby.start)
-        remedies = self.spawn(self._apply_remedies())
-        self.clients.start()
-        if not choices.early_faults:
-            await self._in_time(self.site.until_serving())
-        for situation in choices.situations:
-            self.system.trace("all", situation.__name__)
-            await self._in_time(situation(self, rng))
-            self.count(situation.__name__)
+            await self.in_time(open_old_directories(self, self._rng))
+        await self.start()
         actors = [self.spawn(self._repeat("nemesis", choices.faults, choices.fault_ms))]
         # With many faults, the cluster may not form before they end.
         await asyncio.wait([self.spawn(self.site.until_serving())], timeout=FOUNDING_SECONDS)
         if choices.calm:
-            await self._in_time(self._begin_calm())
+            await self.in_time(self._begin_calm())
         actors.append(self.spawn(self._repeat("routine", choices.routine, choices.routine_ms)))
         actors.append(self.spawn(self._repeat("operator", choices.actions, choices.action_ms)))
         await asyncio.sleep(seconds * choices.duration_percent / 100)
         for actor in actors:
             actor.cancel()
+        await self.finish()
+
+    async def start(self):
+        """Starts the oracle, the clusters, the operator's remedies and the clients."""
+        self.start_oracle()
+        self.site.start()
+        if self.standby:
+            asyncio.get_running_loop().call_later(self.choices.standby_delay, self.standby.start)
+        self._remedies = self.spawn(self._apply_remedies())
+        self.clients.start()
+        if not self.choices.early_faults:
+            await self.in_time(self.site.until_serving())
+
+    def stop_clients(self):
+        """Lets the clients start no further rounds, and tells those under way to end."""
         self.clients.stop()
         self.is_ending = True
-        if choices.calm:
+
+    async def finish(self):
+        """Requires that the clusters recover, and checks their data."""
+        self.stop_clients()
+        if self.choices.calm:
             await asyncio.sleep(IDLE_SECONDS)
         self._remedy_seconds = 1
         self.system.trace("all", "faults end")
-        await self._in_time(self._recover(rng))
-        if not choices.calm:
-            await self._in_time(self._end(rng))
-        remedies.cancel()
+        await self.in_time(self._recover(self._rng))
+        if not self.choices.calm:
+            await self.in_time(self._end(self._rng))
+        self._remedies.cancel()
 
-    async def _in_time(self, job):
+    async def in_time(self, job):
+        """Runs the job, and fails the run if it takes longer than a recovery may."""
         _, pending = await asyncio.wait([self.spawn(job)], timeout=RECOVERY_SECONDS)
         states = {host.name: host.is_serving or host.advice for host in self.hosts}
         require(not pending, "liveness", states)

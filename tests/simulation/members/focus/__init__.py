@@ -36,3 +36,15 @@ def focus_of(seed):
 
 def area_of(seed):
     return _TURNS[seed % len(_TURNS)][0]
+
+
+def turns_with(cases):
+    """Returns the focus of each turn that has the suites of all these cases.
+
+    Raises ValueError if there is none.
+    """
+    suites = {case.suite for case in cases}
+    turns = [focus for _, focus in _TURNS if suites <= set(focus.always.split())]
+    if not turns:
+        raise ValueError(f"no focus has all of these suites: {', '.join(sorted(suites))}")
+    return turns

@@ -9,7 +9,7 @@ class Focus(NamedTuple):
     numbers: dict
     """These replace the values in `choices.NUMBERS`."""
     always: str = ""
-    """Names the clients, faults and actions that every such run has."""
+    """Names the clients, faults and actions that every such run has, or its suites of cases."""
     client_shares: tuple = (0.1, 0.3)
     fault_shares: tuple = (0, 0.15, 0.3)
     action_shares: tuple = (0, 0.15)
@@ -21,6 +21,9 @@ class Focus(NamedTuple):
     """The seed chooses these constants of the server from the given values."""
     routine_shares: tuple = (0.3, 0.6)
 
+
+NEVER_MS = 10**12
+"""As the time between two events, this leaves a run without them."""
 
 ALONE = {"standby_size": (0,), "backup_minutes": (0,)}
 BUSY = {

@@ -52,7 +52,13 @@ _SALVAGES = Focus(
     fault_shares=(0,),
 )
 
-_SCRIPTED_STARTS = Focus(ALONE, "scripted_starts")
+_SCRIPTED_STARTS = Focus(
+    ALONE
+    | {"skew_percent": (0,), "priorities": (0,), "small_buffers": (0,), "counts_as_large": (0,)}
+    | {"budget_percent": (0,)}  # With a short log in memory, a backup would have more gaps.
+    | {"catch_up_entries": (5000,)},  # A compacted log can hide that members have diverged.
+    "starts_without_data starts_with_data forced_starts",
+)
 _SCRIPTED_RESTORES = _SCRIPTED_STARTS._replace(always="damaged_timelines forked_backups")
 _SCRIPTED_UPKEEP = _SCRIPTED_STARTS._replace(
     always="continuous_upkeep scheduled_upkeep backup_commands damaged_directories old_databases"

@@ -1,7 +1,6 @@
-"""Runs that follow the scripts in `situations`, with the budgets that make their states occur."""
+"""Runs that play the suites in `situations`, with the budgets that make their states occur."""
 
-from tests.simulation.members.focus.base import ALONE, Focus
-from tests.simulation.members.standby.drill import NEVER_MS
+from tests.simulation.members.focus.base import ALONE, NEVER_MS, Focus
 
 _SCRIPT = Focus(
     ALONE

@@ -1,7 +1,6 @@
 """Runs about a standby: following, takeovers and hand-backs."""
 
 from tests.simulation.members.focus.base import ALONE, QUIET, Focus
-from tests.simulation.members.standby.drill import NEVER_MS
 
 _FOLLOWING = Focus(
     QUIET
@@ -23,7 +22,7 @@ _TAKEOVERS = _FOLLOWING._replace(
 
 _DRILL = Focus(
     {"size": (1,), "standby_size": (1,), "backup_minutes": (0,), "early_faults": (0,)}
-    | {"duration_percent": (1,), "action_ms": (40,), "routine_ms": (NEVER_MS,), "burst": (2,)}
+    | {"remedy_ms": (1000,), "burst": (2,)}
     | {"standby_delay": (0,), "final_takeover": (0,), "checked_commits": (0,), "quota_bytes": (0,)}
     | {"small_buffers": (1,), "counts_as_large": (0,), "keys": (8,), "value_bytes": (10, 300)}
     | {"election_ms": (500,), "skew_percent": (0,), "downtime_ms": (50,), "priorities": (0,)}
@@ -36,9 +35,9 @@ _DRILL = Focus(
 )
 
 
-def _drill(action, flags=(), **numbers):
+def _drill(suite, flags=(), **numbers):
     return _DRILL._replace(
-        numbers=_DRILL.numbers | numbers, always=action, flags=_DRILL.flags | dict(flags)
+        numbers=_DRILL.numbers | numbers, always=suite, flags=_DRILL.flags | dict(flags)
     )
 
 
@@ -49,7 +48,7 @@ _DIVERGENCE = _drill("divergence_drill")
 _FENCES = _drill("takeover_drill")
 _SOURCE_MEMBERS = _drill("source_members_drill", size=(3,))
 _STANDBY_MEMBERS = _drill("standby_members_drill", standby_size=(3,))
-_HAND_BACKS = _drill("hand_back", **ALONE)
+_HAND_BACKS = _drill("hand_back_drill", **ALONE)
 
 TURNS = (
     *(_COPYING, _SOURCE_MEMBERS, _DIVERGENCE, _TAKEOVERS),

@@ -98,7 +98,7 @@ class V3Call:
     def _could_catch_up(self):
         """A member that cannot do so rejects a caller by its own state."""
         world = self._world
-        if not world.choices.situations:
+        if not world.is_in_situation:
             return world.choices.calm
         is_prompt = world.system.scheduler.now - self._sent_at < SECOND
         host = self._host
@@ -160,7 +160,7 @@ class V3Call:
     def _unchanging_outcomes(self, steps):
         users = self._users
         # In a script, the leader always checks the permission again.
-        may_skip_check = self._kind == "LeaseKeepAlive" and not self._world.choices.situations
+        may_skip_check = self._kind == "LeaseKeepAlive" and not self._world.is_in_situation
         if may_skip_check and None in self._authorizations(stale=True):
             users = [*users, None]  # It is authorized where it arrives, and then forwarded.
         for step in steps:

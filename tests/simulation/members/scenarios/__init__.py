@@ -1,26 +1,35 @@
-"""Runs that follow a script, for situations that random actions reach too rarely.
+"""Scripted cases about starts, backups, restores and salvage, each on a cluster of its own.
 
-A script knows what has happened to each disk and each backup, so it expects exact outcomes, also
-where a member or a command must refuse. The seed still chooses the schedule, the budgets, the
-members' roles, the writes and the damage.
+A case knows what has happened to each disk and each backup, so it expects exact outcomes, also
+where a member or a command must refuse. The seed still chooses the schedule, the members' roles,
+the writes and the damage.
+
+`scenario` has the scripts. `cluster`, `disks`, `locations`, `timelines` and `s3` have what the
+cases work on. Each other module is a suite.
 """
 
-from tests.simulation.members.scenarios.backup_commands import backup_commands
-from tests.simulation.members.scenarios.continuous_upkeep import continuous_upkeep
-from tests.simulation.members.scenarios.damaged_directories import damaged_directories
-from tests.simulation.members.scenarios.damaged_timelines import damaged_timelines
-from tests.simulation.members.scenarios.forked_backups import forked_backups
-from tests.simulation.members.scenarios.old_databases import old_databases
-from tests.simulation.members.scenarios.scheduled_upkeep import scheduled_upkeep
-from tests.simulation.members.scenarios.starts import scripted_starts
-
-SCENARIOS = (
-    scripted_starts,
-    continuous_upkeep,
-    scheduled_upkeep,
-    damaged_timelines,
-    forked_backups,
+from tests.simulation.members.scenarios import (
     backup_commands,
+    continuous_upkeep,
     damaged_directories,
+    damaged_timelines,
+    forced_starts,
+    forked_backups,
     old_databases,
+    scheduled_upkeep,
+    starts_with_data,
+    starts_without_data,
+)
+
+CASES = (
+    *starts_without_data.CASES,
+    *starts_with_data.CASES,
+    *forced_starts.CASES,
+    *continuous_upkeep.CASES,
+    *scheduled_upkeep.CASES,
+    *damaged_timelines.CASES,
+    *forked_backups.CASES,
+    *backup_commands.CASES,
+    *damaged_directories.CASES,
+    *old_databases.CASES,
 )

@@ -9,8 +9,10 @@ import click
 from tests.simulation.durability import require
 from tests.simulation.members.commands import new_path, output_of, run_command
 from tests.simulation.members.scenarios.cluster import Cluster
-from tests.simulation.members.scenarios.locations import data_in, run_backup_cases, until_age
+from tests.simulation.members.scenarios.locations import data_in, until_age
+from tests.simulation.members.scenarios.scenario import BackupScenario
 from tests.simulation.members.scenarios.timelines import Recording
+from tests.simulation.members.script import suite
 from tests.simulation.system import age
 from tests.simulation.system.disk import flip_a_bit, read_image, write_image
 from vard_http.backup.errors import TransferError
@@ -26,10 +28,6 @@ from vard_http.storage import StorageError
 
 _BUMP = 1000
 _TWO_HOURS_NS = 7200 * 10**9
-
-
-async def backup_commands(world, rng):
-    await run_backup_cases(world, rng, (_saves_files, _selects_states, _never_mixes_restores))
 
 
 def _require_refusal(command, *arguments):
@@ -56,7 +54,7 @@ async def _begin(cluster, **flags):
     recording.host.boot(**flags)
     await recording.host.serves()
     if flags:
-        await until_age(cluster, recording.host)
+        await until_age(recording.host)
     for api in (3, 2, 3, 3, 2):
         await recording.write(api)
         await asyncio.sleep(0.1)
@@ -255,3 +253,8 @@ async def _never_mixes_restores(cluster, locations, rng):
     require(len({original, *ids}) == len(ids) + 1, "histories_never_mix", ids)
     other = _restore(world, *sources[-1], *members, "--name=c2").cluster_id
     require(other == ids[-1], "good_backups_restore", "two members get different clusters")
+
+
+CASES = suite(
+    "backup_commands", BackupScenario, (_saves_files, _selects_states, _never_mixes_restores)
+)

@@ -11,6 +11,8 @@ from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.host import Host
 from tests.simulation.members.ledger import ALL_KEYS, numbers_in
+from tests.simulation.members.nemesis import links_between
+from tests.simulation.members.script import PATIENCE_SECONDS, blocked_links, until
 from tests.simulation.members.site import Site
 from tests.simulation.system.disk import read_image
 from vard_http.pb import administration as admin
@@ -18,29 +20,7 @@ from vard_http.pb import messages as pb
 from vard_http.replica import start
 from vard_http.replica.disk import snapshotter
 
-PATIENCE_SECONDS = 20
-"""No fault delays a member here, and its longest deliberate wait is half as long."""
-
-_UNRELATED_INTERVALS = (
-    "replica.maintenance.free_space.CHECK_INTERVAL_SECONDS",
-    "replica.maintenance.history_erasure.POLL_SECONDS",
-    "replica.maintenance.indexing.CHECK_INTERVAL_SECONDS",
-    "v3.backend.backend.TICK_INTERVAL_SECONDS",
-    "v3.leases.lessor.LEASE_CHECK_INTERVAL_SECONDS",
-    "web.accounting.recorder.TICK_INTERVAL_SECONDS",
-)
-"""The scripts mostly wait, and these jobs would take much of their processor time."""
-
-_POLL_SECONDS = 0.05
 _REMEDY = "members_serve_or_advise"
-
-
-async def until(is_done, guarantee, describe):
-    deadline = asyncio.get_running_loop().time() + PATIENCE_SECONDS
-    while not is_done():
-        if asyncio.get_running_loop().time() > deadline:
-            require(False, guarantee, describe())
-        await asyncio.sleep(_POLL_SECONDS)
 
 
 class ScriptedHost(Host):
@@ -102,12 +82,14 @@ class ScriptedHost(Host):
         return f"{self.name}: {'it serves' if self.is_serving else self.advice}"
 
     async def serves(self):
-        await until(lambda: self.is_serving or not self.process, _REMEDY, self._describe)
+        await until(lambda: self.is_serving or not self.process, _REMEDY, describe=self._describe)
         require(self.is_serving, _REMEDY, self._describe())
 
     async def waits(self, advice):
         """Also requires that it has not opened a directory, and does not change its mind."""
-        await until(lambda: advice in self.advice or self.has_served, _REMEDY, self._describe)
+        await until(
+            lambda: advice in self.advice or self.has_served, _REMEDY, describe=self._describe
+        )
         await asyncio.sleep(0.3)
         require(self.process and not self.replica, "unfit_members_stay_out", self._describe())
 
@@ -115,16 +97,16 @@ class ScriptedHost(Host):
         def has_warned():
             return any(text in event for event in self.events)
 
-        await until(has_warned, _REMEDY, lambda: f"{self.name} has not logged {text!r}")
+        await until(has_warned, _REMEDY, describe=lambda: f"{self.name} has not logged {text!r}")
 
     async def exits(self, advice, *, may_serve=False):
-        await until(lambda: not self.process, "unfit_members_stay_out", self._describe)
+        await until(lambda: not self.process, "unfit_members_stay_out", describe=self._describe)
         require(may_serve or not self.has_served, "unfit_members_stay_out", self.name)
         require(advice in self.advice, _REMEDY, self._describe())
 
     async def shut_down(self):
         self.terminate()
-        await until(lambda: not self.process, "liveness", self._describe)
+        await until(lambda: not self.process, describe=self._describe)
 
 
 class Cluster(Site):
@@ -229,16 +211,10 @@ class Cluster(Site):
         await asyncio.sleep(0.25)
         await asyncio.gather(*(host.shut_down() for host in hosts))
 
-    @contextmanager
     def cut_off(self, host):
-        network = self.world.system.network
-        others = [each.address for each in self.world.machines if each.address != host.address]
-        links = {(host.address, each) for each in others} | {
-            (each, host.address) for each in others
-        }
-        network.blocked |= links
-        yield
-        network.blocked -= links
+        """Blocks the links to all other machines, also to clones. The connections stay open."""
+        others = [each for each in self.world.machines if each.address != host.address]
+        return blocked_links(self.world, links_between([host], others))
 
 
 @contextmanager
@@ -249,15 +225,3 @@ def retaining_entries(count):
         patch.setattr(start, "ReplicaSettings", settings)
         patch.setattr(snapshotter, "RETAINED_LOG_BYTES", 1 << 30)
         yield
-
-
-async def run_cases(world, cases, make_cluster, *arguments):
-    """Gives each case a new cluster, on the same addresses."""
-    for name in _UNRELATED_INTERVALS:
-        world.patch.setattr(f"vard_http.{name}", 10)
-    for case in cases:
-        world.system.trace("all", f"case {case.__name__}")
-        await case(make_cluster(), *arguments)
-        for machine in world.machines:
-            machine.stop()
-        world.count("scripted case")

@@ -6,7 +6,7 @@ from functools import partial
 
 from tests.simulation.durability import require
 from tests.simulation.members.api import method_of
-from tests.simulation.members.scenarios.cluster import Cluster, until
+from tests.simulation.members.scenarios.cluster import Cluster
 from tests.simulation.members.scenarios.locations import (
     AUDIT_SECONDS,
     backup_age,
@@ -14,12 +14,13 @@ from tests.simulation.members.scenarios.locations import (
     delete,
     failing_uploads,
     nearly_full_disk,
-    run_backup_cases,
     slow_uploads,
     truncate,
     until_age,
 )
+from tests.simulation.members.scenarios.scenario import BackupScenario
 from tests.simulation.members.scenarios.timelines import Recording, fulls_in, pieces_in, spans_of
+from tests.simulation.members.script import suite, until
 from tests.simulation.system.disk import read_image, write_image
 from vard_http.backup.continuous.pieces import FULL
 from vard_http.backup.errors import TransferError
@@ -41,23 +42,12 @@ _CHANGES = (
 """None of these makes a revision."""
 
 
-async def continuous_upkeep(world, rng):
-    cases = (
-        _is_repaired,
-        _every_change_counts,
-        _upload_is_slow,
-        _expires,
-        _only_the_leader_has_the_files,
-    )
-    await run_backup_cases(world, rng, cases)
-
-
 async def _begin(cluster, location, **flags):
     recording = Recording(cluster)
     location.directory.rmdir()  # The first file creates it.
     recording.host.boot({}, backup_continuous=True, **location.flags, **flags)
     await recording.host.serves()
-    await until_age(cluster, recording.host)
+    await until_age(recording.host)
     return recording
 
 
@@ -73,7 +63,7 @@ async def _is_repaired(cluster, locations, rng):
             (rng.random() < 0.5, delete),
         ):
             await recording.write(rng.choice((2, 3)))
-            await until_age(cluster, host)
+            await until_age(host)
             await asyncio.sleep(_NOTICE_SECONDS)
             piece = [each for each in pieces_in(location) if (each.kind == FULL) == is_full][-1]
             with failing_uploads():
@@ -85,7 +75,7 @@ async def _is_repaired(cluster, locations, rng):
                     await host.serves()
                     await asyncio.sleep(1)
                     await _check_age(cluster, location, recording)
-            await until_age(cluster, host)
+            await until_age(host)
             location.require(recording.data)
             cluster.world.count("backup repaired")
             damaged.append(location.directory / piece.name)
@@ -113,7 +103,7 @@ async def _every_change_counts(cluster, locations, rng):
             least = cluster.world.seconds - changed_at - 0.1
             seconds = await backup_age(host)
             require(seconds >= least, "backups_are_complete", f"age {seconds}: {change_store}")
-        await until_age(cluster, host)
+        await until_age(host)
 
 
 async def _upload_is_slow(cluster, locations, rng):
@@ -122,7 +112,7 @@ async def _upload_is_slow(cluster, locations, rng):
     recording = await _begin(cluster, location, backup_interval="1h")
     with slow_uploads(1) as begun:
         await recording.write(3)
-        await until(lambda: begun, "liveness", lambda: "no upload begins")
+        await until(lambda: begun, describe=lambda: "no upload begins")
         await asyncio.sleep(0.3)
         await recording.write(rng.choice((2, 3)))
     with failing_uploads():
@@ -158,7 +148,7 @@ async def _expires(cluster, locations, rng):
         written |= set(fulls)
         require(len(fulls) >= min(3, len(written)), "backups_are_kept", fulls)
         require(len(fulls) <= 5 and len(recording.states) < 50, "backups_expire", fulls)
-    await until_age(cluster, host)
+    await until_age(host)
     host.boot(backup_interval="1h", backup_keep=1)
     await host.serves()
     fulls = fulls_in(location)
@@ -175,7 +165,9 @@ async def _replaces_full_backup(location, rng):
     """The one before it and the segments still lead to the newest state."""
     lost = fulls_in(location)[-1]
     change(location.directory / lost.name, rng)
-    await until(lambda: fulls_in(location)[-1] != lost, "damage_is_repaired", lambda: lost.name)
+    await until(
+        lambda: fulls_in(location)[-1] != lost, "damage_is_repaired", describe=lambda: lost.name
+    )
     (location.directory / lost.name).unlink(missing_ok=True)
     await asyncio.sleep(_NOTICE_SECONDS)
 
@@ -199,7 +191,7 @@ async def _only_the_leader_has_the_files(cluster, locations, rng):
     await cluster.serves(set())
     (leader,) = cluster.leaders
     follower = cluster.follower
-    await until_age(cluster, leader)
+    await until_age(leader)
     await asyncio.sleep(0.5)
     seconds = await backup_age(follower)
     require(math.isinf(seconds), "good_backups_restore", f"an empty location has age {seconds}")
@@ -208,3 +200,10 @@ async def _only_the_leader_has_the_files(cluster, locations, rng):
     await asyncio.sleep(2 * _NOTICE_SECONDS)
     seconds = await backup_age(follower)
     require(seconds > 2 * _NOTICE_SECONDS, "good_backups_restore", f"an old copy has age {seconds}")
+
+
+CASES = suite(
+    "continuous_upkeep",
+    BackupScenario,
+    (_is_repaired, _every_change_counts, _upload_is_slow, _expires, _only_the_leader_has_the_files),
+)

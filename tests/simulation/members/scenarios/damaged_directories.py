@@ -10,7 +10,9 @@ from tests.simulation.members.commands import new_path
 from tests.simulation.members.salvages import NO_LOSS, salvage
 from tests.simulation.members.scenarios.cluster import retaining_entries
 from tests.simulation.members.scenarios.disks import DATABASE
-from tests.simulation.members.scenarios.locations import data_in, run_backup_cases
+from tests.simulation.members.scenarios.locations import data_in
+from tests.simulation.members.scenarios.scenario import BackupScenario
+from tests.simulation.members.script import suite
 from tests.simulation.system.disk import flip_a_bit, write_image
 from vard_http.backup.errors import TransferError
 from vard_http.storage.drafts import PAGE_SIZE
@@ -33,10 +35,6 @@ _DISPENSABLE_TABLES = (
     *("identity", "hard_state", "history", "history_packed"),
     *(table for table in _MAX_LOST if table != "value"),  # The log shares the values.
 )
-
-
-async def damaged_directories(world, rng):
-    await run_backup_cases(world, rng, (_has_the_whole_log, _has_a_snapshot, _was_restored))
 
 
 class _Directory:
@@ -196,3 +194,8 @@ async def _was_restored(cluster, locations, rng):
     )
     for table in ("row_batch", "fact", "snapshot_chunk"):
         directory.check(directory.with_sql(_damaged_row(table, rng)), table)
+
+
+CASES = suite(
+    "damaged_directories", BackupScenario, (_has_the_whole_log, _has_a_snapshot, _was_restored)
+)

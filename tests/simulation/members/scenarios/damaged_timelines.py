@@ -11,16 +11,17 @@ from tests.simulation.members.scenarios.locations import (
     change,
     delete,
     failing_uploads,
-    run_backup_cases,
     truncate,
     until_age,
 )
+from tests.simulation.members.scenarios.scenario import BackupScenario
 from tests.simulation.members.scenarios.timelines import (
     Recording,
     fulls_in,
     pieces_in,
     spans_of,
 )
+from tests.simulation.members.script import suite
 from vard_http.backup.continuous import backlog
 from vard_http.backup.continuous.pieces import FULL
 from vard_http.backup.errors import TransferError
@@ -31,16 +32,12 @@ _MICROSECOND_NS = 1000
 _SEGMENT_SECONDS = 2.2
 
 
-async def damaged_timelines(world, rng):
-    await run_backup_cases(world, rng, (_files_are_damaged, _clock_is_set_back))
-
-
 async def _begin(cluster, location, interval):
     recording = Recording(cluster)
     flags = {"backup_continuous": True, "backup_interval": interval, "backup_keep": 100}
     recording.host.boot(**flags, **location.flags)
     await recording.host.serves()
-    await until_age(cluster, recording.host)
+    await until_age(recording.host)
     return recording
 
 
@@ -54,7 +51,7 @@ async def _record(cluster, location, rng):
     with failing_uploads(), pytest.MonkeyPatch.context() as patch:
         patch.setattr(backlog, "MAX_BACKLOG_BYTES", 0)
         await recording.write_for(_SEGMENT_SECONDS, rng)
-    await until_age(cluster, recording.host)
+    await until_age(recording.host)
     await recording.write_for(1.5 * _SEGMENT_SECONDS, rng)
     await recording.host.shut_down()
     return recording
@@ -196,3 +193,6 @@ async def _clock_is_set_back(cluster, locations, rng):
         location.require(recording.at_index(piece.index).data, time_ns=piece.time_ns)
     *_, before, last = recording.states
     location.require(before.data, time_ns=last.sent_ns - _MICROSECOND_NS)
+
+
+CASES = suite("damaged_timelines", BackupScenario, (_files_are_damaged, _clock_is_set_back))

@@ -6,6 +6,8 @@ from tests.simulation.durability import require
 from tests.simulation.members.commands import new_path, run_command
 from tests.simulation.members.scenarios.cluster import Cluster, retaining_entries
 from tests.simulation.members.scenarios.disks import NOTES, require_kept
+from tests.simulation.members.scenarios.scenario import StartScenario
+from tests.simulation.members.script import suite
 
 _LEFT_SET = "because it acts once"
 _HAS_QUORUM = "because the cluster has a quorum"
@@ -179,13 +181,17 @@ async def _has_only_a_snapshot(cluster, disks, rng):
     await _require_forced(cluster, learner, data, history)
 
 
-CASES = (
-    _is_needless,
-    _others_have_no_leader_yet,
-    _supersedes_the_others,
-    _another_is_cut_off,
-    _is_a_copy,
-    _is_a_copy_of_a_single_member,
-    _is_a_learner,
-    _has_only_a_snapshot,
+CASES = suite(
+    "forced_starts",
+    StartScenario,
+    (
+        _is_needless,
+        _others_have_no_leader_yet,
+        _supersedes_the_others,
+        _another_is_cut_off,
+        _is_a_copy,
+        _is_a_copy_of_a_single_member,
+        _is_a_learner,
+        _has_only_a_snapshot,
+    ),
 )

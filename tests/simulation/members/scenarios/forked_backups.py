@@ -9,10 +9,11 @@ from typing import NamedTuple
 from tests.simulation.durability import require
 from tests.simulation.members.commands import new_path, run_command
 from tests.simulation.members.scenarios.locations import (
-    run_backup_cases,
     until_age,
 )
+from tests.simulation.members.scenarios.scenario import BackupScenario
 from tests.simulation.members.scenarios.timelines import Recording, pieces_in
+from tests.simulation.members.script import suite
 from tests.simulation.system.disk import read_image, write_image
 from vard_http.backup.archive import read_backup
 from vard_http.backup.errors import TransferError
@@ -28,12 +29,6 @@ _BRANCHES = ((2, "3"), (1, "333 222222"), (1, "2 222 33333333"), (1, "333"))
 
 They follow each other in time. So for each counter, two backups disagree in that one alone.
 """
-
-
-async def forked_backups(world, rng):
-    await run_backup_cases(
-        world, rng, (_disks_go_back, _successors_share_the_location, _has_a_clone)
-    )
 
 
 class _Backup(NamedTuple):
@@ -56,10 +51,10 @@ async def _begin(cluster, location):
     recording = Recording(cluster)
     recording.host.boot(**_CONTINUOUS, **location.flags)
     await recording.host.serves()
-    await until_age(cluster, recording.host)
+    await until_age(recording.host)
     for api in (3, 2, 3):
         await recording.write(api)
-    await until_age(cluster, recording.host)
+    await until_age(recording.host)
     await recording.host.shut_down()
     return recording, recording.host.image
 
@@ -82,7 +77,7 @@ async def _disks_go_back(cluster, locations, rng):
             for api in step:
                 data |= await cluster.write(host, int(api))
             singles.append(await _single(recording, cluster.world, branch, data, is_online=True))
-            await until_age(cluster, host)
+            await until_age(host)
             last = pieces_in(location)[-1]
             counters = {"revision": last.revision, "term": host.replica.term}
             timelines.append(
@@ -228,7 +223,7 @@ async def _successors_share_the_location(cluster, locations, rng):
         forces = kind == "forced" or None
         host.boot(**_CONTINUOUS, **location.flags, backup_keep=1, force_new_cluster=forces)
         await host.serves()
-        await until_age(cluster, host)
+        await until_age(host)
         data = (frozenset() if kind == "wiped" else old_data) | await cluster.write(host)
         await host.shut_down()
         _check_both(location, original, recording, data)
@@ -262,18 +257,23 @@ async def _has_a_clone(cluster, locations, rng):
     host.boot()
     await host.serves()
     await recording.write(3)
-    await until_age(cluster, host)
+    await until_age(host)
     clone = cluster.clone(host)
     for image in (old_image, host.image):
         clone.boot(image)
         await clone.serves()
-        await until_age(cluster, clone)
+        await until_age(clone)
         await cluster.write(clone)
         await clone.shut_down()
         await asyncio.sleep(_NOTICE_SECONDS)
-        await until_age(cluster, host)
+        await until_age(host)
         found = location.restore()
         is_right = isinstance(found, TransferError) or found == recording.data
         require(is_right, "restores_are_exact", f"{found} is the clone's")
     restorable = [location.restore(cluster=each["timeline"]) for each in location.inspect()]
     require(recording.data in restorable, "good_backups_restore", restorable)
+
+
+CASES = suite(
+    "forked_backups", BackupScenario, (_disks_go_back, _successors_share_the_location, _has_a_clone)
+)

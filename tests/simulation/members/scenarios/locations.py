@@ -6,7 +6,6 @@ import json
 import os
 import shlex
 from contextlib import contextmanager
-from functools import partial
 from itertools import count, product
 from types import SimpleNamespace
 
@@ -15,7 +14,7 @@ import pytest
 from tests.simulation.durability import require
 from tests.simulation.members.commands import output_of
 from tests.simulation.members.scenarios import s3
-from tests.simulation.members.scenarios.cluster import PATIENCE_SECONDS, Cluster, run_cases
+from tests.simulation.members.script import until
 from tests.simulation.system import age, threads
 from tests.simulation.system.clock import SECOND
 from tests.simulation.system.disk import flip_a_bit, read_image, write_image
@@ -70,11 +69,6 @@ class Locations:
         ]
         locations.remove(self.rng.choice([each for each in locations if each.is_encrypted]))
         return locations
-
-
-async def run_backup_cases(world, rng, cases):
-    make_cluster = partial(Cluster, world, 1, heartbeat_interval=1000, election_timeout=5000)
-    await run_cases(world, cases, make_cluster, Locations(world, rng), rng)
 
 
 class Location:
@@ -170,11 +164,16 @@ async def backup_age(host):
     return await result
 
 
-async def until_age(cluster, host, at_most=0):
-    deadline = cluster.world.seconds + PATIENCE_SECONDS
-    while (seconds := await backup_age(host)) > at_most:
-        require(cluster.world.seconds < deadline, "liveness", f"the backup's age is {seconds}")
-        await asyncio.sleep(0.3)
+async def until_age(host, at_most=0):
+    """Waits until the member reports that its backup is at most this many seconds old."""
+    seconds = None
+
+    async def is_recent():
+        nonlocal seconds
+        seconds = await backup_age(host)
+        return seconds <= at_most
+
+    await until(is_recent, describe=lambda: f"the backup's age is {seconds}", poll_seconds=0.3)
 
 
 @contextmanager

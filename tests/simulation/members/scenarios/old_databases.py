@@ -7,6 +7,7 @@ from pathlib import Path
 
 from tests.releases import VERSIONS, unpack
 from tests.simulation.durability import require
+from tests.simulation.members.script import Script, suite
 from vard_http.storage.drafts import PAGE_SIZE
 from vard_http.storage.legacy import auto_vacuum
 
@@ -16,12 +17,12 @@ _PAGES_PER_MAP = PAGE_SIZE // 5
 _INCREMENTAL = 2
 
 
-async def old_databases(world, rng):
+async def _enables_auto_vacuum(script):
     """The archived directories are too small for a page to be in the way of a pointer map."""
-    with tempfile.TemporaryDirectory(dir=world.root) as directory:
+    with tempfile.TemporaryDirectory(dir=script.world.root) as directory:
         path = unpack(VERSIONS[0], Path(directory), "data") / "data" / "vard.db"
         with closing(sqlite3.connect(path, isolation_level=None)) as connection:
-            _grow(connection, rng)
+            _grow(connection, script.rng)
             before = _rows(connection)
         auto_vacuum.enable(path, path.with_name("draft"))
         with closing(sqlite3.connect(path, isolation_level=None)) as connection:
@@ -49,3 +50,6 @@ def _grow(connection, rng):
 def _rows(connection):
     tables = connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall()
     return {name: connection.execute(f'SELECT * FROM "{name}"').fetchall() for (name,) in tables}
+
+
+CASES = suite("old_databases", Script, (_enables_auto_vacuum,))

@@ -5,7 +5,6 @@ import math
 import shutil
 
 from tests.simulation.durability import require
-from tests.simulation.members.scenarios.cluster import until
 from tests.simulation.members.scenarios.locations import (
     AUDIT_SECONDS,
     backup_age,
@@ -13,10 +12,11 @@ from tests.simulation.members.scenarios.locations import (
     delete,
     failing_uploads,
     nearly_full_disk,
-    run_backup_cases,
     truncate,
     until_age,
 )
+from tests.simulation.members.scenarios.scenario import BackupScenario
+from tests.simulation.members.script import suite, until
 from vard_http.pb import messages as pb
 from vard_http.util.units import NANOSECONDS_PER_SECOND
 
@@ -24,15 +24,11 @@ _NOTICE_SECONDS = AUDIT_SECONDS + 1
 _FOREIGN = "did not write a backup under its name"
 
 
-async def scheduled_upkeep(world, rng):
-    await run_backup_cases(world, rng, (_is_repaired, _expires, _has_a_clone, _is_corrupt))
-
-
 async def _next_backups(host, number=1):
     """Returns when they are written, and older ones have been deleted."""
     expected = host.events.count("backup written") + number
     await until(
-        lambda: host.events.count("backup written") >= expected, "liveness", lambda: host.events
+        lambda: host.events.count("backup written") >= expected, describe=lambda: host.events
     )
     await asyncio.sleep(0.4)
 
@@ -62,7 +58,7 @@ async def _is_repaired(cluster, locations, rng):
         paths = location.paths
         host.boot()
         await host.serves()
-        await until_age(cluster, host, at_most=10)
+        await until_age(host, at_most=10)
         await asyncio.sleep(0.5)
         _require_files(location, paths)
         damages = [change, rng.choice((delete, truncate))] + [archive] * location.is_bucket
@@ -159,3 +155,8 @@ async def _is_corrupt(cluster, locations, rng):
     paths = location.paths
     await asyncio.sleep(2)
     _require_files(location, paths)
+
+
+CASES = suite(
+    "scheduled_upkeep", BackupScenario, (_is_repaired, _expires, _has_a_clone, _is_corrupt)
+)

@@ -4,12 +4,13 @@ import asyncio
 
 from tests.simulation.durability import require
 from tests.simulation.members.commands import run_command
-from tests.simulation.members.scenarios.cluster import until
 from tests.simulation.members.scenarios.disks import (
     NOTES,
     found_another,
     require_kept,
 )
+from tests.simulation.members.scenarios.scenario import StartScenario
+from tests.simulation.members.script import suite, until
 from vard_http.pb import administration as admin
 
 _OUTDATED = "It must not take part under this ID"
@@ -72,9 +73,7 @@ async def _campaigns_empty(cluster, disks, rng):
     cluster.set(auto_rejoin=False)
     with cluster.cut_off(empty):
         empty.boot({}, pre_vote=False)
-        await until(
-            lambda: empty.replica and empty.replica.term > 1, "liveness", lambda: empty.name
-        )
+        await until(lambda: empty.replica and empty.replica.term > 1, describe=lambda: empty.name)
         cluster.boot(disks.current.images, others)
         await cluster.serves(disks.current.data, others)
     await empty.exits(_OUTDATED)
@@ -223,18 +222,22 @@ async def _others_are_reverted_meanwhile(cluster, disks, rng):
     await cluster.serves(data, others)
 
 
-CASES = (
-    _is_outdated,
-    _is_outdated_without_quorum,
-    _starts_empty_before_the_others,
-    _campaigns_empty,
-    _meets_another_history,
-    _was_removed_while_down,
-    _volumes_of_an_earlier_installation,
-    _is_restored_alone,
-    _is_restored_again,
-    _others_are_reverted,
-    _a_term_is_used_twice,
-    _one_other_is_reverted,
-    _others_are_reverted_meanwhile,
+CASES = suite(
+    "starts_with_data",
+    StartScenario,
+    (
+        _is_outdated,
+        _is_outdated_without_quorum,
+        _starts_empty_before_the_others,
+        _campaigns_empty,
+        _meets_another_history,
+        _was_removed_while_down,
+        _volumes_of_an_earlier_installation,
+        _is_restored_alone,
+        _is_restored_again,
+        _others_are_reverted,
+        _a_term_is_used_twice,
+        _one_other_is_reverted,
+        _others_are_reverted_meanwhile,
+    ),
 )

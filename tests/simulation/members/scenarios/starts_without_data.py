@@ -6,13 +6,16 @@ from pathlib import Path
 
 from tests.simulation.durability import require
 from tests.simulation.members.commands import new_path
-from tests.simulation.members.scenarios.cluster import Cluster, until
+from tests.simulation.members.nemesis import links_between
+from tests.simulation.members.scenarios.cluster import Cluster
 from tests.simulation.members.scenarios.disks import (
     DATABASE,
     damaged,
     found_another,
     require_kept,
 )
+from tests.simulation.members.scenarios.scenario import StartScenario
+from tests.simulation.members.script import blocked_links, suite, until
 from vard_http.pb import administration as admin
 
 _BESIDE_BACKUPS = "what may be its own backup"
@@ -63,10 +66,9 @@ async def _most_data_is_intact(cluster, disks, rng):
     a.boot({})
     b.boot(disks.current.images[b.name])
     await a.waits(f"no response from {c.peer_url}")
-    cluster.world.system.network.blocked = {(b.address, c.address), (c.address, b.address)}
-    c.boot(disks.old.images[c.name])
-    await a.waits("have not elected a leader yet")
-    cluster.world.system.network.blocked = set()
+    with blocked_links(cluster.world, links_between([b], [c])):
+        c.boot(disks.old.images[c.name])
+        await a.waits("have not elected a leader yet")
 
 
 async def _is_replaced(cluster, disks, rng):
@@ -194,7 +196,7 @@ async def _beside_unreadable_location(cluster, disks, rng):
     a.boot({}, backup_dir=new_path(cluster.world).parent, auto_rejoin=False)
     await a.waits("make that location readable")
     cluster.world.bucket.failure_rate = 0
-    await until(lambda: a.replica, "members_serve_or_advise", lambda: a.advice)
+    await until(lambda: a.replica, "members_serve_or_advise", describe=lambda: a.advice)
 
 
 async def _founder_is_late(cluster, disks, rng):
@@ -206,17 +208,21 @@ async def _founder_is_late(cluster, disks, rng):
     await cluster.serves(set(), [late, first])
 
 
-CASES = (
-    _founders_differ,
-    _lists_only_itself,
-    _most_data_is_lost,
-    _most_data_is_intact,
-    _is_replaced,
-    _was_removed,
-    _completes_the_quorum,
-    _joins_a_minority,
-    _damaged_beside_another_history,
-    _beside_backups,
-    _beside_unreadable_location,
-    _founder_is_late,
+CASES = suite(
+    "starts_without_data",
+    StartScenario,
+    (
+        _founders_differ,
+        _lists_only_itself,
+        _most_data_is_lost,
+        _most_data_is_intact,
+        _is_replaced,
+        _was_removed,
+        _completes_the_quorum,
+        _joins_a_minority,
+        _damaged_beside_another_history,
+        _beside_backups,
+        _beside_unreadable_location,
+        _founder_is_late,
+    ),
 )

@@ -5,8 +5,10 @@ from itertools import cycle, islice
 
 from tests.simulation.members.clients import v2, v3
 from tests.simulation.members.clients.requests import PREFIX_END
+from tests.simulation.members.clients.v3 import LONG_TTL
 from tests.simulation.members.clients.watchers import watch_everything
-from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, repeating
+from tests.simulation.members.script import attempt, suite
+from tests.simulation.members.situations.situation import Situation, repeating
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
@@ -15,8 +17,8 @@ _WAIT_SECONDS = 0.04
 """The clients cause most moments again within this time."""
 
 
-async def crashes_at_each_moment(world, rng):
-    script = _Crashes(world, rng)
+async def _crash_under_load(script):
+    world, rng = script.world, script.rng
     (host,) = script.hosts
     at_the_start = world.moments.counts.copy()
     with script.slow_disks([host], rng.choice((0.0002, 0.001))):
@@ -35,7 +37,7 @@ async def crashes_at_each_moment(world, rng):
     await attempt(watch_everything(world, host))
 
 
-class _Crashes(Script):
+class _Crashes(Situation):
     def load(self):
         return repeating(
             *map(self._while_serving, (self._short, self._long, self._metadata, self._v2))
@@ -75,3 +77,6 @@ class _Crashes(Script):
 
     async def _v2(self, host):
         await self.send_v2(host, v2.choose_write(self.world, host, self.rng))
+
+
+CASES = suite("crashes_at_each_moment", _Crashes, [_crash_under_load])

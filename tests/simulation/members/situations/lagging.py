@@ -1,15 +1,16 @@
 """A member lacks an acknowledged change, and gets every request whose response depends on it."""
 
 import asyncio
-from functools import partial
 from itertools import count
 
 from tests.simulation.members import copies
 from tests.simulation.members.api import PASSWORD
 from tests.simulation.members.clients.requests import PREFIX_END
+from tests.simulation.members.clients.v3 import LONG_TTL
 from tests.simulation.members.drills import check_copy
 from tests.simulation.members.oracle.stores import V2_ROOT
-from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, until
+from tests.simulation.members.script import attempt, suite, until
+from tests.simulation.members.situations.situation import Situation
 from tests.simulation.model import v2
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
@@ -23,23 +24,7 @@ _ROLE = "red"
 _ELECTION = b"lock-lagging"
 
 
-async def lagging_members(world, rng):
-    script = _Lagging(world, rng)
-    await script.prepare()
-    cases = [partial(script.lacks_one_entry, change) for change in script.changes]
-    # With a second toggle, a member usually misses both a grant and a revocation.
-    cases.append(partial(script.lacks_one_entry, script.toggle_permission))
-    cases += [script.times_out, script.misses_an_election, script.is_deposed, script.is_deposed]
-    cases += [*[script.awaits_an_earlier_confirmation] * 3, script.has_a_full_disk, script.is_down]
-    cases += [partial(script.has_uncommitted_entries, count) for count in (1, rng.randint(1, 4))]
-    for case in script.shuffled(*cases):
-        for user in ("root", _USER):  # A member that has restarted may have forgotten the tokens.
-            await script.log_in(user)
-        await script.until_settled()
-        await case()
-
-
-class _Lagging(Script):
+class _Lagging(Situation):
     """Each change takes one entry, and returns a function that lists the affected requests."""
 
     def __init__(self, world, rng):
@@ -48,7 +33,7 @@ class _Lagging(Script):
             self._put,
             self._set_v2,
             self._toggle_lease,
-            self.toggle_permission,
+            self._toggle_permission,
             self._log_in_again,
             self._proclaim,
             self._add_role,
@@ -57,7 +42,7 @@ class _Lagging(Script):
         self._candidate = None
         self._shared_lease = 0
 
-    async def prepare(self):
+    async def set_up(self):
         await self.enable_auth()
         await self.write(admin.AuthRoleAddRequest(_ROLE))
         await self.write(admin.AuthUserAddRequest(_USER, PASSWORD))
@@ -69,7 +54,34 @@ class _Lagging(Script):
         for change in self.changes[: self.rng.randrange(len(self.changes))]:
             await change()
 
-    async def lacks_one_entry(self, change):
+    async def run_case(self, case):
+        for user in ("root", _USER):  # A member that has restarted may have forgotten the tokens.
+            await self.log_in(user)
+        await self.until_settled()
+        await super().run_case(case)
+
+    async def lacks_a_put(self):
+        await self._lacks_one_entry(self._put)
+
+    async def lacks_a_v2_write(self):
+        await self._lacks_one_entry(self._set_v2)
+
+    async def lacks_a_lease_change(self):
+        await self._lacks_one_entry(self._toggle_lease)
+
+    async def lacks_a_permission_change(self):
+        await self._lacks_one_entry(self._toggle_permission)
+
+    async def lacks_a_login(self):
+        await self._lacks_one_entry(self._log_in_again)
+
+    async def lacks_a_proclamation(self):
+        await self._lacks_one_entry(self._proclaim)
+
+    async def lacks_a_role(self):
+        await self._lacks_one_entry(self._add_role)
+
+    async def _lacks_one_entry(self, change):
         """The confirmation of its reads then overtakes that entry."""
         host = self.rng.choice(self.followers)
         with self.cut_off(host):
@@ -135,7 +147,13 @@ class _Lagging(Script):
             await asyncio.sleep(self.rng.choice((0.05, 0.6)))
         await asyncio.gather(responses, handing_over)
 
-    async def has_uncommitted_entries(self, count):
+    async def has_one_uncommitted_entry(self):
+        await self._has_uncommitted_entries(1)
+
+    async def has_some_uncommitted_entries(self):
+        await self._has_uncommitted_entries(self.rng.randint(1, 4))
+
+    async def _has_uncommitted_entries(self, count):
         """It may hear of the new term from a vote, before it gets the entries that replace them."""
         host = self.leader
         with self.blocked({(host.address, each.address) for each in self.followers}):
@@ -202,7 +220,7 @@ class _Lagging(Script):
             pb.LeaseTimeToLiveRequest(_LEASE_ID, keys=True),
         )
 
-    async def toggle_permission(self):
+    async def _toggle_permission(self):
         if self.state.accounts.roles[_ROLE]:
             await self.write(admin.AuthRoleRevokePermissionRequest(_ROLE, b"w/", PREFIX_END))
         else:
@@ -236,3 +254,27 @@ class _Lagging(Script):
         return self._sending(
             admin.AuthRoleListRequest(), admin.AuthRoleGetRequest(name), admin.AuthStatusRequest()
         )
+
+
+CASES = suite(
+    "lagging_members",
+    _Lagging,
+    (
+        _Lagging.lacks_a_put,
+        _Lagging.lacks_a_v2_write,
+        _Lagging.lacks_a_lease_change,
+        # With a second round, a member usually misses both a grant and a revocation.
+        *[_Lagging.lacks_a_permission_change] * 2,
+        _Lagging.lacks_a_login,
+        _Lagging.lacks_a_proclamation,
+        _Lagging.lacks_a_role,
+        _Lagging.times_out,
+        _Lagging.misses_an_election,
+        *[_Lagging.is_deposed] * 2,
+        *[_Lagging.awaits_an_earlier_confirmation] * 3,
+        _Lagging.has_a_full_disk,
+        _Lagging.is_down,
+        _Lagging.has_one_uncommitted_entry,
+        _Lagging.has_some_uncommitted_entries,
+    ),
+)

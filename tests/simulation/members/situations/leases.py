@@ -4,8 +4,10 @@ import asyncio
 from unittest.mock import patch
 
 from tests.simulation.durability import require
+from tests.simulation.members.clients.v3 import LONG_TTL
 from tests.simulation.members.nemesis import reset_peer_connections
-from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, repeating, until
+from tests.simulation.members.script import attempt, suite, until
+from tests.simulation.members.situations.situation import Situation, repeating
 from tests.simulation.system.clock import SECOND
 from vard_http.pb import messages as pb
 from vard_http.v3.leases.lessor import LEASE_CHECK_INTERVAL_SECONDS
@@ -17,16 +19,13 @@ _CHECKPOINT_SECONDS = 6.5
 """By then a checkpoint has taken at least four seconds off a lease."""
 
 
-async def lease_races(world, rng):
-    script = _Leases(world, rng)
-    for case in script.shuffled(script.slow_commits, script.slow_rounds, script.elections):
-        await script.until_settled()
-        await case()
+class _Leases(Situation):
+    async def run_case(self, case):
+        await self.until_settled()
+        await super().run_case(case)
         # A new leader would find a lease that this one has forgotten.
-        await until(lambda: all(each.ttl > _SHORT_TTL for each in script.state.leases.values()))
+        await until(lambda: all(each.ttl > _SHORT_TTL for each in self.state.leases.values()))
 
-
-class _Leases(Script):
     async def _send_after(self, seconds, host, *requests):
         await asyncio.sleep(seconds)
         await attempt(*(self.send(host, each) for each in requests))
@@ -113,3 +112,8 @@ class _Leases(Script):
         await until(lambda: self.leader.replica.is_leader)
         leader.start()
         await renewing
+
+
+CASES = suite(
+    "lease_races", _Leases, (_Leases.slow_commits, _Leases.slow_rounds, _Leases.elections)
+)

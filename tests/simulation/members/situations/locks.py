@@ -5,7 +5,8 @@ import asyncio
 from tests.simulation.durability import require
 from tests.simulation.members.api import Api, Failed, method_of
 from tests.simulation.members.oracle import plain
-from tests.simulation.members.situations.script import Script, attempt, until
+from tests.simulation.members.script import attempt, suite, until
+from tests.simulation.members.situations.situation import Situation
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 
@@ -13,13 +14,15 @@ _REACTION_SECONDS = 0.15
 """A follower learns of a commit within a heartbeat."""
 
 
-async def lock_queues(world, rng):
-    for make_request in (admin.LockRequest, admin.CampaignRequest):
-        await _Queue(world, rng, make_request).run()
-    await _observe_leaders(Script(world, rng))
+async def _queue_for_a_lock(script):
+    await _Queue(script.world, script.rng, admin.LockRequest).run()
 
 
-class _Queue(Script):
+async def _queue_for_an_election(script):
+    await _Queue(script.world, script.rng, admin.CampaignRequest).run()
+
+
+class _Queue(Situation):
     def __init__(self, world, rng, make_request):
         super().__init__(world, rng)
         self._make_request = make_request
@@ -45,15 +48,15 @@ class _Queue(Script):
 
     async def run(self):
         await self.until_settled()
-        cases = (self._unlock, self._revoke_holder, self._revoke_waiter, self._cancel_waiter)
-        for case in self.shuffled(*cases, self._revoke_first_two, self._repeat):
+        exits = (self._unlock, self._revoke_holder, self._revoke_waiter, self._cancel_waiter)
+        for leave in self.shuffled(*exits, self._revoke_first_two, self._repeat):
             while len(self._calls) < 4:
                 await self._join()
-            await case()
+            await leave()
             await asyncio.sleep(_REACTION_SECONDS)
             holder, *waiters = self._calls.values()
             is_right = holder.done() and holder.result() and not any(e.done() for e in waiters)
-            require(is_right, "lock_held_once", f"after {case.__name__}: {self._calls}")
+            require(is_right, "lock_held_once", f"after {leave.__name__}: {self._calls}")
         for lease in self._calls:
             await self.write(pb.LeaseRevokeRequest(lease))
         await asyncio.wait(self._calls.values())
@@ -101,6 +104,7 @@ async def _observe_leaders(script):
         kv = plain.key_value((await call.receive()).kv)
         require(kv.value == value, "watch_complete", f"an observer gets {kv}, not {value}")
 
+    await script.until_settled()
     name = b"lock-observed"
     unchecked = Api()  # The oracle expects that any Resign leaves no key.
     method = "v3electionpb.Election/Observe"
@@ -121,3 +125,8 @@ async def _observe_leaders(script):
             await script.write(resigned[-1])
             nobody = await script.write(admin.LeaderRequest(name))
             require(nobody is None, "lock_held_once", nobody)
+
+
+CASES = suite(
+    "lock_queues", Situation, (_queue_for_a_lock, _queue_for_an_election, _observe_leaders)
+)

@@ -13,7 +13,8 @@ from tests.simulation.members.api import PASSWORD, Failed
 from tests.simulation.members.clients.tokens import idle_tokens
 from tests.simulation.members.clients.watchers import watching
 from tests.simulation.members.drills import check_copy
-from tests.simulation.members.situations.script import Script, attempt
+from tests.simulation.members.script import attempt, suite
+from tests.simulation.members.situations.situation import Situation
 from tests.simulation.model.permissions import DENIED
 from tests.simulation.model.state import NO_END
 from vard_http.pb import administration as admin
@@ -30,22 +31,6 @@ _PREFIXES = ((b"w/a", b""), (b"w/a", b"w/b"), (b"w/b", b"w/c"), (_OWN_KEY, b"owo
 _WATCHED = (*_RANGES, *((key, NO_END) for key, _ in _RANGES[:2]), (b"w/a", b"w/c"))
 
 
-async def changing_permissions(world, rng):
-    script = _Permissions(world, rng)
-    await script.prepare()
-    changes = script.changes()
-    for change, *undoing in script.shuffled(*changes):
-        await script.step(change)
-        await attempt(check_copy(world, script.leader, copies.online_backup, rng))
-        if rng.random() < 0.5:
-            await script.restart(script.leader)
-        for request in undoing:
-            await script.step(request)
-    await script.log_in_during_a_change()
-    await script.let_tokens_age()
-    await script.share_lease()
-
-
 def _grant(role, access, key, end=b""):
     return admin.AuthRoleGrantPermissionRequest(role, admin.Permission(access, key, end))
 
@@ -54,7 +39,7 @@ def _revocation_of(grant):
     return admin.AuthRoleRevokePermissionRequest(grant.name, grant.perm.key, grant.perm.range_end)
 
 
-class _Permissions(Script):
+class _Permissions(Situation):
     def __init__(self, world, rng):
         super().__init__(world, rng)
         self._tokens = {}
@@ -98,7 +83,7 @@ class _Permissions(Script):
         branches = self.shuffled([own], self.shuffled(*padding, pb.RequestOp(**{field: part})))
         return pb.TxnRequest([pb.Compare(self.rng.randrange(2), key=_OWN_KEY)], *branches)
 
-    async def prepare(self):
+    async def set_up(self):
         for request in (
             admin.AuthRoleAddRequest(_BASE_ROLE),
             _grant(_BASE_ROLE, admin.PermissionType.READWRITE, _OWN_KEY),
@@ -116,32 +101,55 @@ class _Permissions(Script):
         roles = (admin.AuthUserGrantRoleRequest(_USER, each) for each in (_BASE_ROLE, _ROLE))
         return admin.AuthUserAddRequest(_USER, PASSWORD), *roles
 
-    def changes(self):
-        """Returns lists of a change, and the requests that undo it."""
-        grant_role = admin.AuthUserGrantRoleRequest(_USER, _ROLE)
-        other = self.rng.choice(self._grants)
-        access = (other.perm.permType + 1) % len(admin.PermissionType)
-        return (
-            *([_revocation_of(each), each] for each in self._grants),
-            [_grant(_ROLE, access, other.perm.key, other.perm.range_end), other],
-            [admin.AuthUserRevokeRoleRequest(_USER, _ROLE), grant_role],
-            [
-                admin.AuthUserGrantRoleRequest(_USER, "root"),
-                admin.AuthUserRevokeRoleRequest(_USER, "root"),
-            ],
-            [
-                admin.AuthRoleDeleteRequest(_ROLE),
-                admin.AuthRoleAddRequest(_ROLE),
-                *self._grants,
-                grant_role,
-            ],
-            [admin.AuthUserDeleteRequest(_USER), *self._adding_user()],
-            [
-                admin.AuthUserChangePasswordRequest(_USER, "other"),
-                admin.AuthUserChangePasswordRequest(_USER, PASSWORD),
-            ],
-            [admin.AuthDisableRequest(), admin.AuthEnableRequest()],
+    async def _change_and_undo(self, change, *undoing):
+        await self.step(change)
+        await attempt(check_copy(self.world, self.leader, copies.online_backup, self.rng))
+        if self.rng.random() < 0.5:
+            await self.restart(self.leader)
+        for request in undoing:
+            await self.step(request)
+
+    async def revoke_each_permission(self):
+        for grant in self.shuffled(*self._grants):
+            await self._change_and_undo(_revocation_of(grant), grant)
+
+    async def change_access(self):
+        grant = self.rng.choice(self._grants)
+        access = (grant.perm.permType + 1) % len(admin.PermissionType)
+        changed = _grant(_ROLE, access, grant.perm.key, grant.perm.range_end)
+        await self._change_and_undo(changed, grant)
+
+    async def revoke_role(self):
+        await self._change_and_undo(
+            admin.AuthUserRevokeRoleRequest(_USER, _ROLE),
+            admin.AuthUserGrantRoleRequest(_USER, _ROLE),
         )
+
+    async def grant_root(self):
+        await self._change_and_undo(
+            admin.AuthUserGrantRoleRequest(_USER, "root"),
+            admin.AuthUserRevokeRoleRequest(_USER, "root"),
+        )
+
+    async def delete_role(self):
+        await self._change_and_undo(
+            admin.AuthRoleDeleteRequest(_ROLE),
+            admin.AuthRoleAddRequest(_ROLE),
+            *self._grants,
+            admin.AuthUserGrantRoleRequest(_USER, _ROLE),
+        )
+
+    async def delete_user(self):
+        await self._change_and_undo(admin.AuthUserDeleteRequest(_USER), *self._adding_user())
+
+    async def change_password(self):
+        await self._change_and_undo(
+            admin.AuthUserChangePasswordRequest(_USER, "other"),
+            admin.AuthUserChangePasswordRequest(_USER, PASSWORD),
+        )
+
+    async def disable_auth(self):
+        await self._change_and_undo(admin.AuthDisableRequest(), admin.AuthEnableRequest())
 
     async def step(self, request):
         await self.write(request)
@@ -212,3 +220,22 @@ class _Permissions(Script):
         probes = self._choose_probes()
         anonymous = self.send(host, self.rng.choice(probes), "")
         await attempt(anonymous, *(self.send(host, each, _USER) for each in probes))
+
+
+CASES = suite(
+    "changing_permissions",
+    _Permissions,
+    (
+        _Permissions.revoke_each_permission,
+        _Permissions.change_access,
+        _Permissions.revoke_role,
+        _Permissions.grant_root,
+        _Permissions.delete_role,
+        _Permissions.delete_user,
+        _Permissions.change_password,
+        _Permissions.disable_auth,
+        _Permissions.log_in_during_a_change,
+        _Permissions.let_tokens_age,
+    ),
+    last=[_Permissions.share_lease],  # It does not undo its grant.
+)

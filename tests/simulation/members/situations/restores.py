@@ -5,7 +5,8 @@ import asyncio
 from tests.simulation.durability import require
 from tests.simulation.members.clients.v2 import choose_write
 from tests.simulation.members.drills import backup_age, check_content, read_target
-from tests.simulation.members.situations.script import Script, attempt, until
+from tests.simulation.members.script import attempt, suite, until
+from tests.simulation.members.situations.situation import Situation
 from tests.simulation.system.clock import SECOND
 from vard_http.backup.recovery.target import Target
 from vard_http.pb import messages as pb
@@ -13,41 +14,46 @@ from vard_http.pb import messages as pb
 _PAUSE_SECONDS = 0.3
 
 
-async def exact_restores(world, rng):
-    script = _Restores(world, rng)
-    await script.until_backed_up()
-    first = script.state.latest.number
-    for case in script.shuffled(
-        script.pause_leader, script.stop_a_lagging_follower, script.compact
-    ):
-        await script.until_settled()
-        await script.write_burst()
-        await case()
-    await script.write_burst()
-    await script.until_backed_up()
-    revisions = range(first, script.state.latest.number + 1)
-    for revision in rng.sample(revisions, min(10, len(revisions))):
-        content = read_target(world, Target(revision))
-        check_content(world, content)
-        require(content.revision == revision, "restores_are_exact", (content.revision, revision))
-        await asyncio.sleep(0)  # The simulator takes a long step for an endless loop.
-    for time, revision in script.quiet_moments[:-1]:
-        content = read_target(world, Target(time_ns=world.date_at(time)))
-        check_content(world, content)
-        require(content.revision == revision, "restores_are_exact", (time, content.revision))
-        await asyncio.sleep(0)
-
-
-class _Restores(Script):
+class _Restores(Situation):
     def __init__(self, world, rng):
         super().__init__(world, rng)
         self.quiet_moments = []
         """Pairs of a time, near which no write was under way, and the revision then."""
+        self._first_revision = 0
+
+    async def set_up(self):
+        await self.until_backed_up()
+        self._first_revision = self.state.latest.number
+
+    async def run_case(self, case):
+        await self.until_settled()
+        await self.write_burst()
+        await super().run_case(case)
+
+    async def tear_down(self):
+        """Restores some of the revisions that the cases have made, and each quiet moment."""
+        world = self.world
+        await self.write_burst()
+        await self.until_backed_up()
+        revisions = range(self._first_revision, self.state.latest.number + 1)
+        for revision in self.rng.sample(revisions, min(10, len(revisions))):
+            await self._require_restore(Target(revision), revision)
+        for time, revision in self.quiet_moments[:-1]:
+            await self._require_restore(Target(time_ns=world.date_at(time)), revision)
+
+    async def _require_restore(self, target, revision):
+        content = read_target(self.world, target)
+        check_content(self.world, content)
+        details = f"{target} has the revision {content.revision}, not {revision}"
+        require(content.revision == revision, "restores_are_exact", details)
+        await asyncio.sleep(0)  # The simulator takes a long step for an endless loop.
 
     async def until_backed_up(self):
+        async def is_backed_up():
+            return not await backup_age(self.world, self.leader)
+
         await self.until_settled()
-        while await backup_age(self.world, self.leader):  # noqa: ASYNC110
-            await asyncio.sleep(1)
+        await until(is_backed_up, poll_seconds=1)
 
     async def write_burst(self, host=None):
         """Its writes share entries."""
@@ -79,3 +85,10 @@ class _Restores(Script):
 
     async def compact(self):
         await self.write(pb.CompactionRequest(self.state.latest.number - 1))
+
+
+CASES = suite(
+    "exact_restores",
+    _Restores,
+    (_Restores.pause_leader, _Restores.stop_a_lagging_follower, _Restores.compact),
+)

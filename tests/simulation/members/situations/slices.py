@@ -10,34 +10,14 @@ from tests.simulation.members.clients.requests import PREFIX_END
 from tests.simulation.members.clients.watchers import watching
 from tests.simulation.members.drills import check_copy
 from tests.simulation.members.host import SLICE, STAGED
-from tests.simulation.members.situations.script import Script, attempt, repeating
+from tests.simulation.members.script import attempt, suite
+from tests.simulation.members.situations.situation import Situation, repeating
 from vard_http.pb import messages as pb
 
 _EVERY_KEY = (b"w/", PREFIX_END)
 
 
-async def sliced_requests(world, rng):
-    script = _Slices(world, rng)
-    (host,) = script.hosts
-    await script.put_all()
-    creates = [pb.WatchCreateRequest(*_EVERY_KEY, prev_kv=True), script.requests.watch()]
-    async with watching(world, host, creates):
-        async with repeating(script.read_key, script.read_all, script.read_anything, script.watch):
-            for change in script.shuffled(*script.long_writes):
-                await change()
-        await script.put_all()
-        async with repeating(script.write_key):
-            for read in script.shuffled(*script.long_reads):
-                await attempt(read())
-    await script.read_while_compacted()
-    await script.back_up_after_a_purge()
-    async with repeating(script.write_key, script.write_key, script.compact):
-        for make in (copies.online_backup, copies.online_backup, copies.etcd_snapshot):
-            await script.put_all()
-            await attempt(check_copy(world, host, make, rng))
-
-
-class _Slices(Script):
+class _Slices(Situation):
     def __init__(self, world, rng):
         super().__init__(world, rng)
         self.long_writes = (self._delete_all, self._revoke_all, self._replace_half, self._back_up)
@@ -47,6 +27,31 @@ class _Slices(Script):
         )
         self._keys = self.requests.keys
         self._lease = 0
+
+    async def run_case(self, case):
+        await self.put_all()
+        await super().run_case(case)
+
+    def _watching(self):
+        creates = [pb.WatchCreateRequest(*_EVERY_KEY, prev_kv=True), self.requests.watch()]
+        return watching(self.world, self.leader, creates)
+
+    async def read_during_long_writes(self):
+        reads = (self.read_key, self.read_all, self.read_anything, self.watch)
+        async with self._watching(), repeating(*reads):
+            for change in self.shuffled(*self.long_writes):
+                await change()
+
+    async def write_during_long_reads(self):
+        async with self._watching(), repeating(self.write_key):
+            for read in self.shuffled(*self.long_reads):
+                await attempt(read())
+
+    async def back_up_during_compactions(self):
+        async with repeating(self.write_key, self.write_key, self.compact):
+            for make in (copies.online_backup, copies.online_backup, copies.etcd_snapshot):
+                await self.put_all()
+                await attempt(check_copy(self.world, self.leader, make, self.rng))
 
     async def read_key(self):
         read = pb.RangeRequest(self.requests.key(), serializable=self.rng.random() < 0.8)
@@ -171,3 +176,16 @@ class _Slices(Script):
             self.world.client.range_stream(self.leader, read, "root", 0.04),
             compact(),
         )
+
+
+CASES = suite(
+    "sliced_requests",
+    _Slices,
+    (
+        _Slices.read_during_long_writes,
+        _Slices.write_during_long_reads,
+        _Slices.read_while_compacted,
+        _Slices.back_up_after_a_purge,
+        _Slices.back_up_during_compactions,
+    ),
+)

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-from functools import partial
 from unittest.mock import patch
 
 from tests.simulation.members.clients.requests import PREFIX_END
@@ -18,7 +17,8 @@ from tests.simulation.members.clients.watchers import (
 from tests.simulation.members.host import RECEIVING, SLICE
 from tests.simulation.members.nemesis import links_between
 from tests.simulation.members.oracle.stores import V2_ROOT
-from tests.simulation.members.situations.script import Script, attempt, until
+from tests.simulation.members.script import attempt, suite, until
+from tests.simulation.members.situations.situation import Situation
 from tests.simulation.model import v2
 from vard_http.pb import messages as pb
 from vard_http.replica.disk import snapshot_sender
@@ -26,33 +26,39 @@ from vard_http.replica.disk import snapshot_sender
 _DEEP_PATH = f"{V2_ROOT}/ab/a/a"
 
 
-async def installed_snapshots(world, rng):
-    # For this long, a leader retains its log for the receiver of a snapshot.
-    world.patch.setattr(snapshot_sender, "TRANSFER_IDLE_TIMEOUT_SECONDS", 0.5)
-    script = _Snapshots(world, rng)
-    await script.enable_auth()
-    await script.write_some(6)
-    cases = (
-        partial(script.outrun, v2_writes=3),
-        partial(script.outrun, v2_writes=world.choices.v2_events + rng.randrange(-1, 3)),
-        partial(script.outrun, compacts=True, interrupt=script.fill_disk),
-        partial(script.outrun, interrupt=script.change_leader),
-        partial(script.outrun, interrupt=rng.choice((script.kill_receiver, script.kill_leader))),
-        script.outrun_within_an_entry,
-        script.replace_a_long_tail,
-    )
-    for case in script.shuffled(*cases):
-        await script.log_in("root")  # A member that has restarted may have forgotten the token.
-        await script.until_settled()
-        host = await case()
-        await script.until_settled()
-        await attempt(read_everything(world, host), watch_everything(world, host))
-        if rng.random() < 0.3:
-            await script.restart(host)
-
-
-class _Snapshots(Script):
+class _Snapshots(Situation):
     """Each case returns the member that has needed the snapshot."""
+
+    async def set_up(self):
+        # For this long, a leader retains its log for the receiver of a snapshot.
+        self.world.patch.setattr(snapshot_sender, "TRANSFER_IDLE_TIMEOUT_SECONDS", 0.5)
+        await self.enable_auth()
+        await self.write_some(6)
+
+    async def run_case(self, case):
+        await self.log_in("root")  # A member that has restarted may have forgotten the token.
+        await self.until_settled()
+        host = await case.function(self)
+        await self.until_settled()
+        await attempt(read_everything(self.world, host), watch_everything(self.world, host))
+        if self.rng.random() < 0.3:
+            await self.restart(host)
+
+    async def miss_few_v2_events(self):
+        return await self.outrun(v2_writes=3)
+
+    async def miss_all_v2_events(self):
+        """The follower misses about as many events as v2 retains."""
+        return await self.outrun(v2_writes=self.world.choices.v2_events + self.rng.randrange(-1, 3))
+
+    async def interrupt_by_a_full_disk(self):
+        return await self.outrun(compacts=True, interrupt=self.fill_disk)
+
+    async def interrupt_by_a_new_leader(self):
+        return await self.outrun(interrupt=self.change_leader)
+
+    async def interrupt_by_a_crash(self):
+        return await self.outrun(interrupt=self.rng.choice((self.kill_receiver, self.kill_leader)))
 
     async def write_some(self, count):
         for _ in range(count):
@@ -165,3 +171,18 @@ class _Snapshots(Script):
         leader = self.leader
         leader.kill()
         await until(lambda: leader.is_serving)
+
+
+CASES = suite(
+    "installed_snapshots",
+    _Snapshots,
+    (
+        _Snapshots.miss_few_v2_events,
+        _Snapshots.miss_all_v2_events,
+        _Snapshots.interrupt_by_a_full_disk,
+        _Snapshots.interrupt_by_a_new_leader,
+        _Snapshots.interrupt_by_a_crash,
+        _Snapshots.outrun_within_an_entry,
+        _Snapshots.replace_a_long_tail,
+    ),
+)

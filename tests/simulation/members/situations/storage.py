@@ -6,16 +6,16 @@ from tests.simulation.members.clients.history import check_past
 from tests.simulation.members.clients.v2 import v2_keys
 from tests.simulation.members.clients.v3 import read_everything, v3_keys
 from tests.simulation.members.clients.watchers import watch_everything
-from tests.simulation.members.situations.script import Script, attempt
+from tests.simulation.members.script import attempt, suite
+from tests.simulation.members.situations.situation import Situation
 from vard_http.pb import messages as pb
 from vard_http.replica.cycle.full_disk import RETRY_SECONDS
 from vard_http.replica.maintenance.indexing import CHECK_INTERVAL_SECONDS
 
 
-async def full_disks(world, rng):
+async def _fill_and_free(script):
     """A failed write may take effect when there is space again, but only once."""
-    script = Script(world, rng)
-    for host in {script.leader: None, rng.choice(script.hosts): None}:
+    for host in {script.leader: None, script.rng.choice(script.hosts): None}:
         await script.until_settled()
         with script.full_disk(host):
             for _ in range(3):
@@ -33,9 +33,9 @@ async def _use_all(script):
     await asyncio.wait([script.world.spawn(attempt(*jobs))], timeout=RETRY_SECONDS / 2)
 
 
-async def stored_indexes(world, rng):
+async def _compact_and_restart(script):
     """Compactions delete rows that the index describes, some of them just before a crash."""
-    script = Script(world, rng)
+    world, rng = script.world, script.rng
     host = rng.choice(script.hosts)
     for _ in range(3):
         requests = script.requests
@@ -51,3 +51,9 @@ async def stored_indexes(world, rng):
             await script.restart(host)
         await attempt(read_everything(world, host), watch_everything(world, host))
         await attempt(*(check_past(world, host, script.state.latest, rng) for _ in range(5)))
+
+
+CASES = (
+    *suite("stored_indexes", Situation, [_compact_and_restart]),
+    *suite("full_disks", Situation, [_fill_and_free]),
+)

@@ -5,10 +5,12 @@ from itertools import product
 
 from tests.simulation.durability import require
 from tests.simulation.members import copies
+from tests.simulation.members.clients.v3 import LONG_TTL
 from tests.simulation.members.clients.watchers import poll_v2, watching_v2
 from tests.simulation.members.drills import check_copy
 from tests.simulation.members.oracle.stores import V2_ROOT
-from tests.simulation.members.situations.script import LONG_TTL, Script, attempt, repeating
+from tests.simulation.members.script import attempt, suite
+from tests.simulation.members.situations.situation import Situation, repeating
 from tests.simulation.model.v2 import Request
 from vard_http.statemachine.v2 import listing
 
@@ -21,16 +23,10 @@ _EXPIRY_SECONDS = _SHORT_TTL + 1.2
 """The leader looks for expired keys twice a second."""
 
 
-async def v2_sequences(world, rng):
-    world.patch.setattr(listing, "_FIELDS_PER_SLICE", 2 * listing._FIELDS_PER_FILE)
-    script = _Tree(world, rng)
-    for case in script.shuffled(
-        script.overwrite, script.compare, script.change_ttls, script.list_all
-    ):
-        await case()
+class _Tree(Situation):
+    async def set_up(self):
+        self.world.patch.setattr(listing, "_FIELDS_PER_SLICE", 2 * listing._FIELDS_PER_FILE)
 
-
-class _Tree(Script):
     @property
     def _nodes(self):
         return self.world.v2.step_of(self.leader.replica).state.nodes
@@ -131,3 +127,8 @@ class _Tree(Script):
         await self._send(
             Request("get", _TIMED, recursive=True), Request("delete", _TIMED, recursive=True)
         )
+
+
+CASES = suite(
+    "v2_sequences", _Tree, (_Tree.overwrite, _Tree.compare, _Tree.change_ttls, _Tree.list_all)
+)

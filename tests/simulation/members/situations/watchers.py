@@ -1,34 +1,18 @@
 """Watchers are behind the store, because they begin in the past or their client pauses."""
 
 import asyncio
-from functools import partial
 
 from tests.simulation.members.clients.requests import PREFIX_END
 from tests.simulation.members.clients.watchers import watching
-from tests.simulation.members.situations.script import Script, attempt, repeating
+from tests.simulation.members.script import attempt, suite
+from tests.simulation.members.situations.situation import Situation, repeating
 from vard_http.pb import messages as pb
 
 _PAUSE_SECONDS = 0.75
 """Two progress notifications are due meanwhile."""
 
 
-async def late_watchers(world, rng):
-    script = _Watchers(world, rng)
-    cases = (
-        script.catch_up,
-        script.catch_up_together,
-        partial(script.pause, ends_early=True),
-        script.begin_in_the_future,
-        script.begin_at_a_compaction,
-        script.pause,
-        partial(script.pause, compacts=True),
-        partial(script.pause, is_behind=True),
-    )
-    for case in script.shuffled(*cases):
-        await case()
-
-
-class _Watchers(Script):
+class _Watchers(Situation):
     async def _put(self, size=8):
         await self.write(pb.PutRequest(self.requests.key(), self.rng.randbytes(size)))
 
@@ -85,7 +69,19 @@ class _Watchers(Script):
             async with watching(self.world, self.leader, creates):
                 pass
 
-    async def pause(self, *, compacts=False, is_behind=False, ends_early=False):
+    async def pause(self):
+        await self._pause()
+
+    async def pause_and_end_early(self):
+        await self._pause(ends_early=True)
+
+    async def pause_during_a_compaction(self):
+        await self._pause(compacts=True)
+
+    async def pause_while_behind(self):
+        await self._pause(is_behind=True)
+
+    async def _pause(self, *, compacts=False, is_behind=False, ends_early=False):
         """If the block ends early, the client asks for the progress while it is behind."""
         start = self.state.latest.number + 1
         for _ in range(8 * is_behind):
@@ -98,3 +94,19 @@ class _Watchers(Script):
             if compacts:
                 await self.write(pb.CompactionRequest(max(1, self.requests.revision())))
             await asyncio.sleep(0 if ends_early else _PAUSE_SECONDS + 0.4)
+
+
+CASES = suite(
+    "late_watchers",
+    _Watchers,
+    (
+        _Watchers.catch_up,
+        _Watchers.catch_up_together,
+        _Watchers.begin_in_the_future,
+        _Watchers.begin_at_a_compaction,
+        _Watchers.pause,
+        _Watchers.pause_and_end_early,
+        _Watchers.pause_during_a_compaction,
+        _Watchers.pause_while_behind,
+    ),
+)

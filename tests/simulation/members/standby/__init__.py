@@ -4,26 +4,28 @@
 | --- | --- |
 | `queries`, `promotion` | what all others share |
 | `following` | random actions, which are sound under any fault, and the final comparison |
-| `drill`, `link` | run cases with exact expectations, and disturb the link to the source for them |
+| `drill`, `link` | the script of the cases, and the faults of the link to the source for them |
 | `copying`, `accounts` | cases in which the copy must become exact |
 | `divergence` | cases in which the standby must stop |
 | `fences`, `stops`, `promoted` | cases before a takeover's fence, under it, and after it |
 | `clusters` | cases that need several members on one side |
-| `hand_backs` | cases of a hand-back, which `hand_back` runs |
+| `hand_backs` | cases of a hand-back |
 """
 
+from tests.simulation.members.script import suite
 from tests.simulation.members.standby import (
     accounts,
     clusters,
     copying,
     divergence,
     fences,
-    following,
+    hand_backs,
     promoted,
     stops,
 )
-from tests.simulation.members.standby.drill import action
+from tests.simulation.members.standby.drill import Drill
 from tests.simulation.members.standby.following import (
+    ACTIONS,
     SMALL_MESSAGE_BYTES,
     check_standby,
     compare_with_source,
@@ -32,21 +34,24 @@ from tests.simulation.members.standby.following import (
 
 __all__ = [
     "ACTIONS",
+    "CASES",
     "SMALL_MESSAGE_BYTES",
     "check_standby",
     "compare_with_source",
     "interrupt_staging",
 ]
 
-ACTIONS = (
-    *following.ACTIONS,
-    action("copying_drill", (*copying.CASES, *accounts.CASES)),
-    action(
+CASES = (
+    *suite("copying_drill", Drill, (*copying.FUNCTIONS, *accounts.FUNCTIONS)),
+    *suite(
         "divergence_drill",
-        (*divergence.CASES, promoted.follow_by_mistake),
-        last=divergence.lose_source,
+        Drill,
+        (*divergence.FUNCTIONS, promoted.follow_by_mistake),
+        last=[divergence.lose_source],
     ),
-    action("takeover_drill", (*fences.CASES, *stops.CASES), last=promoted.promote),
-    action("source_members_drill", clusters.SOURCE_CASES, last=promoted.force),
-    action("standby_members_drill", clusters.STANDBY_CASES, last=promoted.promote),
+    *suite("takeover_drill", Drill, (*fences.FUNCTIONS, *stops.FUNCTIONS), last=[promoted.promote]),
+    *suite("source_members_drill", Drill, clusters.SOURCE_FUNCTIONS, last=[promoted.force]),
+    *suite("standby_members_drill", Drill, clusters.STANDBY_FUNCTIONS, last=[promoted.promote]),
+    *hand_backs.CASES,
 )
+"""After the last case of a suite, the standby is gone."""

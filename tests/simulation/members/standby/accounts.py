@@ -149,4 +149,4 @@ async def count_changes(drill):
             require(not is_missed, "the_standby_is_exact", requests)
 
 
-CASES = (change_accounts, grant_to_root, change_while_read, follow_etcd_3_4, count_changes)
+FUNCTIONS = (change_accounts, grant_to_root, change_while_read, follow_etcd_3_4, count_changes)

@@ -6,9 +6,11 @@ import json
 
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
+from tests.simulation.members.script import until
 from tests.simulation.members.site import Site
 from tests.simulation.members.standby import link
 from tests.simulation.members.standby.accounts import add_users
+from tests.simulation.members.standby.drill import PATIENCE_SECONDS
 from tests.simulation.members.standby.link import CLIENT_PORT, DROPPED, PEER_PORT, REFUSED
 from vard_http.dial.http import HttpClient, Request
 from vard_http.pb import administration as admin
@@ -87,7 +89,7 @@ async def spare_member(drill):
     await drill.fence()
     drill.source.stop()
     spared.start()
-    await drill.until(lambda: spared.replica, "liveness")
+    await until(lambda: spared.replica, seconds=PATIENCE_SECONDS)
     with link.short_timeouts():
         await drill.require_no_promotion()
         await drill.require_no_promotion(source_isolated=True)
@@ -119,7 +121,7 @@ async def lose_writes(drill):
         await drill.until_following()
 
 
-SOURCE_CASES = (lose_writes, reinstall_followed_member, hide_members, spare_member)
+SOURCE_FUNCTIONS = (lose_writes, reinstall_followed_member, hide_members, spare_member)
 
 
 async def lose_follower(drill):
@@ -141,7 +143,7 @@ async def lose_follower(drill):
 async def _replace_leader(drill):
     old = drill.leader
     old.stop()
-    await drill.until(lambda: drill.standby.leaders, "liveness", _ELECTION_SECONDS)
+    await until(lambda: drill.standby.leaders, seconds=_ELECTION_SECONDS)
     await drill.start(drill.standby)
 
 
@@ -199,7 +201,7 @@ async def ask_without_permission(drill):
     await drill.until_equal()
 
 
-STANDBY_CASES = (
+STANDBY_FUNCTIONS = (
     ask_without_permission,
     lose_follower,
     lose_leader_when_drained,

@@ -336,7 +336,7 @@ async def start_again(drill):
     await drill.compare_values()
 
 
-CASES = (
+FUNCTIONS = (
     compact_before_watch,
     postpone_snapshot,
     start_again,

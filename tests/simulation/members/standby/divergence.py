@@ -11,8 +11,10 @@ from msgspec.structs import replace
 
 from tests.simulation.durability import require
 from tests.simulation.members.oracle.stores import summarize_store
+from tests.simulation.members.script import until
 from tests.simulation.members.standby import link
 from tests.simulation.members.standby.clusters import other_cluster_at
+from tests.simulation.members.standby.drill import PATIENCE_SECONDS
 from tests.simulation.system.disk import read_image
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
@@ -104,9 +106,10 @@ async def differ_in_past_values(drill):
             await drill.require_refusal("fence")
             await drill.write(0)
             await drill.compact()
-            await drill.until(
+            await until(
                 lambda: drill.leader.replica.mvcc.revisions.compacted == drill.state.compacted,
                 "the_standby_is_exact",
+                seconds=PATIENCE_SECONDS,
             )
             await drill.ask("verify")
     await drill.until_following()
@@ -127,7 +130,7 @@ async def compact_while_comparing(drill):
         await drill.until_following()
 
 
-CASES = (
+FUNCTIONS = (
     compact_while_comparing,
     differ_in_small_store,
     differ_in_large_store,

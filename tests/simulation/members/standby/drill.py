@@ -1,8 +1,8 @@
-"""Takes a standby through a series of cases, in a run in which nothing else happens.
+"""The script of the cases about a standby, which run while nothing else happens.
 
-Beside random faults, a refusal or an abort proves nothing, and few runs reach a given situation.
-Here each case sets its situation up, and knows the outcome. The seed chooses their order, their
-data and all timing. A case begins and ends with a standby that follows.
+Beside random faults, a refusal or an abort proves nothing, and few runs reach a given state. Here
+each case sets its state up, and knows the outcome. A case begins and ends with a standby that
+follows.
 """
 
 import asyncio
@@ -15,6 +15,7 @@ from tests.simulation.members.clients.driver import all_rounds
 from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.clients.v3 import LONG_TTL, read_everything
 from tests.simulation.members.oracle.standby import differences
+from tests.simulation.members.script import Script, until
 from tests.simulation.members.standby import link
 from tests.simulation.members.standby.queries import ask
 from vard_http.pb import messages as pb
@@ -23,14 +24,14 @@ from vard_http.standby import differences as settings
 from vard_http.statemachine import ApplierCommand
 from vard_http.statemachine.mvcc.standby import commands
 
-NEVER_MS = 10**12
-"""As `routine_ms`, this leaves a run without the operator's routine, and marks it as a drill's."""
-
 PATIENCE_SECONDS = 8
 """Without faults, a standby does within this time whatever it does by itself."""
 
 _TURN_TIMES = (20, 100)
 """In microseconds. With slower members, each case would have to allow for far more time."""
+
+_CLIENT_SECONDS = 0.1
+"""The clients run for this long before the first case, so that the ledger has entries."""
 
 _NEEDS_LOGIN = ("user name is empty", "auth token", "auth store", "authentication is not enabled")
 
@@ -52,54 +53,6 @@ _BACKLOG_LIMITS = {
 }
 
 
-def action(name, cases, last=None):
-    """Returns an action of the operator. `last` is a case after which the standby is gone."""
-
-    async def act(operator, site, rng):
-        if not is_alone(operator.world, act):
-            raise Failed("a drill needs a run of its own")
-        with operator.using_standby():
-            await run_cases(operator.world, rng, _begin, cases, last)
-
-    act.__name__ = name
-    return act
-
-
-def is_alone(world, only_action):
-    choices = world.choices
-    return choices.routine_ms == NEVER_MS and choices.actions == [only_action]
-
-
-async def run_cases(world, rng, first, cases, last=None):
-    for module, constant, value in _SAVINGS:
-        world.patch.setattr(module, constant, value)
-    world.choices.turn_times = _TURN_TIMES
-    for host in world.hosts:
-        host.turn_times = _TURN_TIMES
-    while not world.is_ending:  # noqa: ASYNC110
-        await asyncio.sleep(0.05)
-    await world.clients.finish()
-    drill = Drill(world, rng)
-    with link.without_metrics(drill.source):
-        for case in filter(None, (first, *rng.sample(cases, len(cases)), last)):
-            await run_case(world, case, drill)
-
-
-async def run_case(world, case, drill):
-    world.system.trace("operator", case.__name__)
-    try:
-        await case(drill)
-    except Failed as error:
-        require(False, "calm_requests_succeed", f"{case.__name__}: {error}")
-    world.count("drilled case")
-
-
-async def _begin(drill):
-    await drill.standby.until_serving()
-    await drill.write(8)
-    await drill.until_equal()
-
-
 async def call(site, request):
     """Is repeated after a login, if it needs one."""
     method = method_of(request)
@@ -115,22 +68,47 @@ def alarm(action, kind, member):
     return pb.AlarmRequest(pb.AlarmAction[action], member, kind)
 
 
-class Drill:
+class Drill(Script):
+    """Offers the steps on a source and its standby. `leader` and `hosts` are the standby's."""
+
+    uses_oracle = True
+
     def __init__(self, world, rng):
-        self.world = world
-        self.rng = rng
+        super().__init__(world, rng)
         self.source = world.site
         self.standby = world.standby
+        self.site = self.standby or self.source
+
+    async def set_up(self):
+        world = self.world
+        for module, constant, value in _SAVINGS:
+            world.patch.setattr(module, constant, value)
+        world.choices.turn_times = _TURN_TIMES
+        for host in world.hosts:
+            host.turn_times = _TURN_TIMES
+        await asyncio.sleep(_CLIENT_SECONDS)
+        world.stop_clients()
+        await world.clients.finish()
+        with link.without_metrics(self.source):
+            await self.fill()
+
+    async def fill(self):
+        """Writes the data with which the first case begins."""
+        await self.standby.until_serving()
+        await self.write(8)
+        await self.until_equal()
+
+    async def run_case(self, case):
+        try:
+            with link.without_metrics(self.source):
+                await super().run_case(case)
+        except Failed as error:
+            require(False, "calm_requests_succeed", f"{case.name}: {error}")
 
     @property
     def state(self):
         """The model's state of the source."""
         return self.world.v3.source.state
-
-    @property
-    def leader(self):
-        """The standby's."""
-        return max(self.standby.leaders, key=lambda host: host.replica.term)
 
     @property
     def fences(self):
@@ -173,11 +151,7 @@ class Drill:
     async def start(self, site, hosts=None):
         for host in hosts or site.hosts:
             host.start()
-        await self.until(
-            lambda: site.leaders and all(host.is_serving for host in hosts or site.hosts),
-            "liveness",
-            seconds=20,
-        )
+        await until(lambda: site.leaders and all(host.is_serving for host in hosts or site.hosts))
 
     # The standby
 
@@ -206,23 +180,26 @@ class Drill:
         for command in outdated:
             entry = ApplierCommand(commands.KIND_STANDBY, commands.encode_standby_command(command))
             host.process.call_soon(host.replica.propose_as_leader, entry, outcomes.append)
-        await self.until(lambda: len(outcomes) == len(outdated), "liveness")
+        await until(lambda: len(outcomes) == len(outdated), seconds=PATIENCE_SECONDS)
         require(not any(outcomes), "the_standby_is_exact", outcomes)
 
-    async def until(self, condition, guarantee, seconds=PATIENCE_SECONDS):
-        deadline = self.world.seconds + seconds
-        while not condition():
-            require(self.world.seconds < deadline, guarantee, f"not within {seconds} s")
-            await asyncio.sleep(0.02)
-
     async def until_status(self, guarantee, seconds=PATIENCE_SECONDS, **fields):
-        deadline = self.world.seconds + seconds
-        while True:
+        """Returns the standby's status as soon as it has these fields."""
+        status = None
+
+        async def has_fields():
+            nonlocal status
             status = await self.ask("status")
-            if all(status[name] == value for name, value in fields.items()):
-                return status
-            require(self.world.seconds < deadline, guarantee, f"{status} lacks {fields}")
-            await asyncio.sleep(0.05)
+            return all(status[name] == value for name, value in fields.items())
+
+        await until(
+            has_fields,
+            guarantee,
+            seconds=seconds,
+            describe=lambda: f"{status} lacks {fields}",
+            poll_seconds=0.05,
+        )
+        return status
 
     async def until_following(self, seconds=PATIENCE_SECONDS):
         name = "the_standby_keeps_following"
@@ -233,11 +210,12 @@ class Drill:
         return [name for host in running for name in differences(self.world, host.replica)]
 
     async def until_equal(self, seconds=PATIENCE_SECONDS):
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                while self._differences():  # noqa: ASYNC110
-                    await asyncio.sleep(0.02)
-        require(not self._differences(), "the_standby_is_exact", self._differences())
+        await until(
+            lambda: not self._differences(),
+            "the_standby_is_exact",
+            seconds=seconds,
+            describe=self._differences,
+        )
         await self.until_following(seconds)
 
     async def compare_values(self):

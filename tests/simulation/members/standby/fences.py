@@ -8,9 +8,10 @@ from msgspec.structs import replace
 
 from tests.simulation.durability import require
 from tests.simulation.members.api import PASSWORD
+from tests.simulation.members.script import until
 from tests.simulation.members.standby import link
 from tests.simulation.members.standby.accounts import add_users, new_password
-from tests.simulation.members.standby.drill import alarm, call
+from tests.simulation.members.standby.drill import PATIENCE_SECONDS, alarm, call
 from tests.simulation.system.clock import SECOND
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
@@ -120,7 +121,7 @@ async def remove_fence(drill):
     await drill.send(alarm("DEACTIVATE", AlarmType.CORRUPT, raised))
     await drill.until_aborted()
     await drill.send(alarm("ACTIVATE", AlarmType.CORRUPT, raised))
-    await drill.until(lambda: not drill.fences, "aborts_take_effect")
+    await until(lambda: not drill.fences, "aborts_take_effect", seconds=PATIENCE_SECONDS)
 
 
 async def write_past_fence(drill):
@@ -289,7 +290,7 @@ async def fall_behind_in_drain(drill):
     await drill.until_aborted()
 
 
-CASES = (
+FUNCTIONS = (
     refuse_doubtful_source,
     lock_standby_out,
     fall_behind_in_drain,

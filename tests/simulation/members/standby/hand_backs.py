@@ -13,9 +13,10 @@ from msgspec.structs import replace
 from tests.simulation.durability import require
 from tests.simulation.members.api import PASSWORD
 from tests.simulation.members.commands import new_path
+from tests.simulation.members.script import suite
 from tests.simulation.members.site import Site
 from tests.simulation.members.standby import link
-from tests.simulation.members.standby.drill import PATIENCE_SECONDS, alarm, call
+from tests.simulation.members.standby.drill import PATIENCE_SECONDS, Drill, alarm, call
 from vard_http.dial.tls import Tls
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
@@ -318,26 +319,41 @@ async def restore_two_clusters(drill):
     await command.undo()
 
 
-async def fill(drill):
-    await drill.send(pb.PutRequest(b"leased", lease=await drill.grant()))
-    await drill.compact()
-    await drill.write(8)
-    if drill.rng.random() < 0.5:
-        await drill.send(
-            admin.AuthUserAddRequest("root", PASSWORD),
-            admin.AuthUserGrantRoleRequest("root", "root"),
-            admin.AuthEnableRequest(),
-        )
+class _HandBackDrill(Drill):
+    """Runs without a standby. `source` is the old cluster."""
+
+    async def set_up(self):
+        self._forking = contextlib.AsyncExitStack()
+        await self._forking.enter_async_context(self.world.operator.forking(self.source))
+        await super().set_up()
+
+    async def fill(self):
+        await self.send(pb.PutRequest(b"leased", lease=await self.grant()))
+        await self.compact()
+        await self.write(8)
+        if self.rng.random() < 0.5:
+            await self.send(
+                admin.AuthUserAddRequest("root", PASSWORD),
+                admin.AuthUserGrantRoleRequest("root", "root"),
+                admin.AuthEnableRequest(),
+            )
+
+    async def tear_down(self):
+        await self._forking.aclose()
 
 
-CASES = (
-    refuse_to_begin,
-    start_wrong_etcd,
-    change_old_cluster,
-    change_while_saving,
-    disarm_old_cluster,
-    interrupt_undo,
-    interrupt_release,
-    move_three_members,
-    restore_two_clusters,
+CASES = suite(
+    "hand_back_drill",
+    _HandBackDrill,
+    (
+        refuse_to_begin,
+        start_wrong_etcd,
+        change_old_cluster,
+        change_while_saving,
+        disarm_old_cluster,
+        interrupt_undo,
+        interrupt_release,
+        move_three_members,
+        restore_two_clusters,
+    ),
 )

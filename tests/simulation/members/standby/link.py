@@ -11,7 +11,9 @@ import prometheus_client
 from msgspec.structs import replace
 
 from tests.simulation.durability import require
+from tests.simulation.members.nemesis import links_between
 from tests.simulation.members.oracle.steps import running_host
+from tests.simulation.members.script import blocked_links
 from vard_http.dial import dialing
 from vard_http.dial.grpc import Call, CallFailed, Channel, Code
 from vard_http.pb import administration as admin
@@ -131,16 +133,9 @@ def redirecting(hosts, destinations):
         yield
 
 
-@contextmanager
 def cut_off(world, hosts):
     """The standby then gets no response from these, which proves nothing."""
-    pairs = {(one.address, other.address) for one in hosts for other in world.standby.hosts}
-    links = pairs | {pair[::-1] for pair in pairs}
-    world.system.network.blocked |= links
-    try:
-        yield
-    finally:
-        world.system.network.blocked -= links
+    return blocked_links(world, links_between(hosts, world.standby.hosts))
 
 
 @contextmanager

@@ -8,10 +8,11 @@ from msgspec.structs import replace
 from tests.simulation.durability import require
 from tests.simulation.members.api import PASSWORD
 from tests.simulation.members.oracle.standby import differences
+from tests.simulation.members.script import until
 from tests.simulation.members.site import Site
 from tests.simulation.members.standby import link
 from tests.simulation.members.standby.copying import long_txn
-from tests.simulation.members.standby.drill import alarm, call
+from tests.simulation.members.standby.drill import PATIENCE_SECONDS, alarm, call
 from tests.simulation.members.standby.promotion import conclude, retire
 from tests.simulation.members.standby.queries import ask, copied_writes
 from vard_http.pb import messages as pb
@@ -62,7 +63,7 @@ def _listening(drill):
 
 
 async def _check_promoted(drill):
-    await drill.until(lambda: _listening(drill) == drill.standby.hosts, "liveness")
+    await until(lambda: _listening(drill) == drill.standby.hosts, seconds=PATIENCE_SECONDS)
     await call(drill.standby, pb.PutRequest(b"promoted"))
     store = drill.leader.replica.mvcc
     revision = store.revisions.revision
@@ -96,7 +97,11 @@ async def _follow_promoted(drill, site):
     await drill.start(site)
     await call(drill.standby, pb.PutRequest(b"followed"))
     with mock.patch.object(world, "source", drill.standby):
-        await drill.until(lambda: not differences(world, host.replica), "the_standby_is_exact")
+        await until(
+            lambda: not differences(world, host.replica),
+            "the_standby_is_exact",
+            seconds=PATIENCE_SECONDS,
+        )
     await drill.until_status("status_is_true", healthy=True)
     status = await ask(world, site, "hash")
     require(status["healthy"], "the_standby_keeps_following", status)

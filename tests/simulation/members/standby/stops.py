@@ -144,7 +144,7 @@ async def stop_after_write(drill):
     await drill.until_aborted()
 
 
-CASES = (
+FUNCTIONS = (
     keep_running,
     hide_peer_ports,
     forward_port,
