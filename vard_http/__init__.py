@@ -15,7 +15,7 @@ from vard_http import moved as _moved
 
 _sys.meta_path.insert(0, _moved.MovedModules())
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"
 
 ETCD_VERSION = "3.4.23"
 """The server implements the API of this etcd version and reports it in /version."""

@@ -13,7 +13,6 @@ from random import Random
 from types import MappingProxyType
 
 from tests.simulation.system.releases import CURRENT
-from vard_http.net.fairness import costs
 from vard_http.net.fairness.scheduler import QUEUE_SECONDS
 
 PACKAGES = ("raft", "replica", "statemachine", "storage", "v2", "v3", "standby")
@@ -87,7 +86,8 @@ def choose_budgets(patch, seed, share, release=CURRENT, choices=MappingProxyType
             continue
         for module in modules:
             patch.setattr(module, name, value)
-    if Random(f"{seed} window").random() < share / 2 and release is CURRENT:
+    if Random(f"{seed} window").random() < share / 2:
+        costs = release.module("net.fairness.costs")
         patch.setattr(costs, "REQUEST", QUEUE_SECONDS)  # Even a few clients then have to wait.
     revisions = release.module("storage.revisions")
     patch.setattr(revisions, "DELETE_SLICE_SECONDS", math.inf)  # a seed must repeat exactly

@@ -145,7 +145,6 @@ class Choices:
         self.releases = (CURRENT, last_release()) if self.mixed_releases else (CURRENT,)
         if self.calm or self.mixed_releases or (self.standby_size and not words):
             self.quota_bytes = 0
-        self.priorities &= not self.mixed_releases
         if self.small_buffers and self.standby_size:
             self.value_bytes = min(self.value_bytes, 300)
         if self.budget_percent > 60:  # Tiny parts of large responses take long to simulate.
@@ -196,10 +195,9 @@ class Choices:
         self.routine = some(operator.ROUTINE, focus.routine_shares)
         self.actions = some(operator.ACTIONS, focus.action_shares)
         self.workloads = some(WORKLOADS, focus.client_shares)
-        if self.mixed_releases:  # Forks would find the known faults of the last release.
+        self.actions += some(FORKS, focus.fork_shares)
+        if self.mixed_releases:
             self.actions += [operator.Operator.change_release] * 2
-        else:
-            self.actions += some(FORKS, focus.fork_shares)
         if self.backup_minutes:
             self.workloads.append(drills.restore_drill)
             self.faults.append(nemesis.failing_bucket)

@@ -16,7 +16,6 @@ from tests.simulation.members.oracle.stores import summarize_state
 from tests.simulation.members.site import Site
 from tests.simulation.system.clock import SECOND
 from tests.simulation.system.disk import flip_a_bit
-from tests.simulation.system.releases import CURRENT
 from tests.unit.statemachine.mvcc.rows import MemoryRows
 from vard_http.backup.continuous.pieces import SEGMENT, parse_piece
 from vard_http.backup.errors import TransferError
@@ -52,7 +51,7 @@ async def check_copy(world, host, make, rng):
     is_on_disk = not replica or replica.applied <= replica.raft.state.log.durable_index
     content = await make(world, host, rng)
     steps = check_content(world, content)
-    if make is copies.online_backup and host.release is CURRENT:
+    if make is copies.online_backup:
         check_chunk_sizes(content)
         stated = content.header.revision
         is_stated = stated == steps[1].state.latest.number or not steps[1].parent

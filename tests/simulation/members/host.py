@@ -34,18 +34,12 @@ COUNTED_EVENTS = (
 )
 
 
-def _is_late_read_of_0_9(error):
-    """While 0.9 stops, a watcher's catch-up or a history query can outlast its storage."""
-    is_of_0_9 = type(error).__module__.startswith("vard_http_0_9_0.")
-    return is_of_0_9 and str(error).endswith("the database is closed")
-
-
 def log_event(logger, level, event, fields):
     """Replaces `Logger._log`. An exception that the server logs is a bug."""
     process = System.running
     if level == "debug" or process.is_dead:
         return
-    if fields.get("exc_info") and not _is_late_read_of_0_9(sys.exception()):
+    if fields.get("exc_info"):
         process.system.fail(sys.exception())
     text = " ".join([event, *(f"{key}={value}" for key, value in fields.items())])
     process.system.trace(process.machine.name, text)
@@ -258,8 +252,7 @@ class Host(Machine):
             await member.answer_probes()
             await member.discover()
             await member.load_in_thread()
-            if hasattr(member.replica, "log_end"):  # 0.9 forgets some tokens.
-                self.loaded_end = member.replica.log_end[::-1]
+            self.loaded_end = member.replica.log_end[::-1]
             self.world.monitor.attach(self)
             if await member.serve():
                 self.is_serving = True

@@ -30,7 +30,7 @@ class Operator:
         self.has_forked = False
         """True once there may be more than one history."""
         self.has_duplicated_sole_founder = False
-        """The duplicate founds a second cluster: on 0.9, or before a backup exists to stop it."""
+        """The duplicate founds a second cluster if no backup exists yet to stop it."""
         self.is_busy = False
         """True during an action on the whole cluster, which leaves no time to read the logs."""
         self.wanted_history = 0

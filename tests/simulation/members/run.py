@@ -66,9 +66,12 @@ def _choose_settings(patch, choices, release):
     raft = release.module("raft")
     start = release.module("replica.start")
     size = choices.append_bytes
-    settings = partial(raft.Settings, max_append_bytes=size, max_inflight_bytes=4 * size)
-    if release is CURRENT:
-        settings = partial(settings, max_unstable_bytes=choices.unstable_bytes)
+    settings = partial(
+        raft.Settings,
+        max_append_bytes=size,
+        max_inflight_bytes=4 * size,
+        max_unstable_bytes=choices.unstable_bytes,
+    )
     patch.setattr(raft, "Settings", settings)
     settings = partial(start.ReplicaSettings, catch_up_entries=choices.catch_up_entries)
     patch.setattr(start, "ReplicaSettings", settings)

@@ -34,9 +34,8 @@ def _replace_clocks(patch, release):
     clocks = release.module("util.clocks")
     patch.setattr(clocks, "monotonic", lambda: System.running.time())
     patch.setattr(clocks, "perf_counter", lambda: System.running.time())
-    if hasattr(clocks, "process_time"):
-        patch.setattr(clocks, "process_time", lambda: 0.0)  # Code takes no virtual time.
-        patch.setattr(release.module("net.fairness.scheduler"), "_MAX_SPEED", 1.0)
+    patch.setattr(clocks, "process_time", lambda: 0.0)  # Code takes no virtual time.
+    patch.setattr(release.module("net.fairness.scheduler"), "_MAX_SPEED", 1.0)
     patch.setattr(clocks, "time", lambda: System.running.time_ns() / 1e9)
     patch.setattr(clocks, "time_ns", lambda: System.running.time_ns())
     patch.setattr(clocks, "sleep", lambda seconds: threads.sleep(int(seconds * 1e6)))

@@ -25,7 +25,7 @@ def check_status(world, status, asked_at):
     require(is_working or not status["healthy"], "status_is_true", status)
     behind = status["source_revision"] - status["revision"]
     require(status["lag_revisions"] == behind >= 0, "status_is_true", status)
-    if status["revision"] > 1 and not world.choices.mixed_releases:  # 0.9 can forget its lag.
+    if status["revision"] > 1:
         lag = max(status["lag_seconds"], FRESH_SECONDS) * SECOND + world.clock_error
         due = world.v3.latest_at(world.source.branch, asked_at - lag)
         require(not due or due.state.latest.number <= status["revision"], "status_is_true", status)
