@@ -16,6 +16,8 @@ import time
 from collections import Counter
 
 from tests.simulation.members import rare_states
+from tests.simulation.members.liveness import run as liveness
+from tests.simulation.members.liveness.situation import enumerated
 from tests.simulation.members.run import NAME
 from tests.simulation.result import RunResult
 from tests.simulation.run import PROFILES, SimulationFailed, play
@@ -33,7 +35,8 @@ def seed_range(text: str) -> range:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
-    parser.add_argument("--profile", help=f"{', '.join(PROFILES)}, or {NAME}:CHOICES; default: all")
+    narrow = (f"{NAME}:CHOICES", f"{liveness.NAME}:SITUATION", liveness.ENUMERATED)
+    parser.add_argument("--profile", help=f"{', '.join((*PROFILES, *narrow))}; default: all")
     parser.add_argument("--seeds", type=seed_range, metavar="A:B", help="default: 100 random seeds")
     parser.add_argument(
         "--steps", type=int, default=1000, help="events (cores) or units of 10 ms (members)"
@@ -43,6 +46,8 @@ def main() -> int:
     options = parser.parse_args()
     if options.profile and options.profile.partition(":")[0] not in PROFILES:
         parser.error(f"unknown profile {options.profile}")
+    if options.seeds is None and options.profile == liveness.ENUMERATED:
+        options.seeds = range(len(enumerated()))
     if options.seeds is None:
         first = random.randrange(1 << 31)
         options.seeds = range(first, 1 << 32 if options.seconds else first + 100)

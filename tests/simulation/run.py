@@ -5,13 +5,14 @@ from __future__ import annotations
 from tests.simulation import profiles
 from tests.simulation.cores import play_cores
 from tests.simulation.failure import SimulationFailed
+from tests.simulation.members.liveness import run as liveness
 from tests.simulation.members.run import NAME, run_members
 from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
 
 __all__ = ["PROFILES", "RunResult", "SimulationFailed", "play"]
 
-PROFILES = (*profiles.PROFILES, NAME)
+PROFILES = (*profiles.PROFILES, NAME, liveness.NAME)
 
 
 def play(
@@ -24,8 +25,11 @@ def play(
 ) -> RunResult:
     """Runs one seed, and raises SimulationFailed if a property fails.
 
-    `steps` is the length of the fault phase: events for cores, and 10 ms each for members. With
-    `full_trace`, the trace has every event except deliveries, instead of only the latest ones.
+    `steps` is the length of the fault phase: events for cores, and 10 ms each for members. The
+    liveness mode has a fixed length. With `full_trace`, the trace has every event except
+    deliveries, instead of only the latest ones.
     """
+    if profile.partition(":")[0] == liveness.NAME:
+        return liveness.run_liveness(profile, seed, full_trace=full_trace)
     player = play_cores if profile in profiles.PROFILES else run_members
     return player(profile, seed, steps, schedule or Schedule(), full_trace=full_trace)

@@ -12,11 +12,16 @@ world:
             await until(lambda: script.leader is not old, seconds=5)
 
     play_case(Case("lose_leader", lose_leader, "members:size=3,kill"), seed=0)
+
+A *suite* is a named group of cases that can also follow each other in one world. `cases.py` lists
+the suites that a profile or a focus can name.
 """
 
 import asyncio
 import contextlib
+import inspect
 import sqlite3
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from itertools import groupby
 from typing import NamedTuple
@@ -35,18 +40,28 @@ PATIENCE_SECONDS = 20
 POLL_SECONDS = 0.02
 
 
-async def until(is_done, guarantee="liveness", *, seconds=PATIENCE_SECONDS, describe=None):
+async def until(
+    is_done,
+    guarantee="liveness",
+    *,
+    seconds=PATIENCE_SECONDS,
+    describe=None,
+    poll_seconds=POLL_SECONDS,
+):
     """Waits until `is_done()` is true, and reports `guarantee` as violated after `seconds`.
 
-    `describe` returns the details for that report.
+    `is_done` may be a coroutine function. `describe` returns the details for the report.
     """
     now = asyncio.get_running_loop().time
     deadline = now() + seconds
-    while not is_done():
-        if now() > deadline:
+    while True:
+        outcome = is_done()
+        if await outcome if inspect.iscoroutine(outcome) else outcome:
+            return
+        if now() >= deadline:
             details = describe() if describe else is_done.__qualname__
             require(False, guarantee, f"not within {seconds} s: {details}")
-        await asyncio.sleep(POLL_SECONDS)
+        await asyncio.sleep(poll_seconds)
 
 
 async def attempt(*jobs):
@@ -55,11 +70,28 @@ async def attempt(*jobs):
         await all_rounds(*jobs)
 
 
-class Script:
-    """Holds the state that a series of cases shares, and offers the steps that they have in common.
+@contextlib.contextmanager
+def blocked_links(world, links):
+    """Blocks these pairs of a sender's and a receiver's address until the `with` block ends."""
+    network = world.system.network
+    network.blocked |= links
+    try:
+        yield
+    finally:
+        network.blocked -= links
 
-    Each case gets the script as its argument. A subclass adds steps, and overrides `set_up`,
-    `run_case` and `tear_down` for what its cases need around them.
+
+class Script:
+    """Holds the state that the cases of a run share, and offers their common steps.
+
+    A subclass adds steps, and overrides `set_up`, `run_case` and `tear_down` for what its cases
+    need around them.
+    """
+
+    uses_oracle = False
+    """If so, the world's clusters run under the oracle, and its final checks follow the cases.
+
+    Otherwise no member is running when the script begins.
     """
 
     def __init__(self, world, rng):
@@ -72,7 +104,7 @@ class Script:
         """Runs before the first case."""
 
     async def run_case(self, case):
-        """Runs one case."""
+        """Runs one case, with the script as its argument."""
         await case.function(self)
 
     async def tear_down(self):
@@ -122,13 +154,9 @@ class Script:
 
     # Faults that last for a `with` block
 
-    @contextlib.contextmanager
     def blocked(self, links):
         """Blocks a set of one-way links, each a pair of the sender's and the receiver's address."""
-        network = self.world.system.network
-        network.blocked |= links
-        yield
-        network.blocked -= links
+        return blocked_links(self.world, links)
 
     @contextlib.contextmanager
     def cut_off(self, host):
@@ -157,20 +185,57 @@ class Case(NamedTuple):
     name: str
     """Identifies the case in traces and as the ID of its test."""
     function: Callable[[Script], Awaitable[None]]
-    """Plays the case, given an instance of `script`."""
+    """Plays the case. `script.run_case` calls it, by default with the script as its argument."""
     profile: str
     """Chooses the world, as for `Choices`."""
     script: type[Script] = Script
+    rounds: int = 1
+    """How often a run plays the case. One that aims at a race may need several tries."""
+    is_last: bool = False
+    """If so, it follows the other cases of its script, which could not run after it."""
+
+    @property
+    def suite(self):
+        """The part of the name before the dot."""
+        return self.name.partition(".")[0]
+
+
+def suite(name, script, functions, *, last=()):
+    """Returns a case for each function, with a name such as `suite.function`.
+
+    A function that is listed several times gets as many rounds. Those in `last` keep their order.
+    """
+    cases = []
+    for function, rounds in Counter((*functions, *last)).items():
+        full_name = f"{name}.{function.__name__.lstrip('_')}"
+        profile = f"members:{full_name}"
+        cases.append(Case(full_name, function, profile, script, rounds, function in last))
+    return tuple(cases)
 
 
 async def run_cases(world, cases):
-    """Runs the cases in their order. Consecutive ones of one script share an instance of it."""
+    """Runs the cases in `world`. Consecutive ones with the same script share an instance of it."""
     rng = world.system.stream("script")
+    uses_oracle = any(case.script.uses_oracle for case in cases)
+    if uses_oracle:
+        await world.start()
     for script_class, group in groupby(cases, key=lambda case: case.script):
-        script = script_class(world, rng)
-        await script.set_up()
-        for case in group:
-            world.system.trace("all", f"case {case.name}")
-            await script.run_case(case)
-            world.count("scripted case")
-        await script.tear_down()
+        job = _run_script(script_class(world, rng), list(group))
+        await (world.in_time(job) if uses_oracle else job)
+    if uses_oracle:
+        await world.finish()
+
+
+async def _run_script(script, cases):
+    """Runs the cases in an order that the seed chooses, between the set-up and the tear-down."""
+    world = script.world
+    rounds = [case for case in cases for _ in range(case.rounds)]
+    ordered = script.shuffled(*(case for case in rounds if not case.is_last))
+    ordered += [case for case in rounds if case.is_last]
+    await script.set_up()
+    for case in ordered:
+        world.system.trace("all", f"case {case.name}")
+        await script.run_case(case)
+        world.count("scripted case")
+        world.count(case.suite)
+    await script.tear_down()
