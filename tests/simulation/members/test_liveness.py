@@ -10,16 +10,20 @@ KNOWN_OUTAGES = (
     "cut-bc,slow-a",
     "cut-bc,priority2-b",
     "period_seconds=10,crashes-a,priority2-a",
-    "sync_ms=300,flood-a,slow-a,slow-b,slow-c",
+    "flood-a,slow-a,slow-b,slow-c",
     "hung-a,hung-b",
     "hung-b,hung-c",
 )
 """0.10.0 fails in each of these."""
 
+_SEED = 2
+"""With it, the leader of the flood above has a slower disk than one of its followers."""
+
 HARD_SITUATIONS = (
     "cut-bc,hung-a",
     "cut-ac,hung-a",
     "size=5,cut-be,cut-ce,cut-de,flood-b,hung-a",
+    "sync_ms=300,flood-a,slow-a,slow-b,slow-c",
     "sync_ms=300,flood-b,slow-a,slow-b,slow-c",
     "period_seconds=15,pauses-b,priority2-b",
 )
@@ -29,7 +33,7 @@ _ENUMERATED_SEEDS = range(0, len(enumerated()), 100)
 _SAMPLED_SEEDS = range(6)
 
 RUNS = [
-    *((f"{NAME}:{name}", 0) for name in (*KNOWN_OUTAGES, *HARD_SITUATIONS)),
+    *((f"{NAME}:{name}", _SEED) for name in (*KNOWN_OUTAGES, *HARD_SITUATIONS)),
     *((ENUMERATED, seed) for seed in _ENUMERATED_SEEDS),
     *((NAME, seed) for seed in _SAMPLED_SEEDS),
 ]

@@ -64,11 +64,7 @@ class LastingFaults:
                 priority = int(kind.removeprefix("priority"))
                 loop.call_later(_PRIORITY_SECONDS, _set_priority, self._hosts[members], priority)
             elif kind == "slow":
-                self.sync_seconds[members] = (
-                    self._situation.sync_ms or self._rng.choice(SYNC_MS)
-                ) / 1000
-                # The time passes both before and after a commit.
-                self._hosts[members].write_times = (int(self.sync_seconds[members] * SECOND / 2),)
+                self._slow_down(members)
             elif kind == "hung":
                 self._hosts[members].write_times = (_HANG_TIME,)
             elif kind == "down":
@@ -79,6 +75,13 @@ class LastingFaults:
     def stop_repeating(self):
         for task in self._repeaters:
             task.cancel()
+
+    def _slow_down(self, member):
+        """Varies the commits' times a little, so that the disks do not stay in step."""
+        seconds = (self._situation.sync_ms or self._rng.choice(SYNC_MS)) / 1000
+        self.sync_seconds[member] = seconds
+        half = seconds * SECOND / 2  # It passes both before and after a commit.
+        self._hosts[member].write_times = tuple(int(half * share) for share in (0.8, 1, 1.2))
 
     def _cut(self, one, other):
         """Drops all packets. Half of the time, both ends also learn of that at once."""

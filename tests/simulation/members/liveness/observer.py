@@ -9,13 +9,13 @@ from vard_http.pb.messages import PutRequest
 WRITE_INTERVAL_SECONDS = 0.7
 """Each member gets a small write at this interval, whether or not the earlier ones have ended."""
 
-FLOOD_CLIENTS = 20
+FLOOD_CLIENTS = 40
 FLOOD_VALUE_BYTES = 4000
-FLOOD_BACKLOG_BYTES = 4 * FLOOD_VALUE_BYTES
+FLOOD_BACKLOG_BYTES = 8 * FLOOD_VALUE_BYTES
 """The limit on what waits for a disk is scaled down with the values, so that a flood exceeds it."""
 
 _FAST_SECONDS = 0.1
-_FLOOD_PAUSE_SECONDS = 2.0
+_FLOOD_PAUSE_SECONDS = 4.0
 """A flood's client pauses after a fast response. To saturate fast disks would take too long."""
 
 

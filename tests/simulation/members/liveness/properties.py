@@ -112,8 +112,8 @@ class Properties:
     def _check_no_client_starves(self):
         """Since the last election, no write has failed on a working member beside the leader.
 
-        A disk that is slower than those of a quorum may never keep up with a flood, so its member
-        does not count then.
+        A flood goes at the pace of the fastest followers that a quorum needs. A slower follower may
+        never keep up with that, so it does not count then.
         """
         situation = self._situation
         leader = self._observer.leader
@@ -122,8 +122,9 @@ class Properties:
         if not situation.is_majority(beside):
             return
         if situation.having(FLOOD):
-            quorum_sync = sorted(self._sync_seconds[each] for each in beside)[situation.size // 2]
-            beside = {each for each in beside if self._sync_seconds[each] <= quorum_sync}
+            syncs = {follower: self._sync_seconds[follower] for follower in beside - {leader}}
+            pace = sorted(syncs.values())[situation.size // 2 - 1]
+            beside -= {follower for follower, seconds in syncs.items() if seconds > pace}
         since = max([0, *(time for time, _ in self._observer.elections)]) + RECOVERY_SECONDS
         failed = [
             f"{write.member} at {write.sent:.1f} s"

@@ -15,6 +15,7 @@ from tests.simulation.members.liveness.properties import Properties
 from tests.simulation.members.run import play_case
 from tests.simulation.members.script import Case, attempt, until
 from vard_http.pb.messages import LeaseGrantRequest, PutRequest
+from vard_http.statemachine.mvcc.log import batches
 
 NAME = "liveness"
 ENUMERATED = f"{NAME}:enumerated"
@@ -27,17 +28,23 @@ FORCE_SECONDS = 30
 
 _CHOICES = (
     "kill,budget_percent=0,skew_percent=0,slice_ms=0,election_ms=1000,pre_vote=1,auto_rejoin=0,"
-    "downtime_ms=500,history_bytes=0"
+    f"downtime_ms=500,history_bytes=0,append_bytes={FLOOD_VALUE_BYTES}"
 )
-"""These leave the seed to choose snapshots, the log's length and the features that use leases."""
+"""The seed still chooses how often snapshots are taken, and how many entries they leave."""
+
+_UNRELATED_INTERVALS = (
+    "replica.maintenance.history_erasure.POLL_SECONDS",
+    "web.accounting.recorder.TICK_INTERVAL_SECONDS",
+)
+"""These jobs would only poll, which takes processor time."""
 
 
 def case_of(situation):
     """Returns the scripted case that plays `situation`."""
-    profile = f"members:size={situation.size},{_CHOICES},append_bytes={FLOOD_VALUE_BYTES}"
+    profile = f"members:size={situation.size},{_CHOICES}"
     if situation.having(situations.FLOOD):
+        profile += ",snapshot_count=100000"
         profile += f",unstable_bytes={FLOOD_BACKLOG_BYTES}"
-    profile += ",snapshot_count=100000"
     return Case(f"{NAME}:{situation}", partial(_play, situation), profile)
 
 
@@ -58,6 +65,9 @@ def run_liveness(profile, seed, *, full_trace=False):
 async def _play(situation, script):
     world = script.world
     world.end_monitoring()  # It would take most of the time, and the other runs check safety.
+    world.patch.setattr(batches, "MAX_BYTES", FLOOD_VALUE_BYTES)
+    for name in _UNRELATED_INTERVALS:
+        world.patch.setattr(f"vard_http.{name}", 10)
     await _begin(script)
     roles = [script.leader, *script.shuffled(*script.followers)]
     hosts = dict(zip(situation.members, roles, strict=True))
