@@ -241,11 +241,14 @@ class State:
         not rejected for being a millisecond early. The upper bound keeps the time without a leader
         below two timeouts.
         """
-        timeout = self.settings.election_timeout
-        self.randomized_timeout = self.rng.randrange(
-            timeout + timeout // 10, timeout + timeout * 7 // 10
-        )
+        timeouts = self._timeouts()
+        self.randomized_timeout = self.rng.randrange(timeouts.start, timeouts.stop)
         self.election_deadline = self.now + self.randomized_timeout
+
+    def _timeouts(self) -> range:
+        """Returns the values that the election timer can start with."""
+        timeout = self.settings.election_timeout
+        return range(timeout + timeout // 10, timeout + timeout * 7 // 10)
 
     def record_leader_contact(self) -> None:
         """Renews the leader's lease and restarts the election timer."""
@@ -257,10 +260,15 @@ class State:
 
         A live leader makes contact within two heartbeats, and pre-vote keeps this server from
         disrupting it. A sole voter does not wait at all.
+
+        A server that has led its last term, or tried to, waits for the longest timeout instead.
+        Otherwise a leader that keeps crashing would win each election that it causes.
         """
         settings = self.settings
         if self.configuration.voters == (self.me,):
             self.election_deadline = self.now
+        elif self.voted_for == self.me:
+            self.election_deadline = self.now + self._timeouts().stop
         elif settings.initial_election_advance:
             advance = settings.election_timeout - 2 * settings.heartbeat_interval
             self.election_deadline -= max(0, advance)

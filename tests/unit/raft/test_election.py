@@ -77,6 +77,10 @@ def test_the_first_election_may_come_after_little_more_than_two_heartbeats(
     assert raft.deadline() == 50 + after
 
 
+def test_a_restarted_leader_lets_the_others_campaign_first() -> None:
+    assert server(term=2, vote=1, now=50).deadline() == 50 + 1700
+
+
 def test_an_elected_leader_appends_a_no_op() -> None:
     """The no-op lets entries of earlier terms commit (thesis 6.4)."""
     raft = server(log=entries(1, 1), term=1)
