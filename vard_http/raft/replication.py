@@ -90,12 +90,23 @@ def _reply_now(state: State, leader: int, m: AppendEntries, durable: int) -> Non
     state.replied_round = m.read_round
     received = state.received_index
     # Not reporting what has arrived leaves the leader's window full, which is the backpressure.
-    if received <= durable or state.is_backlogged:
+    if received <= durable or _is_full(state, m):
         received = 0
     reply = AppendEntriesReply(
         state.current_term, True, durable, 0, 0, m.read_round, received, state.status
     )
     state.send_early(leader, reply)
+
+
+def _is_full(state: State, m: AppendEntries) -> bool:
+    """Returns whether so much waits for this follower's disk that it wants no further entries.
+
+    The limit bounds what a follower writes with one sync, and so the pace of the whole cluster. One
+    that is behind the commit index may take twice as much. Otherwise it would never catch up under
+    a steady load, even with a disk as fast as the others', and its clients would time out.
+    """
+    factor = 2 if state.received_index <= m.leader_commit else 1
+    return state.log.unstable_bytes >= factor * state.settings.max_unstable_bytes
 
 
 def _reply_after_write(state: State, leader: int, index: int, read_round: int) -> None:

@@ -38,6 +38,11 @@ class Leadership:
         """The same moment in nanoseconds since 1970."""
         self.cannot_commit = False
         """It leads, and an entry has waited a request timeout for a quorum of disks."""
+        self.is_log_full = False
+        """A leader should append nothing in this cycle, until the disks have caught up.
+
+        It is decided once for each cycle, so that all who wait for the log get their turn together.
+        """
         self._me = raft.state.me
         self._clock = clock
         self._raft = raft
@@ -68,11 +73,6 @@ class Leadership:
         if not raft.accepts_proposals:
             return False
         return not self.is_log_full if leader == self._me else self._transport.can_send(leader)
-
-    @property
-    def is_log_full(self) -> bool:
-        """Returns whether a leader should append nothing more until the disks have caught up."""
-        return self.cannot_commit or self._raft.state.is_backlogged
 
     @property
     def was_transferred(self) -> bool:

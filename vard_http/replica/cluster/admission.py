@@ -34,8 +34,8 @@ class Admission:
     """Admits only commands that every member can apply, and membership changes that are not stale.
 
     Proposals that peers forward during an election, or while the leader's disk is far behind, are
-    held for up to `hold_seconds`. After that they are dropped, and the member that forwarded them
-    times them out.
+    held for the request timeout, like this member's own. By then the member that forwarded them has
+    timed them out.
     """
 
     def __init__(
@@ -50,7 +50,7 @@ class Admission:
         self._settings = context.settings
         self._transport = context.transport
         self._schedule = context.scheduler.schedule
-        self._hold_seconds = 2 * context.settings.election_timeout
+        self._hold_seconds = context.settings.request_timeout
         self.changes: list[Proposal] = []
         """This member's own membership changes wait here for the next `flush`."""
         self.forwarded: deque[tuple[float, Propose]] = deque()

@@ -157,6 +157,7 @@ class RaftLoop:
             self._requests.expire(now)
         raft = self._raft
         admission = self._admission
+        self._leadership.is_log_full = self._leadership.cannot_commit or raft.state.is_backlogged
         inbox = self._inbox
         self._inbox = []
         for source, message in inbox:
