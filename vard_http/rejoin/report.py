@@ -88,6 +88,10 @@ class Report(msgspec.Struct, frozen=True):
     """It runs with --force-new-cluster, which its next start would therefore ignore."""
     waits_for_backups: bool = False
     """It founds no cluster, because its --backup-dir may have a state of this one."""
+    cannot_store: bool = False
+    """Its disk is full, or has not completed a write for an election timeout. 0.10 omits this."""
+    cannot_commit: bool = False
+    """It leads, but no quorum has stored its latest write in time. 0.10 omits this too."""
 
     @property
     def has_directory(self) -> bool:

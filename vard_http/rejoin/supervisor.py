@@ -110,6 +110,7 @@ class Supervisor:
         raft_log = self._raft.state.log
         commit_index = replica.commit_index
         compared = {commit_index, *(index for index in query.compare if index < commit_index)}
+        is_stalled = replica.disk_stalled_seconds() > replica.settings.election_timeout
         return Report(
             format_id(replica.cluster_id),
             # A member that has joined, and has an empty log, knows of an existing cluster.
@@ -127,6 +128,8 @@ class Supervisor:
             term=replica.term,
             committed=tuple(digests(self._raft.state, compared)),
             has_force_flag=self._has_force_flag,
+            cannot_store=is_stalled or replica.quota.disk_full,
+            cannot_commit=replica.leadership.cannot_commit,
         )
 
     async def _check_sender(self, lost: int, token: int) -> None:

@@ -237,6 +237,30 @@ def test_forcing_happens_once_and_only_without_a_quorum():
         assert decide_start(copy, FLAGS[0], reports) == Force()
 
 
+def test_a_member_that_cannot_store_prevents_no_forcing_once_it_has_had_time():
+    for others, reports in clusters(["down", "follower", "leader"]):
+        for stalled in product(BOTH, repeat=len(others)):
+            storing = [
+                state
+                for state, is_stalled in zip(others, stalled, strict=True)
+                if state != "down" and not is_stalled
+            ]
+            has_quorum = 2 * len(storing) > len(others) + 1
+            seen = dict(reports)
+            for id, is_stalled in zip(reports, stalled, strict=True):
+                if isinstance(report := reports[id], Report):
+                    blocked = report.is_leader and not has_quorum
+                    seen[id] = msgspec.structs.replace(
+                        report, cannot_store=is_stalled, cannot_commit=blocked
+                    )
+            local = DataToForce(**stored(others), was_flag_set=False, has_waited=True)
+            outcome = decide_start(local, FLAGS[0], seen)
+            assert isinstance(outcome, Resume if has_quorum else Force), (others, stalled)
+            if not has_quorum and len(storing) < count(others, INTACT):
+                outcome = decide_start(replace(local, has_waited=False), FLAGS[0], seen)
+                assert outcome == Wait(Cause.UNDECIDED)
+
+
 def test_the_manual_has_a_row_for_each_cause():
     page = (Path(__file__).parents[3] / "docs/internals/start.md").read_text()
     assert [each for each in (*Cause, *Proof) if f"`{each.name}`" not in page] == []

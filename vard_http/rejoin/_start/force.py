@@ -11,14 +11,17 @@ def decide(local: DataToForce, flags: Flags, reports: Reports) -> Force | Resume
     if local.was_flag_set:
         return Resume((Reason(Cause.FLAG_LEFT_SET),))
     related = list(filter(local.is_related, responses(reports).values()))
+    storing = [report for report in related if not report.cannot_store]
     if related:
         latest = max(related, key=lambda report: report.last_entry)
-        if are_quorum(latest.members, {report.member_id for report in related}):
+        if are_quorum(latest.members, {report.member_id for report in storing}):
             return Resume((Reason(Cause.CLUSTER_WORKS),))
-    has_leader = any(report.is_leader for report in related)
+    has_leader = any(report.is_leader and not report.cannot_commit for report in related)
     silences = {each.cause for each in reports.values() if isinstance(each, NoReport)}
-    if (has_leader or Silence.TIMED_OUT in silences) and not local.has_waited:
-        return Wait(Cause.UNDECIDED)  # A leader without a quorum steps down meanwhile.
+    is_slow = Silence.TIMED_OUT in silences or len(storing) < len(related)
+    if (has_leader or is_slow) and not local.has_waited:
+        # Meanwhile a slow member responds or writes, and a leader without a quorum notices that.
+        return Wait(Cause.UNDECIDED)
     return Resume((Reason(Cause.CLUSTER_WORKS),)) if has_leader else Force()
 
 
