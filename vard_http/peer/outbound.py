@@ -121,6 +121,11 @@ class Peer:
             sent += self._write(control, small)
         return sent
 
+    def ping(self) -> None:
+        """Sends an empty frame, by which the peer hears from this member if Raft is silent."""
+        if self._transports is not None:
+            self._write(self._transports[0], ())
+
     def _write(self, transport: asyncio.Transport | None, messages: Sequence[AnyMessage]) -> int:
         """Sends `messages` as one frame, and returns its size, or 0 if it was dropped."""
         if transport is None or not _is_writable(transport):
@@ -313,8 +318,7 @@ class Peer:
             if has_direct(route.member):
                 failed_checks = 0
                 continue
-            # An empty frame shows the peer that this member runs, even if Raft has nothing to say.
-            self._write(control.transport, ())
+            self.ping()
             failed_checks += 1
             if failed_checks == math.ceil(ONE_WAY_SECONDS / INBOUND_CHECK_SECONDS):
                 log.warning(

@@ -184,6 +184,11 @@ class Transport:
         connection.write(frame)
         return len(frame)
 
+    def ping(self, member: int) -> None:
+        """Shows a peer that this member runs and reaches it, if they are connected."""
+        if (peer := self.peers.get(member)) is not None:
+            peer.ping()
+
     def active_since(self, member: int) -> float | None:
         """Returns the monotonic() time since which a peer has been connected, or None."""
         peer = self.peers.get(member)

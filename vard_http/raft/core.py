@@ -193,6 +193,11 @@ class Raft:
         """
         return begin_transfer(self.state, to)
 
+    def step_down(self) -> None:
+        """Stops leading without a successor, so that the others elect one."""
+        if self.is_leader:
+            self.state.become_follower(self.term, NOBODY)
+
     def set_status(self, status: msg.FollowerStatus) -> None:
         """Sets what this server reports to its leader, in the replies to heartbeats."""
         self.state.status = status

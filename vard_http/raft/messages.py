@@ -117,6 +117,8 @@ class FollowerStatus(msgspec.Struct, array_like=True, frozen=True):
     priority: Number
     write_ms: Number
     """Its disk has recently needed this long for a write."""
+    unheard: tuple[Node, ...] | None = None
+    """The members that it has not heard from lately. Versions before 0.11.0 send no such field."""
 
 
 class AppendEntriesReply(Message, frozen=True, tag="a"):

@@ -1,22 +1,19 @@
 """Decides whether a leader should transfer its leadership, and to whom. It is pure.
 
-| cause | the leader | the successor |
-| --- | --- | --- |
-| hang | has completed no write for an election timeout | has stored more, and can be elected |
-| slow disk | has needed 100 ms for each recent write | writes five times as fast |
-| priority | has led for 5 s, or was elected with 0 | has a higher priority, and is not slow |
+A leader that cannot commit gives way to any follower that could. A leader that serves has three
+causes for a transfer: its disk hangs, its disk is far slower, or its priority is lower. One rule
+covers them all: the successor must reach every member that the leader reaches, and must have
+followed it without a break for the time of its backoff (`_transfer_backoff`).
 
-Every cause compares two members, so leadership stays where it is if all disks are slow. No two
-causes can undo each other: a member that is too slow to keep the leadership is too slow to get it.
-
-Disks that lag in turn would still pass the leadership round and round. Each election restarts the
-transfer of a snapshot and the TTLs of leases, so neither would ever end. Therefore a leader that
-has recently lost the leadership for its disk gives it up again only for a long hang.
+If the disks of a majority are slow or hang, the leader stays, and still serves reads and leases.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping
 from enum import Enum
 from typing import Final, NamedTuple
+
+from vard_http.raft.configuration import is_quorum
+from vard_http.raft.messages import Configuration
 
 SLOW_WRITE_SECONDS: Final = 0.1
 SLOWER_FACTOR: Final = 5
@@ -24,51 +21,53 @@ SLOWER_FACTOR: Final = 5
 HANG_FACTOR: Final = 10
 """A step of a checkpoint takes several syncs, so a slow disk pauses for longer than one write."""
 
-LONG_HANG_ELECTION_TIMEOUTS: Final = 5
-"""With the default settings, this is still shorter than the request timeout."""
-
-FIT_FACTOR: Final = 2
-"""A slow member gets the leadership for its priority only if it is not this much slower."""
+MAX_BLOCKED_ELECTION_TIMEOUTS: Final = 4
+"""A leader that cannot commit waits for a backoff only this long, well within a request timeout."""
 
 SETTLE_SECONDS: Final = 5.0
 """Priority waits this long after an election or a restart: that member may be about to stop."""
 
-_MIN_SUSTAINED_WRITES: Final = 3
-_SUSTAINED_SECONDS: Final = 2.0
-
 
 class Cause(Enum):
+    BLOCKED = "it cannot commit, and another member can"
     HANGS = "its disk hangs"
     SLOW = "its disk is far slower than another member's"
     PRIORITY = "another member has a higher priority"
 
 
-class Leader(NamedTuple):
-    priority: int
-    led_seconds: float
-    stalled_seconds: float
-    """The job in progress has not completed a write for this long."""
-    sustained_write_seconds: float
-    """See `sustained`."""
-    voters: int
-    was_transferred: bool = False
-    """The previous leader has chosen it, perhaps in order to stop or to be removed."""
-    was_reelected: bool = False
-    """Its disk has recently cost it the leadership of an earlier term."""
-
-
-class Candidate(NamedTuple):
-    """A voter that has responded recently."""
+class Follower(NamedTuple):
+    """A voter or a learner that has responded recently."""
 
     id: int
     priority: int
     write_seconds: float | None
-    """None if its version does not report it."""
+    """Includes the write in progress. It is None if the member's version does not report it."""
+    reached: Collection[int]
+    """The members that it can exchange messages with, including itself and the leader."""
     match_index: int
     is_caught_up: bool
-    is_ahead: bool
-    """Its disk has entries that the leader's lacks."""
-    connected_seconds: float
+    steady_seconds: float
+    """It has responded to this leader without a break for this long."""
+    backoff_seconds: float = 0.0
+
+
+class Leader(NamedTuple):
+    id: int
+    priority: int
+    configuration: Configuration
+    followers: Mapping[int, Follower]
+    election_timeout: float
+    blocked_seconds: float
+    """Writes have waited for this long, and none has been committed."""
+    stalled_seconds: float
+    """Its disk has not completed the write in progress for this long."""
+    is_behind: bool
+    """Its disk lacks a committed entry, so the disks of others work."""
+    sustained_write_seconds: float
+    """Each of its recent writes has taken at least this long."""
+    was_transferred: bool = False
+    """The previous leader has chosen it, perhaps in order to stop or to be removed."""
+    gives_way_if_slow: bool = True
 
 
 class Transfer(NamedTuple):
@@ -76,64 +75,63 @@ class Transfer(NamedTuple):
     cause: Cause
 
 
-def sustained(write_seconds: Sequence[float], capacity: int) -> float:
-    """Returns the fastest of the latest writes, or 0 if they are too few to show a lasting state.
-
-    `write_seconds` has the newest last, and never more than `capacity`.
-    """
-    total = 0.0
-    for count, seconds in enumerate(reversed(write_seconds), start=1):
-        total += seconds
-        if count == capacity or (count >= _MIN_SUSTAINED_WRITES and total >= _SUSTAINED_SECONDS):
-            return min(write_seconds[-count:])
-    return 0.0
-
-
-def choose_transfer(
-    leader: Leader, candidates: Sequence[Candidate], election_timeout: float
-) -> Transfer | None:
-    """Returns None if the leader should stay."""
-    # A leader whose disk hangs cannot vote, but it still serves reads and renews leases.
-    # A voter that does not respond counts, as it may be cut off only from the leader.
-    hung = 1 + sum(_hangs_too(leader, each) for each in candidates)
-    can_elect = 2 * hung < leader.voters
-    for cause, qualifies in (
-        (Cause.HANGS, lambda each: can_elect and _relieves_hang(leader, each, election_timeout)),
-        (Cause.SLOW, lambda each: not leader.was_reelected and _is_far_faster(leader, each)),
-        (Cause.PRIORITY, lambda each: _is_preferred(leader, each)),
-    ):
-        if qualified := [*filter(qualifies, candidates)]:
-            return Transfer(max(qualified, key=_rank).id, cause)
+def choose_transfer(leader: Leader) -> Transfer | None:
+    """Returns the best successor with its cause, or None if the leader should stay."""
+    for follower in sorted(leader.followers.values(), key=_rank, reverse=True):
+        if follower.id in leader.configuration.voters and (cause := _find_cause(leader, follower)):
+            return Transfer(follower.id, cause)
     return None
 
 
-def _rank(candidate: Candidate) -> tuple[bool, int, int]:
-    return candidate.is_caught_up, candidate.priority, candidate.match_index
+def _rank(follower: Follower) -> tuple[bool, int, int]:
+    return follower.is_caught_up, follower.priority, follower.match_index
 
 
-def _hangs_too(leader: Leader, candidate: Candidate) -> bool:
-    return HANG_FACTOR * (candidate.write_seconds or 0.0) > leader.stalled_seconds
+def _find_cause(leader: Leader, follower: Follower) -> Cause | None:
+    is_steady = follower.steady_seconds >= follower.backoff_seconds
+    if _cannot_commit(leader):
+        waited = leader.blocked_seconds
+        is_due = is_steady or waited >= MAX_BLOCKED_ELECTION_TIMEOUTS * leader.election_timeout
+        return Cause.BLOCKED if is_due and _would_commit(leader, follower, waited) else None
+    reaches_all = all(member in follower.reached for member in leader.followers)
+    if not (reaches_all and is_steady and follower.is_caught_up):
+        return None
+    if leader.is_behind and _would_commit(leader, follower, leader.stalled_seconds):
+        return Cause.HANGS
+    # A slow leader still serves at full speed, so it is better than one with the priority 0.
+    may_replace = leader.gives_way_if_slow and follower.priority > 0
+    if may_replace and _is_far_slower(leader.sustained_write_seconds, follower.write_seconds):
+        return Cause.SLOW
+    is_settled = follower.steady_seconds >= SETTLE_SECONDS
+    is_due = is_settled or not (leader.priority or leader.was_transferred)
+    is_fit = not _is_far_slower(follower.write_seconds, leader.sustained_write_seconds)
+    return Cause.PRIORITY if follower.priority > leader.priority and is_due and is_fit else None
 
 
-def _relieves_hang(leader: Leader, candidate: Candidate, election_timeout: float) -> bool:
-    timeouts = LONG_HANG_ELECTION_TIMEOUTS if leader.was_reelected else 1
-    limit = max(timeouts * election_timeout, HANG_FACTOR * (candidate.write_seconds or 0.0))
-    return candidate.is_ahead and leader.stalled_seconds >= limit
+def _cannot_commit(leader: Leader) -> bool:
+    """Returns whether writes wait because its disk hangs, or too few of its followers can store."""
+    timeout = leader.election_timeout
+    storing = _storing(leader, [leader.id, *leader.followers], timeout)
+    has_cause = leader.id not in storing or not is_quorum(leader.configuration, storing)
+    return has_cause and leader.blocked_seconds >= timeout
 
 
-def _is_far_faster(leader: Leader, candidate: Candidate) -> bool:
-    """A slow leader still serves at full speed, so it is better than one with the priority 0."""
-    if candidate.write_seconds is None or not (candidate.is_caught_up and candidate.priority):
+def _would_commit(leader: Leader, follower: Follower, waited_seconds: float) -> bool:
+    """Returns whether the follower and a quorum that it reaches write far faster than that wait."""
+    storing = _storing(leader, follower.reached, waited_seconds / HANG_FACTOR)
+    has_waited = waited_seconds >= leader.election_timeout
+    return has_waited and follower.id in storing and is_quorum(leader.configuration, storing)
+
+
+def _storing(leader: Leader, members: Collection[int], limit_seconds: float) -> list[int]:
+    """Returns the members whose writes take less than the limit, or are unknown to the leader."""
+    writes = {member: follower.write_seconds for member, follower in leader.followers.items()}
+    writes[leader.id] = leader.stalled_seconds
+    return [member for member in members if (writes.get(member) or 0) < limit_seconds]
+
+
+def _is_far_slower(seconds: float | None, other: float | None) -> bool:
+    """Compares the times that two disks take for a write. An unknown one is neither."""
+    if seconds is None or other is None:
         return False
-    limit = max(SLOW_WRITE_SECONDS, SLOWER_FACTOR * candidate.write_seconds)
-    return leader.sustained_write_seconds >= limit
-
-
-def _is_preferred(leader: Leader, candidate: Candidate) -> bool:
-    if candidate.priority <= leader.priority or not candidate.is_caught_up:
-        return False
-    is_settled = min(leader.led_seconds, candidate.connected_seconds) >= SETTLE_SECONDS
-    if not is_settled and (leader.priority or leader.was_transferred):
-        return False
-    limit = max(SLOW_WRITE_SECONDS, FIT_FACTOR * leader.sustained_write_seconds)
-    return (candidate.write_seconds or 0.0) < limit
+    return seconds >= max(SLOW_WRITE_SECONDS, SLOWER_FACTOR * other)

@@ -7,13 +7,15 @@ from dataclasses import dataclass, field
 import pytest
 
 from tests.simulation.members.api import Failed
+from tests.simulation.members.nemesis import links_between
 from tests.simulation.members.run import simulated_world
+from tests.simulation.members.script import attempt
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.clock import SECOND
 from tests.simulation.system.releases import CURRENT, last_release
 from vard_http.pb.administration import MemberAddRequest, MemberRemoveRequest, MoveLeaderRequest
 from vard_http.pb.messages import PutRequest, RangeRequest
-from vard_http.replica.cycle import _leader_placement
+from vard_http.replica._transfer_backoff import BACKOFF_SECONDS
 
 PROFILE = (
     "members:size=3,budget_percent=0,append_bytes=1048576,skew_percent=0,slice_ms=0,pre_vote=1,"
@@ -179,16 +181,12 @@ def test_leadership_does_not_circulate_if_the_disk_of_every_leader_lags(disturb,
 
         latencies, _ = await asyncio.gather(load(world, 9, rate=10), hang(leader, 8))
         assert not latencies.errors
-        assert leader_of(world) is not leader
 
     simulate(scenario, PROFILE.replace("size=3", f"size={size}"))
 
 
 @pytest.mark.parametrize("disturb", [stall, slow_down])
-def test_a_reelected_leader_transfers_again_after_its_probation(disturb, monkeypatch):
-    probation_seconds = 40
-    monkeypatch.setattr(_leader_placement, "PROBATION_SECONDS", probation_seconds)
-
+def test_leadership_moves_again_after_the_backoff(disturb):
     async def moves_leadership(world):
         leader = leader_of(world)
         await asyncio.gather(load(world, 5, rate=10), disturb(leader))
@@ -199,7 +197,7 @@ def test_a_reelected_leader_transfers_again_after_its_probation(disturb, monkeyp
         moves = [await moves_leadership(world) for _ in range(4)]
         assert moves[0]
         assert not moves[-1]
-        await asyncio.sleep(probation_seconds)
+        await asyncio.sleep(BACKOFF_SECONDS[1])
         assert await moves_leadership(world)
 
     simulate(scenario)
@@ -348,21 +346,21 @@ def test_a_preferred_member_leads_only_once_it_has_applied_its_log():
     simulate(scenario)
 
 
-def test_the_highest_priority_leads_unless_its_disk_is_or_was_slow():
+def test_the_highest_priority_leads_unless_its_disk_is_slow_and_then_returns_later():
     async def scenario(world):
         preferred = world.hosts[2]
         await start(world, (1, 1, 2))
         assert not (await load(world, 7, rate=10)).errors
-        assert leader_of(world) is preferred
-        set_sync(preferred, 0.2)
-        await load(world, 5, rate=10)
-        successor = leader_of(world)
-        term = successor.replica.term
-        assert successor is not preferred
-        for seconds in (FAST_SECONDS, 0.2, FAST_SECONDS):
-            set_sync(preferred, seconds)
-            await load(world, 8, rate=5)
-        assert successor.replica.term == term
+        for _ in range(2):  # It may have been elected at first, which causes no backoff.
+            assert leader_of(world) is preferred
+            set_sync(preferred, 0.2)
+            await load(world, 7, rate=10)
+            assert leader_of(world) is not preferred
+            set_sync(preferred, FAST_SECONDS)
+            started = world.seconds
+            while leader_of(world) is not preferred:
+                assert not (await load(world, 2, rate=5)).errors
+        assert world.seconds - started > BACKOFF_SECONDS[1] / 2
 
     simulate(scenario)
 
@@ -378,13 +376,16 @@ def test_two_sites_and_a_distant_slow_third_member(seed):
         set_sync(third, 0.05)
         distant = await load(world, 2, hosts=sites)
         assert p90(distant.puts) <= 2 * p90(fast.puts)
+        first_leader = leader_of(world)
         for _ in sites:
             lost = leader_of(world)
             (survivor,) = (host for host in sites if host is not lost)
             lost.stop()
             await asyncio.sleep(5)
-            assert leader_of(world) is survivor
             assert not (await load(world, 1, hosts=[survivor])).errors
+            if lost is not first_leader:  # The survivor's own leadership has just ended early.
+                await asyncio.sleep(BACKOFF_SECONDS[1])
+            assert leader_of(world) is survivor
             lost.start()
             await world.site.until_serving()
 
@@ -466,6 +467,30 @@ def test_a_leader_whose_disk_hangs_hands_over_although_it_cannot_reach_one_voter
         assert max(latencies.gets) < 2
 
     simulate(scenario)
+
+
+def test_a_leader_that_cannot_commit_gives_way_to_a_member_whose_disk_has_just_recovered():
+    async def scenario(world):
+        leader = await start(world)
+        near, far = (host for host in world.hosts if host is not leader)
+        await load(world, 1)
+        world.system.network.blocked |= links_between([leader], [far])
+        set_sync(leader, 1000)
+        await asyncio.gather(attempt(REQUESTS["v3"][0](world.api, near)), hang(near, 10))
+        await asyncio.sleep(5)
+        assert not (await load(world, 1, hosts=[near, far])).errors
+
+    simulate(scenario)
+
+
+def test_leadership_does_not_circulate_if_each_stall_fills_the_leaders_log():
+    async def scenario(world):
+        term = (await start(world)).replica.term
+        for _ in range(6):
+            await asyncio.gather(load(world, 3, rate=30), hang(leader_of(world), 2.5))
+        assert term < leader_of(world).replica.term <= term + 3
+
+    simulate(scenario, f"{PROFILE},unstable_bytes=5000")
 
 
 @pytest.mark.parametrize("seed", range(3))

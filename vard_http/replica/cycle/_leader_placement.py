@@ -1,21 +1,16 @@
-"""Measures this member's disk for `_leader_choice`, and starts the transfers that it chooses."""
+"""Collects the facts for `_leader_choice`, and starts the transfers that it chooses."""
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from statistics import median
 from typing import Final
 
 from vard_http.config.identity import format_id
 from vard_http.raft import NOBODY, FollowerStatus
-from vard_http.replica._leader_choice import (
-    Candidate,
-    Cause,
-    Leader,
-    Transfer,
-    choose_transfer,
-    sustained,
-)
+from vard_http.replica._leader_choice import Cause, Follower, Leader, Transfer, choose_transfer
+from vard_http.replica._transfer_backoff import TransferBackoff
 from vard_http.replica.context import ReplicaContext
+from vard_http.replica.cycle._peer_links import PeerLinks, are_linked
 from vard_http.replica.disk.writer import StorageWriter
 from vard_http.replica.metrics import RECENT_APPENDS
 from vard_http.replica.settings import DEFAULT_LEADER_PRIORITY
@@ -28,16 +23,10 @@ CHECK_INTERVAL_SECONDS: Final = 0.1
 _CATCH_UP_CHECKS: Final = 5
 """A follower is caught up if it has stored what was committed this many checks ago."""
 
-_RETRY_ELECTION_TIMEOUTS: Final = {Cause.HANGS: 2, Cause.SLOW: 30, Cause.PRIORITY: 30}
-"""A transfer that fails has blocked writes for up to one election timeout."""
+_MIN_SUSTAINED_WRITES: Final = 3
+_SUSTAINED_SECONDS: Final = 2.0
 
 _REPORTED_HANG_SECONDS: Final = 2.0
-
-PROBATION_SECONDS: Final = 300.0
-"""After its disk has cost it the leadership, a member reports no raised priority for this long.
-
-If it is elected nevertheless, it stays unless its disk hangs for long; see `_leader_choice`.
-"""
 
 
 class LeaderPlacement:
@@ -54,12 +43,15 @@ class LeaderPlacement:
         self._appends = context.metrics.last_appends
         self._writer = writer
         self._applied = applied
+        silence = context.settings.election_timeout / 2 + CHECK_INTERVAL_SECONDS
+        self._links = PeerLinks(context.transport, context.raft.state, silence)
+        self._backoff = TransferBackoff()
         self._committed_at = 0.0
         self._commit_indexes: deque[int] = deque(maxlen=_CATCH_UP_CHECKS)
-        self._attempted_at = 0.0
-        self._attempted_term = 0
-        self._probation_until = 0.0
-        self._probation_term = 0
+        self._steady_since: dict[int, float] = {}
+        """The followers that respond to this leader, and since when they have without a break."""
+        self._attempt: tuple[int, Transfer] | None = None
+        """The latest transfer that this member has started, with the term in which it did."""
         self._has_reported_hang = False
 
     def check(self, now: float) -> None:
@@ -67,28 +59,44 @@ class LeaderPlacement:
         self.next_check = now + CHECK_INTERVAL_SECONDS
         state = self._raft.state
         self._watch_commits(now)
+        self._watch_followers(now)
         self._report_hang()
+        successor = state.voted_for if self._leadership.was_transferred else NOBODY
+        self._backoff.observe(state.current_term, successor, now)
         self._raft.set_status(self._status(now))
-        if state.is_leader and state.transferee == NOBODY:
-            candidates = list(self._candidates(now))
-            transfer = choose_transfer(
-                self._leader(now), candidates, self._settings.election_timeout
-            )
-            if transfer is not None and self._may_attempt(transfer.cause, now):
-                self._start(transfer, now)
+        if not state.is_leader or state.transferee != NOBODY:
+            return
+        if self._attempt is not None and self._attempt[0] == state.current_term:
+            self._end_failed_attempt(self._attempt[1], now)
+        elif (transfer := choose_transfer(self._leader(now))) is not None:
+            self._start(transfer)
 
     def _watch_commits(self, now: float) -> None:
-        """Members whose disks hang still respond, so the leader never misses its quorum."""
+        """Notes when the leader last committed, or had nothing to commit.
+
+        Members whose disks hang still respond, so Raft's own check of the quorum does not notice.
+        """
         state = self._raft.state
         indexes = self._commit_indexes
-        is_waiting = state.is_leader and state.commit_index < state.log.last_index
-        if not (is_waiting and indexes and indexes[-1] == state.commit_index):
+        has_writes = state.commit_index < state.log.last_index or state.is_backlogged
+        if not (state.is_leader and has_writes and indexes and indexes[-1] == state.commit_index):
             self._committed_at = now
         indexes.append(state.commit_index)
         self._leadership.cannot_commit = now - self._committed_at > self._settings.request_timeout
 
+    def _watch_followers(self, now: float) -> None:
+        """Notes which followers are connected, and have responded in half an election timeout."""
+        state = self._raft.state
+        earlier = self._steady_since
+        self._steady_since = {}
+        for member, progress in state.progress.items():
+            connected_since = self._transport.active_since(member)
+            is_silent = 2 * (state.now - progress.last_contact) >= state.settings.election_timeout
+            if connected_since is not None and not is_silent:
+                self._steady_since[member] = max(earlier.get(member, now), connected_since)
+
     def _report_hang(self) -> None:
-        """The member goes on serving, so nothing else in its log would show the cause."""
+        """Logs a hang. The member goes on serving, so nothing else in its log would show it."""
         hangs = self._writer.stalled_seconds() > _REPORTED_HANG_SECONDS
         if hangs and not self._has_reported_hang:
             log.warning("the disk does not complete a write: this member counts toward no quorum")
@@ -97,68 +105,89 @@ class LeaderPlacement:
         self._has_reported_hang = hangs
 
     def _status(self, now: float) -> FollowerStatus:
-        """Errs on the slow side, so that a disk which has just turned slow attracts no transfer."""
+        """Returns what this member reports to its leader.
+
+        It errs on the slow side, so that a disk which has just turned slow attracts no transfer.
+        But a single slow write soon stops counting, as a leader that cannot commit sends no other.
+        """
         appends = [append.seconds for append in self._appends.copy()] or [0.0]
-        seconds = max(median(appends), appends[-1], self._writer.stalled_seconds())
+        latest = appends[-1] if self._writer.seconds_since_sync() < _SUSTAINED_SECONDS else 0.0
+        seconds = max(median(appends), latest, self._writer.stalled_seconds())
         priority = self._settings.leader_priority
-        if now < self._probation_until:
-            priority = min(priority, DEFAULT_LEADER_PRIORITY)
         if self._applied() < self._commit_indexes[0]:
             priority = 0  # As the leader, it could renew no lease until it has applied its log.
-        return FollowerStatus(priority, int(seconds * 1000))
+        return FollowerStatus(priority, int(seconds * 1000), self._links.refresh(now))
 
     def _leader(self, now: float) -> Leader:
+        state = self._raft.state
         # While the processor is busy, an append may wait for the GIL and not for the disk.
-        waits = [max(0.0, each.seconds - each.cpu_seconds) for each in self._appends.copy()]
+        waits = [max(0.0, append.seconds - append.cpu_seconds) for append in self._appends.copy()]
         return Leader(
+            id=state.me,
             priority=self._settings.leader_priority,
-            led_seconds=now - self._leadership.elected_at,
+            configuration=state.configuration,
+            followers={follower.id: follower for follower in self._followers(now)},
+            election_timeout=self._settings.election_timeout,
+            blocked_seconds=now - self._committed_at,
             stalled_seconds=self._writer.stalled_seconds(),
-            sustained_write_seconds=sustained(waits, RECENT_APPENDS),
-            voters=len(self._raft.configuration.voters),
+            is_behind=state.log.durable_index < state.commit_index,
+            sustained_write_seconds=_sustained(waits),
             was_transferred=self._leadership.was_transferred,
-            was_reelected=now < self._probation_until and self._probation_term != self._raft.term,
+            gives_way_if_slow=self._settings.replaces_slow_leader,
         )
 
-    def _candidates(self, now: float) -> Iterator[Candidate]:
+    def _followers(self, now: float) -> Iterator[Follower]:
         state = self._raft.state
-        for node, progress in state.progress.items():
-            connected_since = self._transport.active_since(node)
-            is_responding = (
-                2 * (state.now - progress.last_contact) < state.settings.election_timeout
-            )
-            if (
-                node not in state.configuration.voters
-                or connected_since is None
-                or not is_responding
-            ):
-                continue
-            status = progress.status
-            yield Candidate(
-                id=node,
+        members = [state.me, *state.progress]
+        statuses = {member: state.progress[member].status for member in self._steady_since}
+        unheard = {
+            member: status.unheard if status else None for member, status in statuses.items()
+        }
+        for member, status in statuses.items():
+            match_index = state.progress[member].match_index
+            yield Follower(
+                id=member,
                 priority=DEFAULT_LEADER_PRIORITY if status is None else status.priority,
                 write_seconds=None if status is None else status.write_ms / 1000,
-                match_index=progress.match_index,
-                is_caught_up=progress.match_index >= max(1, self._commit_indexes[0]),
-                is_ahead=progress.match_index > state.log.durable_index,
-                connected_seconds=now - connected_since,
+                reached=[other for other in members if are_linked(member, other, unheard)],
+                match_index=match_index,
+                is_caught_up=match_index >= max(1, self._commit_indexes[0]),
+                steady_seconds=now - max(self._steady_since[member], self._leadership.elected_at),
+                backoff_seconds=self._backoff.seconds(member),
             )
 
-    def _may_attempt(self, cause: Cause, now: float) -> bool:
-        if cause is Cause.SLOW and not self._settings.replaces_slow_leader:
-            return False
-        pause = _RETRY_ELECTION_TIMEOUTS[cause] * self._settings.election_timeout
-        return self._attempted_term != self._raft.term or now - self._attempted_at >= pause
-
-    def _start(self, transfer: Transfer, now: float) -> None:
-        self._attempted_at = now
-        self._attempted_term = self._raft.term
-        to = format_id(transfer.to)
-        if transfer.cause is Cause.PRIORITY:
-            log.info(f"transferring leadership: {transfer.cause.value}", to=to)
-        else:
-            self._probation_until = now + PROBATION_SECONDS
-            self._probation_term = self._raft.term
-            log.warning(f"transferring leadership: {transfer.cause.value}", to=to)
+    def _start(self, transfer: Transfer) -> None:
+        self._attempt = (self._raft.term, transfer)
+        report = log.info if transfer.cause is Cause.PRIORITY else log.warning
+        report(f"transferring leadership: {transfer.cause.value}", to=format_id(transfer.to))
         self._raft.transfer_leadership(transfer.to)
         self._raft.tick(self._raft.state.now)  # It sends TimeoutNow if the log is complete there.
+
+    def _end_failed_attempt(self, transfer: Transfer, now: float) -> None:
+        """Backs off after a transfer that has timed out, as each one blocks writes meanwhile.
+
+        A leader that still cannot commit steps down instead. Its successor may lack entries that
+        this member's disk cannot provide.
+        """
+        self._attempt = None
+        is_blocked = now - self._committed_at >= self._settings.election_timeout
+        if transfer.cause is Cause.BLOCKED and is_blocked:
+            log.warning(f"stepping down: {transfer.cause.value}")
+            self._raft.step_down()
+        else:
+            self._backoff.record_failure(transfer.to)
+            self._steady_since.pop(transfer.to, None)
+
+
+def _sustained(write_seconds: Sequence[float]) -> float:
+    """Returns the fastest of the latest writes, or 0 if they are too few to show a lasting state.
+
+    `write_seconds` has the newest last.
+    """
+    total = 0.0
+    for count, seconds in enumerate(reversed(write_seconds), start=1):
+        total += seconds
+        is_lasting = count >= _MIN_SUSTAINED_WRITES and total >= _SUSTAINED_SECONDS
+        if is_lasting or count == RECENT_APPENDS:
+            return min(write_seconds[-count:])
+    return 0.0

@@ -87,6 +87,10 @@ class StorageWriter:
             return 0.0
         return clocks.monotonic() - max(started_at, self._storage.synced_at)
 
+    def seconds_since_sync(self) -> float:
+        """Returns how long ago the disk last completed a write."""
+        return clocks.monotonic() - self._storage.synced_at
+
     def is_stalled(self) -> bool:
         """Returns whether the current write takes far longer than this disk usually needs."""
         usual = median([append.seconds for append in self._metrics.last_appends.copy()] or [0.0])
