@@ -8,7 +8,16 @@ from random import Random
 
 from tests.simulation.members import drills, forks, nemesis, operator, standby
 from tests.simulation.members.altered_events import alter_event
-from tests.simulation.members.clients import accounts, history, v2, v3, vard, watchers, workloads
+from tests.simulation.members.clients import (
+    accounts,
+    history,
+    leader_changes,
+    v2,
+    v3,
+    vard,
+    watchers,
+    workloads,
+)
 from tests.simulation.members.clients.tokens import idle_tokens
 from tests.simulation.members.clients.v2_accounts import v2_accounts
 from tests.simulation.members.damaged_wals import wal_drill
@@ -48,6 +57,10 @@ WORKLOADS = (
     v3.invalid_requests,
     v3.v3_reads,
     watchers.v2_past_events,
+    leader_changes.reads_at_elections,
+    leader_changes.renewals_at_elections,
+    leader_changes.steady_reads,
+    leader_changes.abandoned_leases,
 )
 
 FORKS = (*forks.FORKS, hand_back)
@@ -111,6 +124,7 @@ VARIANTS = {
     "old_kinds": (0,),
     "varied_calls": (0, 1),
     "priorities": (0, 0, 0, 1),
+    "always_checkpoints": (0,),  # of leases
     "unstable_bytes": (16 << 20, 16 << 20, 3000, 50_000),
 }
 """These are like NUMBERS, but a profile that does not name one has its first value."""
@@ -175,6 +189,8 @@ class Choices:
         self._choose_events(rng, named, focus)
         self.is_disturbed = bool(self.faults or {*self.actions} & _DISTURBANCES)
         """If not, whatever an action waits for happens at once."""
+        if self.always_checkpoints:
+            self.flags["experimental-enable-lease-checkpoint"] = "true"
         if self.retained_revisions:
             self.flags["auto-compaction-mode"] = "revision"
             self.flags["auto-compaction-retention"] = self.retained_revisions

@@ -5,6 +5,7 @@ import sqlite3
 from contextlib import contextmanager
 from functools import partial
 
+from tests.simulation.members import late_messages
 from tests.simulation.members.clients.watchers import v2_watches, v3_watches
 from tests.simulation.members.host import RECEIVING, REPLICATING
 from tests.simulation.system.clock import SECOND
@@ -144,6 +145,13 @@ async def partition(world, host, rng):
     await _block(world, links_between([host], others), rng.uniform(0, 7))
 
 
+async def long_partition(world, host, rng):
+    """Cuts a member off from its peers until its clients' requests have timed out."""
+    if replica := host.replica:
+        seconds = replica.settings.request_timeout + rng.uniform(0.5, 1.5)
+        await _block(world, links_between([host], world.hosts), seconds)
+
+
 async def brief_partition(world, host, rng):
     await _cut_off_briefly(world, host, rng.uniform(0, 0.7))
 
@@ -270,4 +278,6 @@ FAULTS = (
     hang_disk,
     outrun_follower,
     depose_leader,
+    long_partition,
+    *late_messages.FAULTS,
 )

@@ -63,6 +63,8 @@ class World:
         self.may_lack_space = "quota-mode" in choices.flags or any(
             fault in choices.faults for fault in (small_quota, full_disk)
         )
+        self.has_late_messages = False
+        """True during a fault of late_messages.py. These would undo each other."""
         self.is_forcing_standby = False
         self.fenced_at = None
         """The source's step when the last takeover began."""

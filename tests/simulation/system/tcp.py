@@ -1,8 +1,9 @@
-"""TCP in memory: ordered bytes with delays, backpressure, partitions and resets."""
+"""TCP in memory: ordered bytes with delays, lags, backpressure, partitions and resets."""
 
 import asyncio
 import contextvars
 import errno
+import math
 import socket
 from collections import deque
 
@@ -23,6 +24,8 @@ class Network:
         self.delays = (100, 300)
         self.distances = {}
         """The further delay of all traffic from and to an address."""
+        self.lags = {}
+        """Bytes wait until they are this old. See `set_lag`."""
         self.byte_time = 0
         """Limits the bandwidth of each connection."""
         self.blocked = set()
@@ -30,6 +33,22 @@ class Network:
         self.ports = {}
         self.connections = {}
         """An ordered set of the open ends."""
+        self.lagging = {}
+        """An ordered set of the ends, open or closed, whose bytes wait for a lag."""
+
+    def set_lag(self, senders, lag):
+        """Delays what `senders` write, without a loss or a reset. A lag of 0 ends the delay.
+
+        A sender is one end of a connection, or a pair of addresses as in `blocked`. The new lag
+        also applies to the bytes that are waiting, so a lower one releases them together.
+        """
+        for sender in senders:
+            if lag:
+                self.lags[sender] = lag
+            else:
+                self.lags.pop(sender, None)
+        for connection in list(self.lagging):
+            connection.transmit_late_items()
 
     def bind(self, endpoint, port, others, reuse_port):
         address = (endpoint.address[0], port)
@@ -121,6 +140,9 @@ class Connection(asyncio.Transport):
         self._route = (process.machine.address, remote[0])
         self._context = contextvars.Context()
         self._protocol = None
+        self._late = deque()
+        """The items that wait for a lag, each after the time at which it was sent."""
+        self._late_timer_at = math.inf
         self._in_flight = deque()
         self._unread = deque()
         self._undelivered_bytes = 0
@@ -181,7 +203,33 @@ class Connection(asyncio.Transport):
     def set_write_buffer_limits(self, high=None, low=None):
         self._high_water = WINDOW_BYTES if high is None else high
 
+    @property
+    def _lag(self):
+        lags = self._network.lags
+        return lags.get(self, 0) + lags.get(self._route, 0)
+
     def _send(self, item):
+        if self._network.lags and self._lag:
+            self._late.append((self._scheduler.now, item))
+            self.transmit_late_items()
+        else:
+            self._transmit(item)
+
+    def transmit_late_items(self):
+        """Transmits the items that are as old as the lag, and sets a timer for the next one."""
+        now = self._scheduler.now
+        while self._late and self._late[0][0] + self._lag <= now:
+            self._transmit(self._late.popleft()[1])
+        if not self._late:
+            self._network.lagging.pop(self, None)
+            return
+        self._network.lagging[self] = None
+        due = self._late[0][0] + self._lag
+        if not now < self._late_timer_at <= due:
+            self._late_timer_at = due
+            self._scheduler.after(due - now, self.transmit_late_items)
+
+    def _transmit(self, item):
         if not self._in_flight:
             delay = self.process.choose(self._network.delays)
             if distances := self._network.distances:
@@ -254,6 +302,7 @@ class Connection(asyncio.Transport):
 
     def reset(self, error=None):
         """Loses the bytes in flight."""
+        self._late = deque((sent_at, item) for sent_at, item in self._late if item is _END)
         if self._in_flight:
             self._in_flight = deque([_END])
         self.close(error or ConnectionResetError(errno.ECONNRESET, "Connection reset by peer"))

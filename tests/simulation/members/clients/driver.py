@@ -4,6 +4,7 @@ They come in bursts. Requests then share log entries and overlap, and each costs
 """
 
 import asyncio
+import contextlib
 import math
 
 from tests.simulation.durability import require
@@ -43,6 +44,7 @@ class Clients:
         self._starters = []
         self._aimed = None
         self._rounds = {workload: [] for workload in workloads}
+        self._background = []
 
     def start(self):
         self._starters = [self._world.spawn(self._start_rounds(each)) for each in self._rounds]
@@ -69,6 +71,16 @@ class Clients:
         """Starts a round of each of these that the run has."""
         for workload in filter(self._rounds.__contains__, workloads):
             self._start_round(workload, rng, host)
+
+    def start_in_background(self, job):
+        """Runs a part of a round that the round does not wait for. Its requests may fail."""
+
+        async def run():
+            with contextlib.suppress(Failed):
+                await job
+
+        self._background.append(self._world.spawn(run()))
+        self._background[-1].add_done_callback(self._background.remove)
 
     def _start_round(self, workload, rng, host=None):
         unfinished = self._rounds[workload]
@@ -98,3 +110,6 @@ class Clients:
             if unfinished:
                 self._world.system.trace("all", f"waiting for {workload.__name__}")
                 await asyncio.wait(unfinished)
+        while self._background:
+            self._world.system.trace("all", "waiting for requests in the background")
+            await asyncio.wait(self._background)

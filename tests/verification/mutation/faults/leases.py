@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from tests.verification.mutation.faults.editing import edit
 from vard_http.replica.requests.proposals import Proposals
+from vard_http.statemachine.mvcc.lease.lease_expiry import Deadlines
 from vard_http.v3.leases import lessor
+from vard_http.v3.leases.lease_checkpoints import LeaseCheckpointer
 from vard_http.v3.leases.lessor import Lessor
 from vard_http.v3.leases.unapplied_leases import UnappliedLeaseChanges
 
@@ -56,3 +59,48 @@ def renew_only_after_the_apply(patch: pytest.MonkeyPatch) -> None:
         "_current_term",
         lambda self: original(self) if self._replica.is_ready_leader else None,
     )
+
+
+def renew_in_a_later_term(patch: pytest.MonkeyPatch) -> None:
+    """A deposed leader acknowledges a renewal once its successor has confirmed a quorum."""
+    edit(patch, Lessor._confirm, " and self._current_term() is term", "")
+
+
+def keep_the_deadlines_of_an_earlier_term(patch: pytest.MonkeyPatch) -> None:
+    """A member that soon leads again overlooks the renewals of the term in between."""
+    edit(
+        patch,
+        Lessor._current_term,
+        "role == (term.number, term.is_standby)",
+        "replica.is_standby == term.is_standby",
+    )
+
+
+def give_no_ttl_at_an_election(patch: pytest.MonkeyPatch) -> None:
+    """A new leader gives a lease without a checkpoint only the extension, and not its TTL."""
+    edit(patch, Deadlines.__init__, "(lease.checkpoint or lease.ttl)", "lease.checkpoint")
+
+
+def forward_an_expiry(patch: pytest.MonkeyPatch) -> None:
+    """An expiry that was decided during a transfer is forwarded to the next leader."""
+    edit(
+        patch,
+        Lessor._expire,
+        "propose_as_leader(command, done, still_expired)",
+        "propose(command, done)",
+    )
+
+
+def renew_without_clearing_the_checkpoint(patch: pytest.MonkeyPatch) -> None:
+    """A renewal leaves the lease's checkpoint in place, and the next leader uses it."""
+    edit(patch, LeaseCheckpointer.confirm_renewal, "lease.id not in self._checkpointed", "True")
+
+
+def overlook_checkpoints_of_earlier_terms(patch: pytest.MonkeyPatch) -> None:
+    """A renewal clears only the checkpoints that this leader has written."""
+    edit(patch, LeaseCheckpointer.__init__, "if lease.checkpoint}", "if False}")
+
+
+def renew_before_the_checkpoint_is_cleared(patch: pytest.MonkeyPatch) -> None:
+    """A renewal is acknowledged before the entry that clears its checkpoint is committed."""
+    edit(patch, LeaseCheckpointer.confirm_renewal, "return False", "return True")

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import pytest
 
+from tests.verification.mutation.faults.editing import edit
 from vard_http.raft import core, dispatch, read_index, replication
 from vard_http.raft.messages import ReadIndex
 from vard_http.raft.progress import Progress
 from vard_http.raft.read_queue import PendingRead, ReadQueue
 from vard_http.raft.state import State
+from vard_http.replica.cycle.loop import RaftLoop
+from vard_http.replica.requests.reads import LinearizableReads
+from vard_http.replica.requests.waiting import WaitingRequests
 
 
 def read_without_round(patch: pytest.MonkeyPatch) -> None:
@@ -69,3 +73,93 @@ def read_at_the_wrong_index(patch: pytest.MonkeyPatch) -> None:
 
     original = read_index.respond_to_read
     patch.setattr(read_index, "respond_to_read", respond_to_read)
+
+
+def postpone_no_read(patch: pytest.MonkeyPatch) -> None:
+    """A new leader handles reads at once, before it has committed an entry of its term."""
+    edit(
+        patch,
+        read_index.handle_read_index,
+        "state.log.term_at(state.commit_index) != state.current_term",
+        "False",
+    )
+
+
+def take_any_requester_for_a_quorum(patch: pytest.MonkeyPatch) -> None:
+    """A leader replies to a follower's read at once, even if the two are no quorum."""
+    edit(
+        patch,
+        read_index.handle_read_index,
+        " and quorum_value(state.configuration, {state.me: 1, node: 1})",
+        "",
+    )
+
+
+def read_in_an_unconfirmed_round(patch: pytest.MonkeyPatch) -> None:
+    """A read joins a round that has been sent, as long as that is unconfirmed."""
+    edit(patch, ReadQueue.add, "not self._round_open", "not self._pending")
+
+
+def confirm_the_next_round_too(patch: pytest.MonkeyPatch) -> None:
+    """The acknowledgements of a round also confirm the reads of the next one."""
+    edit(patch, ReadQueue.take_confirmed, "<= round", "<= round + 1")
+
+
+def take_a_late_reply_for_the_latest_round(patch: pytest.MonkeyPatch) -> None:
+    """A follower's reply to an earlier round counts for the latest one."""
+    edit(
+        patch,
+        replication.handle_append_entries_reply,
+        "progress.read_round = m.read_round",
+        "progress.read_round = state.reads.round",
+    )
+
+
+def confirm_rounds_that_were_only_sent(patch: pytest.MonkeyPatch) -> None:
+    """A round counts as acknowledged by each follower to which it was sent."""
+    edit(patch, read_index.confirm_reads, "p.read_round for", "p.read_sent for")
+
+
+def confirm_reads_by_one_follower(patch: pytest.MonkeyPatch) -> None:
+    """One follower's acknowledgement confirms a round, also in a cluster of five."""
+    edit(
+        patch,
+        read_index.confirm_reads,
+        "quorum_value(state.configuration, rounds)",
+        "min(sorted(rounds.values())[-2:])",
+    )
+
+
+def read_at_the_own_commit_index(patch: pytest.MonkeyPatch) -> None:
+    """A follower serves a confirmed read at its own commit index instead of the leader's."""
+    edit(patch, read_index.handle_read_index_reply, "m.index", "state.commit_index")
+
+
+def read_one_entry_early(patch: pytest.MonkeyPatch) -> None:
+    """A read is served while the entry at its index has yet to be applied."""
+    edit(patch, LinearizableReads.pop_ready, "batch.index <= applied", "batch.index <= applied + 1")
+
+
+def read_once_it_is_confirmed(patch: pytest.MonkeyPatch) -> None:
+    """A read waits only for the confirmation of the leader, as a keepalive does."""
+    edit(patch, WaitingRequests.read, "True, fail", "False, fail")
+
+
+def read_what_is_only_committed(patch: pytest.MonkeyPatch) -> None:
+    """A read is served once its index is committed, although a long entry delays the apply."""
+    edit(
+        patch,
+        RaftLoop._end_cycle,
+        "serve_reads(self._handler.applied)",
+        "serve_reads(state.commit_index)",
+    )
+
+
+def confirm_the_newest_batch(patch: pytest.MonkeyPatch) -> None:
+    """The reply to an earlier ReadIndex request confirms the reads of the latest one."""
+    edit(patch, LinearizableReads.confirm, "state.context", "self._next_context - 1")
+
+
+def serve_reads_that_time_out(patch: pytest.MonkeyPatch) -> None:
+    """A read that has timed out is served instead of failed."""
+    edit(patch, WaitingRequests.fail_reads, "error_for(read.started)", "None")
