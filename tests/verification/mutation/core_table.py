@@ -1,8 +1,8 @@
-"""Lists the mutants of the Raft core. Each mutant's fastest check comes first."""
+"""Lists the mutants of the Raft core. CI runs the first check of each, usually the fastest."""
 
 from __future__ import annotations
 
-from tests.verification.mutation.builders import caught, core, model, unit
+from tests.verification.mutation.builders import caught, core, model, stale_reads, unit
 from tests.verification.mutation.faults import (
     durability,
     elections,
@@ -182,6 +182,7 @@ READS = (
         reads.read_without_round,
         model("reads", "linearizable_reads"),
         core("crashy", "linearizable_reads"),
+        stale_reads("transfer_with_late_replies"),
     ),
     caught(reads.read_before_own_commit, core("snapshot", "linearizable_reads")),
     caught(
@@ -190,6 +191,7 @@ READS = (
     ),
     caught(
         reads.read_in_an_earlier_round,
+        stale_reads("transfer_with_late_replies"),
         unit("raft/test_reads.py::test_a_round_sent_before_a_read_does_not_confirm_it"),
     ),
     caught(reads.read_with_one_acknowledgement_too_few, model("reads", "linearizable_reads")),

@@ -1,7 +1,7 @@
 """Lists the mutants of the storage, the replica, the v2 store, the lessor and self-repair.
 
-A mutant is a deliberate bug. `caught(bug, *checks)` names the checks that must detect it, the
-fastest first: `unit` runs a unit test, `members`, `lease_faults` and `mistakes` simulate whole
+A mutant is a deliberate bug. `caught(bug, *checks)` names the checks that must detect it, of which
+CI runs the first: `unit` runs a unit test, `members`, `lease_faults` and `mistakes` simulate whole
 members and name the properties that may fail, and `campaign` injects a fault into real processes.
 """
 
@@ -11,8 +11,10 @@ from tests.verification.mutation.builders import (
     campaign,
     caught,
     lease_faults,
+    lost_renewals,
     members,
     mistakes,
+    stale_reads,
     unit,
 )
 from tests.verification.mutation.faults import leases, member, node, repair, starts, storage, store
@@ -148,6 +150,7 @@ NODE = (
     ),
     caught(
         node.restart_read_ids_at_zero,
+        stale_reads("restart_with_late_requests"),
         unit(f"{WAITING}::test_a_batch_is_requested_again_until_it_is_confirmed"),
     ),
     caught(
@@ -279,6 +282,7 @@ LEASES = (
     ),
     caught(
         leases.renew_without_a_quorum,
+        lost_renewals("fault_ms=500,transfer_with_late_replies"),
         unit(f"{LESSOR}::test_a_deposed_leader_neither_confirms_nor_revokes"),
         lease_faults(
             "hang_leader_disk", "revoked_lease_stays_revoked", "lease_lives", "lock_held_once"
@@ -291,6 +295,7 @@ LEASES = (
     ),
     caught(
         leases.overlook_unapplied_revocations,
+        lost_renewals("fault_ms=500,late_connections"),
         unit(f"{LESSOR}::test_unapplied_grants_and_revocations_hold_back_only_their_own_leases"),
         unit(f"{LESSOR}::test_expiry_spares_a_new_lease_with_the_same_id"),
     ),

@@ -13,7 +13,7 @@ InjectBug = Callable[[pytest.MonkeyPatch], None]
 
 
 class Mutant(msgspec.Struct, frozen=True):
-    """Pairs a bug with its checks. All of them must catch it, and the first is the fastest."""
+    """Pairs a bug with its checks. All of them must catch it, and CI runs the first."""
 
     broken: InjectBug
     checks: tuple[Check, ...]

@@ -1,4 +1,4 @@
-"""Checks that each mutant is caught by its fastest check, and that none is stale."""
+"""Checks that each mutant is caught by its first check, and that none is stale."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ import asyncio
 
 from tests.simulation.members.api import Failed, method_of
 from tests.simulation.members.clients import v2
-from tests.simulation.members.clients.driver import bursts
+from tests.simulation.members.clients.driver import bursts, in_pairs
 from tests.simulation.members.oracle.stores import V2_ROOT
 from tests.simulation.model.v2 import Request
 from vard_http.pb import messages as pb
@@ -19,7 +19,7 @@ V2_PATH = f"{V2_ROOT}/a"
 OWN_LEASE_IDS = range(1 << 32, 1 << 33)
 """No other client uses these, and so none is surprised by a renewal or a revocation."""
 
-LONG_TTL = 7
+LONG_TTL = 9
 """Such a lease gets checkpoints before it is renewed. A shorter one is renewed as it expires."""
 
 
@@ -69,7 +69,7 @@ async def _renew_after(world, leader, request, others, rng):
         await _ask_for_remaining_time(world, request.ID, rng)
 
 
-@bursts
+@in_pairs
 async def steady_reads(world, host, rng):
     """Writes and reads without waiting, so that some of each are under way at every election."""
     world.clients.start_in_background(_write(world, rng.choice(world.site.leaders or [host]), rng))
@@ -89,7 +89,7 @@ async def abandoned_leases(world, host, rng):
 async def _renew_and_abandon(world, host, rng):
     lease = await _call(world, host, _choose_grant(rng))
     is_near_expiry = lease.TTL < LONG_TTL
-    await asyncio.sleep(lease.TTL + rng.uniform(-0.3, 0.7) if is_near_expiry else rng.uniform(2, 6))
+    await asyncio.sleep(lease.TTL + rng.uniform(-0.3, 0.7) if is_near_expiry else rng.uniform(3, 7))
     if not world.is_ending:
         await _call(world, world.site.any_host(), pb.LeaseKeepAliveRequest(lease.ID))
         await _ask_for_remaining_time(world, lease.ID, rng)
