@@ -47,7 +47,8 @@ LEASES = (
         lost_renewals("fault_ms=1500,transfer_and_back"),
     ),
     caught(
-        leases.renew_before_the_checkpoint_is_cleared, lost_renewals("fault_ms=2000,outdate_leader")
+        leases.renew_before_the_checkpoint_is_cleared,
+        lost_renewals("burst=16,fault_ms=1500,outdate_leader"),
     ),
 )
 

@@ -79,7 +79,7 @@ async def steady_reads(world, host, rng):
 
 @bursts
 async def abandoned_leases(world, host, rng):
-    """Grants a lease, renews it once on any member, and lets it expire.
+    """Grants a lease, renews it once, most often on a leader, and lets it expire.
 
     Only a lease's last renewal can show that it ends early.
     """
@@ -91,7 +91,8 @@ async def _renew_and_abandon(world, host, rng):
     is_near_expiry = lease.TTL < LONG_TTL
     await asyncio.sleep(lease.TTL + rng.uniform(-0.3, 0.7) if is_near_expiry else rng.uniform(3, 7))
     if not world.is_ending:
-        await _call(world, world.site.any_host(), pb.LeaseKeepAliveRequest(lease.ID))
+        target = rng.choice([world.site.any_host(), *world.site.leaders])
+        await _call(world, target, pb.LeaseKeepAliveRequest(lease.ID))
         await _ask_for_remaining_time(world, lease.ID, rng)
 
 
