@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.faults.shim import Shim
 from tests.harness.ports import PortLease, lease_port
-from tests.harness.processes import Endpoint, Server
+from tests.harness.processes import Endpoint, Kind, Server
 
 FLAGS = (
     "--election-timeout=500",
@@ -51,10 +51,11 @@ class Member(Server):
         members: int,
         library: Path | None,
         flags: Sequence[str] = FLAGS,
+        kind: Kind = "vard",
     ) -> None:
         listen = f"--listen-peer-urls=http://127.0.0.1:{endpoint.private_port}"
         super().__init__(
-            "vard",
+            kind,
             endpoint,
             initial_cluster=initial_cluster,
             members=members,
@@ -101,11 +102,15 @@ class Member(Server):
         return lines[-1] if lines else ""
 
 
-def create_members(size: int, library: Path | None, flags: Sequence[str] = FLAGS) -> list[Member]:
+def create_members(
+    size: int, library: Path | None, flags: Sequence[str] = FLAGS, kind: Kind = "vard"
+) -> list[Member]:
     """Returns the members n1, n2, ... of a new cluster, without starting them."""
     endpoints = [ProxiedEndpoint(f"n{number}") for number in range(1, size + 1)]
     initial = ",".join(f"{endpoint.name}={endpoint.peer_url}" for endpoint in endpoints)
     return [
-        Member(endpoint, initial_cluster=initial, members=size, library=library, flags=flags)
+        Member(
+            endpoint, initial_cluster=initial, members=size, library=library, flags=flags, kind=kind
+        )
         for endpoint in endpoints
     ]
