@@ -19,6 +19,8 @@ jobs:
         flags:
           - --seconds 300
           - --seconds 3600 --profile members
+          - --seconds 3600 --profile liveness
+          - --profile liveness:enumerated
           - --seconds 900 --profile members:calm=1
           - --seconds 900 --profile members:size=3,mixed_releases=1
           - --seconds 900 --profile members:size=3,wipe_disk,return_old_disk,start_duplicate,kill,kill_all

@@ -91,6 +91,11 @@ STEPS: Final = (
         (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
     ),
     Step(
+        "liveness",
+        [Part(_make("simulate", "--profile liveness --seconds 900"))],
+        (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
+    ),
+    Step(
         "faults",
         [Part(_make("faults", "--nodes 5 --seconds 600"))],
         (*MANUAL, CHART, *_tests_except("tests/faults"), "loadtest"),

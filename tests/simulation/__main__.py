@@ -35,8 +35,9 @@ def seed_range(text: str) -> range:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
-    narrow = (f"{NAME}:CHOICES", f"{liveness.NAME}:SITUATION", liveness.ENUMERATED)
-    parser.add_argument("--profile", help=f"{', '.join((*PROFILES, *narrow))}; default: all")
+    others = (f"{NAME}:CHOICES", liveness.NAME, f"{liveness.NAME}:SITUATION", liveness.ENUMERATED)
+    choices = f"by default all of {', '.join(PROFILES)}; or one of {', '.join(others)}"
+    parser.add_argument("--profile", help=choices)
     parser.add_argument("--seeds", type=seed_range, metavar="A:B", help="default: 100 random seeds")
     parser.add_argument(
         "--steps", type=int, default=1000, help="events (cores) or units of 10 ms (members)"
@@ -44,8 +45,10 @@ def main() -> int:
     parser.add_argument("--no-shrink", action="store_true", help="do not minimize failing runs")
     parser.add_argument("--seconds", type=int, help="processor time for each profile's seeds")
     options = parser.parse_args()
-    if options.profile and options.profile.partition(":")[0] not in PROFILES:
+    if options.profile and options.profile.partition(":")[0] not in (*PROFILES, liveness.NAME):
         parser.error(f"unknown profile {options.profile}")
+    if options.profile and options.profile.startswith(liveness.NAME):
+        options.no_shrink = True  # A situation has no schedule that could be shortened.
     if options.seeds is None and options.profile == liveness.ENUMERATED:
         options.seeds = range(len(enumerated()))
     if options.seeds is None:

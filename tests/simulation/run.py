@@ -12,7 +12,8 @@ from tests.simulation.schedule import Schedule
 
 __all__ = ["PROFILES", "RunResult", "SimulationFailed", "play"]
 
-PROFILES = (*profiles.PROFILES, NAME, liveness.NAME)
+PROFILES = (*profiles.PROFILES, NAME)
+"""These run by default. A seed of the liveness mode takes too long for that."""
 
 
 def play(
