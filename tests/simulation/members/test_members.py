@@ -22,6 +22,7 @@ NARROW_PROFILES = (
     "members:size=1,backup_minutes=60,continuous=0,drill_ms=700,request_ms=200,v3_keys",
     "members:size=1,old_kinds=1,keys=20,request_ms=100,burst=4,v3_keys",
     "members:size=3,fault_ms=200,request_ms=100,v3_keys,failing_disk",
+    "members:size=3,fault_ms=300,request_ms=40,slow_network,reset_connections,vard_requests",
 )
 """Each reaches a state that the batch meets only a few times, and so could miss after a change."""
 

@@ -11,6 +11,8 @@ from vard_http.raft.messages import (
     AppendEntriesReply,
     ReadIndex,
     ReadIndexReply,
+    RequestVoteReply,
+    TimeoutNow,
 )
 
 
@@ -90,6 +92,21 @@ def test_a_leader_that_steps_down_drops_its_reads() -> None:
     raft.read_index(7)
     drain_ready(raft)
     raft.step(3, AppendEntries(5, 0, 0, (), 0))
+    acknowledge(raft, 2, 1)
+    assert served(raft) == []
+
+
+def test_a_read_is_not_confirmed_in_a_later_term_of_its_leader() -> None:
+    """Its index lacks what the leader in between has committed."""
+    raft = settled()
+    raft.read_index(7)
+    drain_ready(raft)
+    raft.step(3, AppendEntries(5, 0, 0, (), 0))
+    raft.step(3, TimeoutNow(5))
+    drain_ready(raft)
+    raft.step(2, RequestVoteReply(6, True, False))
+    drain_ready(raft)
+    assert raft.is_leader
     acknowledge(raft, 2, 1)
     assert served(raft) == []
 

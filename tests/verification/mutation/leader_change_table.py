@@ -1,11 +1,12 @@
 """Lists the mutants of reads and leases that show only at a leader change or with late messages.
 
 Most seeds of each profile catch its mutant, so a change that shifts the schedules leaves it caught.
+The mutants that have only a unit test need a situation that the simulation has not reached.
 """
 
 from __future__ import annotations
 
-from tests.verification.mutation.builders import caught, lost_renewals, stale_reads
+from tests.verification.mutation.builders import caught, lost_renewals, stale_reads, unit
 from tests.verification.mutation.faults import leases, reads
 
 _TRANSFER = "transfer_with_late_replies"
@@ -28,6 +29,14 @@ READS = (
     caught(
         reads.serve_reads_that_time_out, stale_reads("request_ms=150,fault_ms=1000,long_partition")
     ),
+    caught(
+        reads.release_postponed_reads_without_a_round,
+        unit("raft/test_reads.py::test_a_new_leader_waits_until_its_own_entry_is_committed"),
+    ),
+    caught(
+        reads.keep_the_reads_of_an_earlier_term,
+        unit("raft/test_reads.py::test_a_read_is_not_confirmed_in_a_later_term_of_its_leader"),
+    ),
 )
 
 LEASES = (
@@ -49,6 +58,19 @@ LEASES = (
     caught(
         leases.renew_before_the_checkpoint_is_cleared,
         lost_renewals("burst=16,fault_ms=1500,outdate_leader"),
+    ),
+    caught(
+        leases.time_leases_before_earlier_terms_are_applied,
+        unit(
+            "v3/leases/test_lease_checkpoints.py"
+            "::test_a_restarted_leader_ignores_a_checkpoint_that_its_log_has_cleared"
+        ),
+    ),
+    caught(
+        leases.renew_after_a_timeout,
+        unit(
+            "v3/leases/test_lessor.py::test_a_leader_renews_nothing_if_its_quorum_round_times_out"
+        ),
     ),
 )
 

@@ -81,7 +81,7 @@ _READS_AT_ELECTIONS = Focus(
 )
 _LEASES_AT_ELECTIONS = _READS_AT_ELECTIONS._replace(
     numbers=_READS_AT_ELECTIONS.numbers
-    | {"size": (3,), "fault_ms": (1500,), "request_ms": (60,), "burst": (8,)}
+    | {"size": (3,), "fault_ms": (1500,), "request_ms": (60,), "burst": (16,)}
     | {"skew_percent": (0, 2), "duration_percent": (200,), "always_checkpoints": (1,)},
     always="renewals_at_elections abandoned_leases outdate_leader transfer_with_late_replies"
     " transfer_and_back",

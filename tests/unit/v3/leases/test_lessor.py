@@ -28,7 +28,7 @@ from vard_http.pb import administration as users
 from vard_http.pb import messages as pb
 from vard_http.raft import Propose, Settings
 from vard_http.raft.messages import TimeoutNow
-from vard_http.replica import NotLeader, await_callback
+from vard_http.replica import NotLeader, ReplicaError, await_callback
 from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.v2 import Set
@@ -183,6 +183,13 @@ async def test_a_deposed_leader_neither_confirms_nor_revokes(tmp_path):
         assert await results is None
         assert (await old.keep_alive(7)).TTL == 20
         assert not forwarded_proposals(network, source=1)
+
+
+async def test_a_leader_renews_nothing_if_its_quorum_round_times_out(tmp_path):
+    async with cluster(tmp_path) as (_, first, _, _):
+        await first.grant(7, 20)
+        first.replica.confirm_quorum = lambda done: done(ReplicaError(b"request timed out"))
+        assert await first.resolve(RENEW) is None
 
 
 async def test_a_leaders_proposal_does_not_survive_into_its_next_term(tmp_path):

@@ -104,3 +104,13 @@ def overlook_checkpoints_of_earlier_terms(patch: pytest.MonkeyPatch) -> None:
 def renew_before_the_checkpoint_is_cleared(patch: pytest.MonkeyPatch) -> None:
     """A renewal is acknowledged before the entry that clears its checkpoint is committed."""
     edit(patch, LeaseCheckpointer.confirm_renewal, "return False", "return True")
+
+
+def time_leases_before_earlier_terms_are_applied(patch: pytest.MonkeyPatch) -> None:
+    """A new leader takes the leases' checkpoints from a store that lacks committed entries."""
+    edit(patch, Lessor._current_term, "replica.is_ready_leader", "replica.is_leader")
+
+
+def renew_after_a_timeout(patch: pytest.MonkeyPatch) -> None:
+    """A quorum round that has timed out counts as a confirmation."""
+    edit(patch, Lessor._confirm, "error is None and ", "")

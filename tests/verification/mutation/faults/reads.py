@@ -163,3 +163,18 @@ def confirm_the_newest_batch(patch: pytest.MonkeyPatch) -> None:
 def serve_reads_that_time_out(patch: pytest.MonkeyPatch) -> None:
     """A read that has timed out is served instead of failed."""
     edit(patch, WaitingRequests.fail_reads, "error_for(read.started)", "None")
+
+
+def release_postponed_reads_without_a_round(patch: pytest.MonkeyPatch) -> None:
+    """A new leader's first commit also confirms the reads that have waited for it."""
+    edit(
+        patch,
+        read_index.release_postponed,
+        "handle_read_index(state, node, ReadIndex(context))",
+        "respond_to_read(state, PendingRead(0, node, context, state.commit_index))",
+    )
+
+
+def keep_the_reads_of_an_earlier_term(patch: pytest.MonkeyPatch) -> None:
+    """A member that leads again confirms the reads of its earlier term, at their old index."""
+    edit(patch, ReadQueue.clear, "self._pending.clear()", "pass")
