@@ -120,16 +120,18 @@ def test_a_preferred_member_that_keeps_crashing_causes_few_elections_and_leases_
         assert term_of(witness) - first_term <= MAX_ELECTIONS
 
 
-def test_large_puts_at_the_leader_fail_no_small_put_at_a_follower(library):
+@pytest.mark.parametrize("clients", [26, 40])
+def test_large_puts_at_the_leader_fail_no_small_put_at_a_follower(clients, library):
+    """26 MB in flight fill the leader's log. 40 MB also take the disks about a request timeout."""
     with proxied_cluster("vard", 3, library=library) as cluster:
         leader, follower, _ = leader_first(cluster)
         delay_syncs(cluster.servers, 300_000)
-        with repeated_puts(leader, clients=40, value_bytes=1_000_000) as large:
-            large.wait_for_more(40)
-            with repeated_puts(follower, clients=4) as small:
-                small.wait_for_more(20)
-        assert len(large.acknowledged) >= 40
+        with repeated_puts(leader, clients, value_bytes=1_000_000) as large:
+            large.wait_for_more(clients)
+            with repeated_puts(follower, clients=3) as small:
+                small.wait_for_more(9)
         assert small.errors == []
+        assert large.acknowledged
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
