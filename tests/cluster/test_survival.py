@@ -1,10 +1,12 @@
-"""Causes two accidents of docs/survival.md on vard_http and on etcd."""
+"""Causes three accidents of docs/survival.md on vard_http and on etcd."""
 
 import pytest
 
 from tests.cluster.client import value_of, write
 from tests.cluster.clusters import STABLE_LEADER, leader_first
+from tests.cluster.proxied_cluster import proxied_cluster
 from tests.cluster.repairs import EXISTING, REJOIN, assert_healthy, wipe
+from tests.cluster.repeated_puts import repeated_puts
 from tests.ctl.in_process import run_with_environment
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
@@ -51,3 +53,19 @@ def test_a_compacted_deletion_can_be_undone_only_with_a_key_history(kind, restor
 
             assert [kv.value for kv in client.range("/app/")] == restored
             assert restored or "compacted" in result.err
+
+
+@pytest.mark.parametrize("kind", ["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
+def test_a_partial_partition_stops_only_the_follower_that_has_lost_the_leader(kind):
+    with proxied_cluster(kind, 3, ["--election-timeout=2000"]) as cluster:
+        leader, connected, cut_off = leader_first(cluster)
+        with repeated_puts(leader) as at_leader, repeated_puts(connected) as at_connected:
+            cluster.links.cut(leader, cut_off)
+            with repeated_puts(cut_off) as at_cut_off:
+                # The put times out after several election timeouts, so the member has campaigned.
+                at_cut_off.wait_for_more()
+            at_leader.wait_for_more()
+            at_connected.wait_for_more()
+        assert at_leader.errors == at_connected.errors == []
+        assert at_cut_off.acknowledged == []
+        assert cluster.leader() is leader
