@@ -144,7 +144,23 @@ class HistoryApplier:
         self._last_index = None
 
     def is_older_than(self, first_chunk: Sequence[Change]) -> bool:
-        return any(change.at > self.changes.latest for change in first_chunk)
+        """Returns whether this history ends before the latest change of another one.
+
+        The times usually tell that without a read. They can go back, because each change has the
+        time of the member that got the request.
+        """
+        return any(
+            change.at > self.changes.latest or change.revision > self._last_revision(change.api)
+            for change in first_chunk
+        )
+
+    def _last_revision(self, api: int) -> int:
+        """Returns the revision or index of that API's last change on disk, or 0."""
+        for span in reversed(self.changes.spans()):
+            for change in self.changes.read(span):
+                if change.api == api:
+                    return change.revision
+        return 0
 
     def check(self, kind: str, body: bytes) -> None:
         """Does nothing, because the machine checks an AuthoredCommand as a v2 command."""

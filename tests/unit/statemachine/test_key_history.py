@@ -96,6 +96,18 @@ def test_a_snapshot_replaces_an_older_history_but_not_a_newer_one(storages: list
     assert len(recorded_changes(storages[1])) == 3
 
 
+def test_a_snapshot_replaces_an_older_history_although_a_clock_has_gone_back(
+    storages: list[Storage],
+) -> None:
+    machine, other = map(make_machine, storages)
+    apply_all(other, SET)
+    assert len(recorded_changes(storages[1])) == 1
+    apply_all(machine, SET, Set(4, b"/1/a", b"2"))
+    expected = recorded_changes(storages[0])
+    other.restore([*machine.freeze(), *machine.freeze_persistent()])
+    assert recorded_changes(storages[1]) == expected
+
+
 def test_authors_and_history_are_withheld_while_a_member_is_too_old(
     storages: list[Storage],
 ) -> None:
