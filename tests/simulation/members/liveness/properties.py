@@ -85,7 +85,7 @@ class Properties:
             for member in sorted(transfer.followers & self._able_to_serve()):
                 writes = [write for write in self._successes if write.member == member]
                 served = any(
-                    max(0, transfer.time - ELECTION_TIMEOUT) < write.sent
+                    max(0, transfer.time - 2 * WRITE_INTERVAL_SECONDS) < write.sent
                     and write.ended < transfer.time
                     for write in writes
                 )

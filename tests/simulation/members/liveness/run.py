@@ -32,7 +32,12 @@ _CHOICES = (
 )
 """The seed still chooses how often snapshots are taken, and how many entries they leave."""
 
+_HEARTBEATS_MS = (100, 200, 200)
+"""The default, and the longest interval that is allowed. With that, reports are older."""
+
 _UNRELATED_INTERVALS = (
+    "replica.maintenance.free_space.CHECK_INTERVAL_SECONDS",
+    "replica.maintenance.indexing.CHECK_INTERVAL_SECONDS",
     "replica.maintenance.history_erasure.POLL_SECONDS",
     "web.accounting.recorder.TICK_INTERVAL_SECONDS",
 )
@@ -93,6 +98,9 @@ async def _play(situation, script):
 async def _begin(script):
     """Starts the cluster, disturbs it while clients write, and grants a lease."""
     world = script.world
+    heartbeat_ms = script.rng.choice(_HEARTBEATS_MS)
+    for host in script.hosts:
+        host.flags["heartbeat-interval"] = heartbeat_ms
     script.site.start()
     await script.until_settled()
     clients = Observer(world, {host.name: host for host in script.hosts})
