@@ -57,6 +57,13 @@ MAX_CHECKPOINT_PAGES = 2400
 Otherwise every commit of large values would pay for the five fsyncs of a checkpoint.
 """
 
+_SLOW_SYNCS_SECONDS = 0.1
+_MAX_SLOW_DISK_FACTOR = 7
+"""That limit grows in proportion if the last three syncs of a checkpoint take longer than this.
+
+With syncs of 300 ms, checkpoints would otherwise take most of the time under large writes.
+"""
+
 WAL_LIMIT_BYTES = 16 << 20
 """A WAL that a large transaction has grown is truncated to this size when it restarts."""
 
@@ -145,6 +152,7 @@ class Database:
         """True while checkpoints raise StorageGone."""
         self.synced_at = 0.0
         """A commit or a checkpoint last ended at this monotonic() time. Any thread may read it."""
+        self._slow_disk_factor = 1.0
         self._failure: StorageFailed | None = None
         self._undo: list[Callable[[], object]] = []
         self._after_commit: list[Callable[[], object]] = []
@@ -308,6 +316,7 @@ class Database:
             raise as_fatal(self._failure)
         if self._is_marked:
             return
+        started = clocks.monotonic()
         try:
             # The mark needs a transaction in the WAL. This one always writes the first page, and
             # also clears the mark of earlier versions.
@@ -321,6 +330,8 @@ class Database:
             raise self._fail(translate(error, self.path)) from error
         self._is_marked = True
         self.synced_at = clocks.monotonic()
+        slowness = (self.synced_at - started) / _SLOW_SYNCS_SECONDS
+        self._slow_disk_factor = min(max(1.0, slowness), _MAX_SLOW_DISK_FACTOR)
 
     def on_rollback(self, undo: Callable[[], object]) -> None:
         """Registers `undo` to run if the open transaction rolls back. The latest one runs first.
@@ -389,7 +400,7 @@ class Database:
 
     @property
     def checkpoint_due(self) -> bool:
-        if self._wal_pages >= MAX_CHECKPOINT_PAGES:
+        if self._wal_pages >= MAX_CHECKPOINT_PAGES * self._slow_disk_factor:
             return True
         has_enough_commits = self._commits >= MIN_COMMITS_PER_CHECKPOINT
         return has_enough_commits and self._wal_pages >= self._checkpoint_pages
@@ -398,7 +409,7 @@ class Database:
         """Makes a checkpoint due if another program has changed the files, to deal with that."""
         mark = self._mark
         if mark.is_main_gone() or mark.is_wal_gone() or self._is_overwritten():
-            self._wal_pages = MAX_CHECKPOINT_PAGES
+            self._wal_pages = MAX_CHECKPOINT_PAGES * _MAX_SLOW_DISK_FACTOR
 
     def _is_overwritten(self) -> bool:
         return self._is_marked and self._mark.is_overwritten()
@@ -438,7 +449,7 @@ class Database:
 
     def _checkpoint(self, mode: str) -> int:
         # The checkpoint stays due if it fails.
-        self._wal_pages = MAX_CHECKPOINT_PAGES
+        self._wal_pages = MAX_CHECKPOINT_PAGES * _MAX_SLOW_DISK_FACTOR
         self._require_own_files()
         frames = self._merge_wal(mode)
         if self._mark.is_wal_gone():

@@ -388,6 +388,7 @@ async def test_a_large_snapshot_is_checkpointed_in_small_steps(
 ) -> None:
     monkeypatch.setattr(database, "CHECKPOINT_PAGES", range(50, 51))
     monkeypatch.setattr(database, "MAX_CHECKPOINT_PAGES", 100)
+    monkeypatch.setattr(database, "_MAX_SLOW_DISK_FACTOR", 1)  # This machine's disk may be slow.
     storage = new_storage(tmp_path / "data")
     replica = make_replica(storage, snapshot_count=20, catch_up_entries=5)
     frames: list[int] = []

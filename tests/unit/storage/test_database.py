@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+import math
 import shutil
 from contextlib import closing
 from pathlib import Path
@@ -119,8 +121,10 @@ def test_the_file_shrinks(storage, tmp_path, shrink):
 
 @pytest.mark.parametrize(("count", "size"), [(1, 10), (1, 150), (64, 150), (512, 150), (1, 10**6)])
 def test_a_checkpoint_is_due_before_the_wal_is_long(
-    storage: Storage, count: int, size: int
+    storage: Storage, count: int, size: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(module, "_MAX_SLOW_DISK_FACTOR", 1)  # This machine's disk may be slow.
+    storage.checkpoint()
     index = 0
     while not storage.checkpoint_due:
         batch = [Entry(index + n, 1, 0, bytes(size)) for n in range(1, count + 1)]
@@ -131,6 +135,23 @@ def test_a_checkpoint_is_due_before_the_wal_is_long(
     limit = module.MAX_CHECKPOINT_PAGES if size >= 10**6 else CHECKPOINT_PAGES.stop * 4 // 3
     assert CHECKPOINT_PAGES.start * 2 // 3 < frames < limit + 2 * largest
     assert not storage.checkpoint_due
+
+
+def test_a_slow_disk_takes_more_large_writes_between_two_checkpoints(
+    storage: Storage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(module, "MAX_CHECKPOINT_PAGES", 100)
+    indexes = itertools.count(1)
+    writes = []
+    for threshold_seconds in (math.inf, 1e-9):
+        monkeypatch.setattr(module, "_SLOW_SYNCS_SECONDS", threshold_seconds)
+        storage.checkpoint()
+        writes.append(0)
+        while not storage.checkpoint_due:
+            storage.append([Entry(next(indexes), 1, 0, bytes(400_000))], None)
+            writes[-1] += 1
+    assert writes[0] == 1
+    assert 6 <= writes[1] <= 7
 
 
 def test_the_wal_is_reused_after_a_checkpoint(storage: Storage, tmp_path: Path) -> None:
