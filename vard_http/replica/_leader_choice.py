@@ -22,7 +22,7 @@ HANG_FACTOR: Final = 10
 """A step of a checkpoint takes several syncs, so a slow disk pauses for longer than one write."""
 
 MAX_BLOCKED_ELECTION_TIMEOUTS: Final = 4
-"""A leader that cannot commit waits for a backoff only this long, well within a request timeout."""
+"""A leader that cannot commit waits for a backoff only this long, as clients wait meanwhile."""
 
 SETTLE_SECONDS: Final = 5.0
 """Priority waits this long after an election or a restart: that member may be about to stop."""

@@ -9,7 +9,7 @@ import pytest
 from tests.simulation.members.api import Failed
 from tests.simulation.members.nemesis import links_between
 from tests.simulation.members.run import simulated_world
-from tests.simulation.members.script import attempt
+from tests.simulation.members.script import attempt, until
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.clock import SECOND
 from tests.simulation.system.releases import CURRENT, last_release
@@ -481,6 +481,28 @@ def test_a_leader_that_cannot_commit_gives_way_to_a_member_whose_disk_has_just_r
         assert not (await load(world, 1, hosts=[near, far])).errors
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("is_learner", [False, True])
+def test_a_leader_whose_disk_hangs_gives_way_although_a_member_lacks_the_member_list(is_learner):
+    """Only a leader with a working disk can send that member the snapshot with the list."""
+
+    async def scenario(world):
+        leader = await start(world)
+        await load(world, 6, rate=50)
+        newcomer = world.site.new_host()
+        world.site.hosts.append(newcomer)
+        await world.site.add(newcomer, learner=is_learner)
+        set_sync(leader, 1000)
+        writing = asyncio.create_task(load(world, 1, rate=10, hosts=[leader]))
+        await asyncio.sleep(0.2)
+        newcomer.start()
+        await until(lambda: newcomer.is_serving)
+        assert leader_of(world) is not leader
+        await writing
+
+    profile = PROFILE.replace("catch_up_entries=5000", "catch_up_entries=1")
+    simulate(scenario, f"{profile},auto_rejoin=0")
 
 
 def test_leadership_does_not_circulate_if_each_stall_fills_the_leaders_log():

@@ -10,7 +10,7 @@ from vard_http.raft import NOBODY, FollowerStatus
 from vard_http.replica._leader_choice import Cause, Follower, Leader, Transfer, choose_transfer
 from vard_http.replica._transfer_backoff import TransferBackoff
 from vard_http.replica.context import ReplicaContext
-from vard_http.replica.cycle._peer_links import PeerLinks, are_linked
+from vard_http.replica.cycle._peer_links import PeerLinks, are_linked, unheard_by
 from vard_http.replica.disk.writer import StorageWriter
 from vard_http.replica.metrics import RECENT_APPENDS
 from vard_http.replica.settings import DEFAULT_LEADER_PRIORITY
@@ -140,9 +140,7 @@ class LeaderPlacement:
         state = self._raft.state
         members = [state.me, *state.progress]
         statuses = {member: state.progress[member].status for member in self._steady_since}
-        unheard = {
-            member: status.unheard if status else None for member, status in statuses.items()
-        }
+        unheard = {member: unheard_by(state, member) for member in statuses}
         for member, status in statuses.items():
             match_index = state.progress[member].match_index
             yield Follower(

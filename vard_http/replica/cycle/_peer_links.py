@@ -39,11 +39,23 @@ class PeerLinks:
         return tuple(unheard)
 
 
+def unheard_by(leader: State, follower: int) -> tuple[int, ...] | None:
+    """Returns the members that a follower does not hear, or None if its pings prove nothing.
+
+    A version before 0.11.0 sends none. A follower that lacks the latest configuration, as while it
+    waits for a snapshot, does not know whom to ping.
+    """
+    progress = leader.progress[follower]
+    if progress.mode != "replicate" or progress.next_index <= leader.log.configuration_index:
+        return None
+    return None if progress.status is None else progress.status.unheard
+
+
 def are_linked(one: int, other: int, unheard: Mapping[int, Collection[int] | None]) -> bool:
     """Returns whether two members hear each other, as far as the followers' reports tell.
 
-    `unheard` has the report of each follower that responds to the leader. It is None for a version
-    before 0.11.0, which neither pings nor reports. The links of such a member are assumed to work.
+    `unheard` has the result of `unheard_by` for each follower that responds to the leader. If that
+    is None, the follower's links are assumed to work.
     """
     ours = unheard.get(one, ())
     theirs = unheard.get(other, ())
