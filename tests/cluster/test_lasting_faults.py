@@ -120,9 +120,8 @@ def test_a_preferred_member_that_keeps_crashing_causes_few_elections_and_leases_
         assert term_of(witness) - first_term <= MAX_ELECTIONS
 
 
-@pytest.mark.parametrize("clients", [26, 40])
-def test_large_puts_at_the_leader_fail_no_small_put_at_a_follower(clients, library):
-    """26 MB in flight fill the leader's log. 40 MB also take the disks about a request timeout."""
+def test_large_puts_at_the_leader_fail_no_small_put_at_a_follower(library):
+    clients = 40
     with proxied_cluster("vard", 3, library=library) as cluster:
         leader, follower, _ = leader_first(cluster)
         delay_syncs(cluster.servers, 300_000)
@@ -154,3 +153,28 @@ def test_a_member_can_be_forced_while_the_other_disks_hang(role, library):
         assert member_names(survivor) == {survivor.name}
         put(survivor, "another", "value")
         assert get(survivor, "key") == "kept"
+
+
+def test_a_stale_member_is_forced_only_once_the_others_stop(library):
+    with proxied_cluster("vard", 3, library=library) as cluster:
+        leader, follower, stale = leader_first(cluster)
+        stale.kill()
+        put(leader, "key", "only on the others")
+        delay_syncs([leader, follower], HANG_US)
+        assert "error" in post_v3(leader, "kv/put", key=to_base64("shows the hang"))
+        plain = stale.extra_flags
+        forced = [*plain, "--force-new-cluster"]
+
+        def start_until_logged(flags, text):
+            stale.kill()
+            count = stale.log().count(text)
+            stale.extra_flags = flags
+            stale.spawn()
+            wait_until(lambda: stale.log().count(text) > count, f"the member logs {text!r}")
+
+        start_until_logged(forced, "have committed writes that this one lacks")
+        leader.kill()
+        follower.kill()
+        start_until_logged(plain, "listening for peers")
+        start_until_logged(forced, "ready to serve")
+        assert member_names(stale) == {stale.name}

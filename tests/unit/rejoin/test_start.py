@@ -237,7 +237,7 @@ def test_forcing_happens_once_and_only_without_a_quorum():
         assert decide_start(copy, FLAGS[0], reports) == Force()
 
 
-def test_a_member_that_cannot_store_prevents_no_forcing_once_it_has_had_time():
+def test_a_member_that_cannot_store_prevents_forcing_only_if_that_would_lose_writes():
     for others, reports in clusters(["down", "follower", "leader"]):
         for stalled in product(BOTH, repeat=len(others)):
             storing = [
@@ -254,7 +254,10 @@ def test_a_member_that_cannot_store_prevents_no_forcing_once_it_has_had_time():
                         report, cannot_store=is_stalled, cannot_commit=blocked
                     )
             local = DataToForce(**stored(others), was_flag_set=False, has_waited=True)
-            outcome = decide_start(local, FLAGS[0], seen)
+            responds = 2 * count(others, INTACT) > len(others) + 1 or "leader" in others
+            outcome = decide_start(replace(local, last_index=9), FLAGS[0], seen)
+            assert isinstance(outcome, Resume if responds else Force), (others, stalled)
+            outcome = decide_start(replace(local, last_index=10), FLAGS[0], seen)
             assert isinstance(outcome, Resume if has_quorum else Force), (others, stalled)
             if not has_quorum and len(storing) < count(others, INTACT):
                 outcome = decide_start(replace(local, has_waited=False), FLAGS[0], seen)

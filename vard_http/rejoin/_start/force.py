@@ -1,5 +1,7 @@
 """Keeps a needless or forgotten --force-new-cluster from abandoning the other members' writes."""
 
+from collections.abc import Sequence
+
 from vard_http.rejoin._start.facts import DataToForce, Flags
 from vard_http.rejoin._start.outcomes import Cause, Force, Reason, Resume, Wait
 from vard_http.rejoin.report import NoReport, Report, Reports, Silence, are_quorum, responses
@@ -12,17 +14,27 @@ def decide(local: DataToForce, flags: Flags, reports: Reports) -> Force | Resume
         return Resume((Reason(Cause.FLAG_LEFT_SET),))
     related = list(filter(local.is_related, responses(reports).values()))
     storing = [report for report in related if not report.cannot_store]
-    if related:
-        latest = max(related, key=lambda report: report.last_entry)
-        if are_quorum(latest.members, {report.member_id for report in storing}):
-            return Resume((Reason(Cause.CLUSTER_WORKS),))
-    has_leader = any(report.is_leader and not report.cannot_commit for report in related)
+    if _are_quorum(storing, related):
+        return Resume((Reason(Cause.CLUSTER_WORKS),))
+    leaders = [report for report in related if report.is_leader]
     silences = {each.cause for each in reports.values() if isinstance(each, NoReport)}
     is_slow = Silence.TIMED_OUT in silences or len(storing) < len(related)
-    if (has_leader or is_slow) and not local.has_waited:
+    if (leaders or is_slow) and not local.has_waited:
         # Meanwhile a slow member responds or writes, and a leader without a quorum notices that.
         return Wait(Cause.UNDECIDED)
-    return Resume((Reason(Cause.CLUSTER_WORKS),)) if has_leader else Force()
+    if not all(report.cannot_commit for report in leaders):
+        return Resume((Reason(Cause.CLUSTER_WORKS),))
+    # If only their disks keep the others from working, a repair would save their later writes.
+    committed = max((each.index for report in related for each in report.committed), default=0)
+    if committed > local.last_index and (leaders or _are_quorum(related, related)):
+        return Resume((Reason(Cause.OTHERS_AHEAD),))
+    return Force()
+
+
+def _are_quorum(counted: Sequence[Report], related: Sequence[Report]) -> bool:
+    """Returns whether the senders of `counted` are a quorum, by the latest log among `related`."""
+    latest = max(related, key=lambda report: report.last_entry, default=None)
+    return latest is not None and are_quorum(latest.members, {each.member_id for each in counted})
 
 
 def _is_copy(local: DataToForce, flags: Flags) -> bool:

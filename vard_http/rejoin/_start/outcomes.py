@@ -28,6 +28,7 @@ class Cause(Enum):
     # Why --force-new-cluster is ignored
     FLAG_LEFT_SET = auto()
     CLUSTER_WORKS = auto()
+    OTHERS_AHEAD = auto()
 
     # With data that only an operator may give up
     OTHER_HISTORY = auto()

@@ -41,6 +41,8 @@ class LoggedState:
     has_proposed_history: bool = False
     has_old_version: bool = False
     """In the unapplied log, a member has published a version that has no history IDs."""
+    last_index: int = 0
+    """The stored log ends here. Only `read_stored` sets it."""
 
 
 def read_logged(replica: Replica[ServerMachine]) -> LoggedState:
@@ -59,7 +61,10 @@ def read_stored(storage: Storage, recovered: Durable) -> LoggedState:
             elif kind == history_id.KIND:
                 machine.history_id.restore(map(appliers.decode_chunk, chunks))
         entries = [entry for entry in entries if entry.index > snapshot.index]
-    return _read(machine, entries, recovered.hard_state.commit)
+    logged = _read(machine, entries, recovered.hard_state.commit)
+    snapshot_index = 0 if snapshot is None else snapshot.index
+    logged.last_index = entries[-1].index if entries else snapshot_index
+    return logged
 
 
 def _read(machine: ServerMachine, entries: Iterable[Entry], commit_index: int) -> LoggedState:
