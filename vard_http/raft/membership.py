@@ -5,10 +5,15 @@ See thesis chapter 4 and sections 3.10 and 6.2.
 "Thesis" is Diego Ongaro's dissertation on Raft.
 """
 
+from typing import Final
+
 from vard_http.raft import configuration
 from vard_http.raft.configuration import Change, ChangeRejected, changed, quorum_value
 from vard_http.raft.messages import CONFIGURATION, NOBODY, TimeoutNow
 from vard_http.raft.state import State
+
+_WRITES_PER_TRANSFER: Final = 4
+"""The target may have to finish a write and some maintenance, and then store entries or a vote."""
 
 
 def propose_change(state: State, change: Change) -> int:
@@ -67,8 +72,20 @@ def begin_transfer(state: State, target: int | None) -> int:
     ]
     if state.is_leader and candidates:
         state.transferee = max(candidates)[-1]
-        state.transfer_deadline = state.now + state.settings.election_timeout
+        state.transfer_deadline = state.now + state.settings.election_timeout + _disk_time(state)
     return state.transferee
+
+
+def _disk_time(state: State) -> int:
+    """Returns how much longer a transfer may take because its target has a slow disk.
+
+    A leader that gave up too early would append entries, and then have to reject the target's
+    campaign, which deposes it all the same. A disk that hangs gets no extra time.
+    """
+    status = state.progress[state.transferee].status
+    if status is None or status.write_ms >= state.settings.election_timeout:
+        return 0
+    return _WRITES_PER_TRANSFER * status.write_ms
 
 
 def continue_transfer(state: State) -> None:
@@ -83,6 +100,5 @@ def continue_transfer(state: State) -> None:
         state.send_early(state.transferee, TimeoutNow(state.current_term))
         # Proposals are blocked during a transfer. A shorter deadline unblocks them sooner if the
         # message is lost.
-        state.transfer_deadline = min(
-            state.transfer_deadline, state.now + state.settings.election_timeout // 2
-        )
+        wait = state.settings.election_timeout // 2 + _disk_time(state)
+        state.transfer_deadline = min(state.transfer_deadline, state.now + wait)

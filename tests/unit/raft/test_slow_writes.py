@@ -169,6 +169,15 @@ def test_a_follower_stops_reporting_entries_at_its_limit_or_twice_that_if_it_lag
     assert received == [*range(1, expected + 1), *[0] * (8 - expected)]
 
 
+@pytest.mark.parametrize(("write_ms", "extra_ms"), [(0, 0), (100, 400), (60_000, 0)])
+def test_a_transfer_allows_for_a_slow_disk_but_not_for_one_that_hangs(write_ms, extra_ms):
+    raft = leader()
+    raft.step(2, AppendEntriesReply(raft.term, True, 0, status=FollowerStatus(1, write_ms)))
+    assert raft.transfer_leadership(2) == 2
+    state = raft.state
+    assert state.transfer_deadline == state.now + state.settings.election_timeout + extra_ms
+
+
 def test_the_messages_that_wait_for_a_hung_disk_are_bounded():
     raft = server(term=1)
     raft.step(2, AppendEntries(1, 0, 0, tuple(entries(1)), 0))
