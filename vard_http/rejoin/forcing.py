@@ -39,7 +39,7 @@ def may_force(
         member_id=format_id(me.node_id),
         claim=HistoryClaim(logged.history),
         members=[list_member(member, voters=()) for member in logged.members.values()],
-        last_index=logged.last_index,
+        last_entry=logged.last_entry,
         was_flag_set=bool(
             flags and read_notes(Path(flags.data_dir)).had_force_flag(logged.history)
         ),

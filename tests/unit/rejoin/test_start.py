@@ -255,9 +255,10 @@ def test_a_member_that_cannot_store_prevents_forcing_only_if_that_would_lose_wri
                     )
             local = DataToForce(**stored(others), was_flag_set=False, has_waited=True)
             responds = 2 * count(others, INTACT) > len(others) + 1 or "leader" in others
-            outcome = decide_start(replace(local, last_index=9), FLAGS[0], seen)
-            assert isinstance(outcome, Resume if responds else Force), (others, stalled)
-            outcome = decide_start(replace(local, last_index=10), FLAGS[0], seen)
+            for stale_end in ((3, 9), (2, 50)):
+                outcome = decide_start(replace(local, last_entry=stale_end), FLAGS[0], seen)
+                assert isinstance(outcome, Resume if responds else Force), (others, stalled)
+            outcome = decide_start(replace(local, last_entry=(3, 10)), FLAGS[0], seen)
             assert isinstance(outcome, Resume if has_quorum else Force), (others, stalled)
             if not has_quorum and len(storing) < count(others, INTACT):
                 outcome = decide_start(replace(local, has_waited=False), FLAGS[0], seen)

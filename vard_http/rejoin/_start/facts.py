@@ -78,8 +78,8 @@ class DataToForce(Stored):
 
     was_flag_set: bool
     """The previous start had the flag too."""
-    last_index: int = 0
-    """Its log ends here."""
+    last_entry: tuple[int, int] = (0, 0)
+    """The term and the index at which its log ends."""
     has_waited: bool = False
     at_own_url: Report | NoReport | None = None
     """This process has bound its peer port, but does not serve it yet. So it would time out."""

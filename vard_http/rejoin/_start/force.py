@@ -25,10 +25,18 @@ def decide(local: DataToForce, flags: Flags, reports: Reports) -> Force | Resume
     if not all(report.cannot_commit for report in leaders):
         return Resume((Reason(Cause.CLUSTER_WORKS),))
     # If only their disks keep the others from working, a repair would save their later writes.
-    committed = max((each.index for report in related for each in report.committed), default=0)
-    if committed > local.last_index and (leaders or _are_quorum(related, related)):
+    are_ahead = any(_last_committed(report) > local.last_entry for report in related)
+    if are_ahead and (leaders or _are_quorum(related, related)):
         return Resume((Reason(Cause.OTHERS_AHEAD),))
     return Force()
+
+
+def _last_committed(report: Report) -> tuple[int, int]:
+    """Returns the term and the index of a member's last committed entry, or else of its last one.
+
+    The term matters, because a deposed leader can have a longer log that lacks later commits.
+    """
+    return max(((each.term, each.index) for each in report.committed), default=report.last_entry)
 
 
 def _are_quorum(counted: Sequence[Report], related: Sequence[Report]) -> bool:

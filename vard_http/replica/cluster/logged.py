@@ -41,8 +41,8 @@ class LoggedState:
     has_proposed_history: bool = False
     has_old_version: bool = False
     """In the unapplied log, a member has published a version that has no history IDs."""
-    last_index: int = 0
-    """The stored log ends here. Only `read_stored` sets it."""
+    last_entry: tuple[int, int] = (0, 0)
+    """The term and the index at which the stored log ends. Only `read_stored` sets it."""
 
 
 def read_logged(replica: Replica[ServerMachine]) -> LoggedState:
@@ -62,8 +62,8 @@ def read_stored(storage: Storage, recovered: Durable) -> LoggedState:
                 machine.history_id.restore(map(appliers.decode_chunk, chunks))
         entries = [entry for entry in entries if entry.index > snapshot.index]
     logged = _read(machine, entries, recovered.hard_state.commit)
-    snapshot_index = 0 if snapshot is None else snapshot.index
-    logged.last_index = entries[-1].index if entries else snapshot_index
+    if (last := entries[-1] if entries else snapshot) is not None:
+        logged.last_entry = (last.term, last.index)
     return logged
 
 
