@@ -43,12 +43,14 @@ def unheard_by(leader: State, follower: int) -> tuple[int, ...] | None:
     """Returns the members that a follower does not hear, or None if its pings prove nothing.
 
     A version before 0.11.0 sends none. A follower that lacks the latest configuration, as while it
-    waits for a snapshot, does not know whom to ping.
+    waits for a snapshot, does not know whom to ping. And a report that names the leader, to which
+    the follower has just replied, is out of date.
     """
     progress = leader.progress[follower]
     if progress.mode != "replicate" or progress.next_index <= leader.log.configuration_index:
         return None
-    return None if progress.status is None else progress.status.unheard
+    unheard = None if progress.status is None else progress.status.unheard
+    return None if unheard is None or leader.me in unheard else unheard
 
 
 def are_linked(one: int, other: int, unheard: Mapping[int, Collection[int] | None]) -> bool:
