@@ -68,6 +68,7 @@ CASE_BY_STATE = {
     "backup repaired": "continuous_upkeep.is_repaired",
     "hand-back undone": "hand_back_drill.interrupt_undo",
     "handed back": "hand_back_drill.move_three_members",
+    "standby promoted": "takeover_drill.promote",
     "standby stopped": "divergence_drill.lose_source",
     "token expired": "changing_permissions.let_tokens_age",
 }

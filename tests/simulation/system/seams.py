@@ -48,6 +48,18 @@ def _replace_randomness(patch, release, system):
     for method in ("getrandbits", "randbytes", "random"):  # All others call these.
         patch.setitem(vars(randomness.secure_rng), method, getattr(entropy, method))
     patch.setattr(bcrypt, "gensalt", functools.partial(_salt, entropy))
+    _hide_length_of_mark(patch, release)
+
+
+def _hide_length_of_mark(patch, release):
+    """Leaves the mark out of the files' size, as SQLite's random salt decides its length."""
+    module = release.module("storage.database")
+    file_bytes = module.Database.file_bytes.fget
+
+    def without_mark(database):
+        return file_bytes(database) - module._file_size(database.path) % module.PAGE_SIZE
+
+    patch.setattr(module.Database, "file_bytes", property(without_mark))
 
 
 def _salt(entropy, rounds, prefix=b"2b"):
