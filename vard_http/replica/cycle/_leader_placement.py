@@ -56,6 +56,8 @@ class LeaderPlacement:
 
     def check(self, now: float) -> None:
         """Updates the status that a follower reports, and lets a leader decide whether to stay."""
+        # After a pause of this process, followers seem silent until their next replies.
+        was_paused = now - self.next_check > self._settings.election_timeout / 2
         self.next_check = now + CHECK_INTERVAL_SECONDS
         state = self._raft.state
         self._watch_commits(now)
@@ -64,7 +66,7 @@ class LeaderPlacement:
         successor = state.voted_for if self._leadership.was_transferred else NOBODY
         self._backoff.observe(state.current_term, successor, now)
         self._raft.set_status(self._status(now))
-        if not state.is_leader or state.transferee != NOBODY:
+        if was_paused or not state.is_leader or state.transferee != NOBODY:
             return
         if self._attempt is not None and self._attempt[0] == state.current_term:
             self._end_failed_attempt(self._attempt[1], now)
@@ -85,13 +87,13 @@ class LeaderPlacement:
         self._leadership.cannot_commit = now - self._committed_at > self._settings.request_timeout
 
     def _watch_followers(self, now: float) -> None:
-        """Notes which followers are connected, and have responded in half an election timeout."""
+        """Notes which followers are connected, and have responded within an election timeout."""
         state = self._raft.state
         earlier = self._steady_since
         self._steady_since = {}
         for member, progress in state.progress.items():
             connected_since = self._transport.active_since(member)
-            is_silent = 2 * (state.now - progress.last_contact) >= state.settings.election_timeout
+            is_silent = state.now - progress.last_contact >= state.settings.election_timeout
             if connected_since is not None and not is_silent:
                 self._steady_since[member] = max(earlier.get(member, now), connected_since)
 

@@ -22,8 +22,11 @@ class PeerLinks:
         self._heard: dict[int, tuple[int, float]] = {}
         """For each peer, the number of bytes received, and when that last grew."""
 
-    def refresh(self, now: float) -> tuple[int, ...]:
-        """Pings the other followers, and returns the members that this one has not heard."""
+    def refresh(self, now: float) -> tuple[int, ...] | None:
+        """Pings the other followers, and returns the members that this one has not heard.
+
+        Returns None as long as the transport has counted no bytes at all.
+        """
         state = self._state
         heard = {}
         unheard = []
@@ -36,21 +39,19 @@ class PeerLinks:
             if received == known and now - heard_at >= self._seconds:
                 unheard.append(member)
         self._heard = heard
-        return tuple(unheard)
+        return tuple(unheard) if self._transport.received_bytes else None
 
 
 def unheard_by(leader: State, follower: int) -> tuple[int, ...] | None:
     """Returns the members that a follower does not hear, or None if its pings prove nothing.
 
     A version before 0.11.0 sends none. A follower that lacks the latest configuration, as while it
-    waits for a snapshot, does not know whom to ping. And a report that names the leader, to which
-    the follower has just replied, is out of date.
+    waits for a snapshot, does not know whom to ping.
     """
     progress = leader.progress[follower]
     if progress.mode != "replicate" or progress.next_index <= leader.log.configuration_index:
         return None
-    unheard = None if progress.status is None else progress.status.unheard
-    return None if unheard is None or leader.me in unheard else unheard
+    return None if progress.status is None else progress.status.unheard
 
 
 def are_linked(one: int, other: int, unheard: Mapping[int, Collection[int] | None]) -> bool:
