@@ -141,9 +141,12 @@ class LeaderPlacement:
     def _followers(self, now: float) -> Iterator[Follower]:
         state = self._raft.state
         members = [state.me, *state.progress]
-        statuses = {member: state.progress[member].status for member in self._steady_since}
-        unheard = {member: unheard_by(state, member) for member in statuses}
-        for member, status in statuses.items():
+        unheard = {
+            member: unheard_by(state, member, is_new=now - since < self._settings.election_timeout)
+            for member, since in self._steady_since.items()
+        }
+        for member in unheard:
+            status = state.progress[member].status
             match_index = state.progress[member].match_index
             yield Follower(
                 id=member,

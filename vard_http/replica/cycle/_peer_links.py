@@ -42,16 +42,19 @@ class PeerLinks:
         return tuple(unheard) if self._transport.received_bytes else None
 
 
-def unheard_by(leader: State, follower: int) -> tuple[int, ...] | None:
-    """Returns the members that a follower does not hear, or None if its pings prove nothing.
+def unheard_by(leader: State, follower: int, is_new: bool) -> Collection[int] | None:
+    """Returns the members that a follower does not hear, or None if it cannot tell.
 
-    A version before 0.11.0 sends none. A follower that lacks the latest configuration, as while it
-    waits for a snapshot, does not know whom to ping.
+    A version before 0.11.0 sends no pings, and a follower that lacks the latest configuration does
+    not know whom to ping. One that `is_new` to this leader may only need time to report, so it is
+    taken to hear no other follower until it does.
     """
     progress = leader.progress[follower]
-    if progress.mode != "replicate" or progress.next_index <= leader.log.configuration_index:
-        return None
-    return None if progress.status is None else progress.status.unheard
+    known_index = progress.next_index - 1 if progress.mode == "replicate" else progress.match_index
+    has_configuration = known_index >= leader.log.configuration_index
+    if has_configuration and progress.status is not None and progress.status.unheard is not None:
+        return progress.status.unheard
+    return leader.progress.keys() - {follower} if is_new else None
 
 
 def are_linked(one: int, other: int, unheard: Mapping[int, Collection[int] | None]) -> bool:
