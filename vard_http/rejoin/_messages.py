@@ -61,8 +61,8 @@ _TEXTS: Final = {
         f" abandon the others' data and keep this member's, stop them, {_FORCE_AGAIN}"
     ),
     Cause.OTHERS_AHEAD: (
-        "ignoring --force-new-cluster, because the other members have committed writes that this"
-        " one lacks; remove that setting, and repair their disks, which hang or are full. To"
+        "ignoring --force-new-cluster, because the other members may have committed writes that"
+        " this one lacks; remove that setting, and repair their disks, which hang or are full. To"
         f" abandon those writes, stop the others, {_FORCE_AGAIN}"
     ),
     Cause.OTHER_HISTORY: (

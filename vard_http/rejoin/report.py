@@ -92,6 +92,8 @@ class Report(msgspec.Struct, frozen=True):
     """Its disk is full, or has not completed a write for an election timeout. 0.10 omits this."""
     cannot_commit: bool = False
     """It leads, but no quorum has stored its latest write in time. 0.10 omits this too."""
+    stored_entry: tuple[int, int] | None = None
+    """The term and the index of the last entry on its disk. 0.10 omits this too."""
 
     @property
     def has_directory(self) -> bool:

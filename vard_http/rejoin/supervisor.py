@@ -111,6 +111,7 @@ class Supervisor:
         commit_index = replica.commit_index
         compared = {commit_index, *(index for index in query.compare if index < commit_index)}
         is_stalled = replica.disk_stalled_seconds() > replica.settings.election_timeout
+        stored_term = raft_log.term_at(raft_log.durable_index)
         return Report(
             format_id(replica.cluster_id),
             # A member that has joined, and has an empty log, knows of an existing cluster.
@@ -130,6 +131,7 @@ class Supervisor:
             has_force_flag=self._has_force_flag,
             cannot_store=is_stalled or replica.quota.disk_full,
             cannot_commit=replica.leadership.cannot_commit,
+            stored_entry=None if stored_term is None else (stored_term, raft_log.durable_index),
         )
 
     async def _check_sender(self, lost: int, token: int) -> None:

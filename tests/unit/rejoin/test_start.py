@@ -265,6 +265,30 @@ def test_a_member_that_cannot_store_prevents_forcing_only_if_that_would_lose_wri
                 assert outcome == Wait(Cause.UNDECIDED)
 
 
+@pytest.mark.parametrize("size", [3, 5])
+def test_forcing_past_failed_disks_loses_no_entry_that_a_quorum_may_have_stored(size):
+    """The members report an old commit index, as they do after a restart."""
+    others = ("follower",) * (size - 1)
+    local = DataToForce(**stored(others), was_flag_set=False, has_waited=True)
+    local = replace(local, last_entry=(3, 9))
+    for indexes in product((None, 9, 10), repeat=len(others)):
+        reports = {
+            id: msgspec.structs.replace(
+                report_of(id, "follower", size),
+                committed=(EntryDigest(5, 2, 0),),
+                cannot_store=True,
+                stored_entry=(3, index),
+            )
+            if index
+            else report_of(id, "down", size)
+            for id, index in zip("bcde", indexes, strict=False)
+        }
+        responds = 2 * sum(index is not None for index in indexes) > size
+        may_be_committed = 2 * sum(index != 9 for index in indexes) > size
+        expected = Resume if responds and may_be_committed else Force
+        assert isinstance(decide_start(local, FLAGS[0], reports), expected), indexes
+
+
 def test_the_manual_has_a_row_for_each_cause():
     page = (Path(__file__).parents[3] / "docs/internals/start.md").read_text()
     assert [each for each in (*Cause, *Proof) if f"`{each.name}`" not in page] == []

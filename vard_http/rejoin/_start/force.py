@@ -4,7 +4,15 @@ from collections.abc import Sequence
 
 from vard_http.rejoin._start.facts import DataToForce, Flags
 from vard_http.rejoin._start.outcomes import Cause, Force, Reason, Resume, Wait
-from vard_http.rejoin.report import NoReport, Report, Reports, Silence, are_quorum, responses
+from vard_http.rejoin.report import (
+    ListedMember,
+    NoReport,
+    Report,
+    Reports,
+    Silence,
+    are_quorum,
+    responses,
+)
 
 
 def decide(local: DataToForce, flags: Flags, reports: Reports) -> Force | Resume | Wait:
@@ -25,24 +33,38 @@ def decide(local: DataToForce, flags: Flags, reports: Reports) -> Force | Resume
     if not all(report.cannot_commit for report in leaders):
         return Resume((Reason(Cause.CLUSTER_WORKS),))
     # If only their disks keep the others from working, a repair would save their later writes.
-    are_ahead = any(_last_committed(report) > local.last_entry for report in related)
-    if are_ahead and (leaders or _are_quorum(related, related)):
+    if (leaders or _are_quorum(related, related)) and _may_lack_commits(local, related):
         return Resume((Reason(Cause.OTHERS_AHEAD),))
     return Force()
 
 
-def _last_committed(report: Report) -> tuple[int, int]:
-    """Returns the term and the index of a member's last committed entry, or else of its last one.
+def _may_lack_commits(local: DataToForce, related: Sequence[Report]) -> bool:
+    """Returns whether an entry after the end of this member's log is committed, or may be.
 
-    The term matters, because a deposed leader can have a longer log that lacks later commits.
+    The reported commits lag after a restart. So it also counts if a quorum of the others has stored
+    a later entry, which a silent member is assumed to have.
     """
-    return max(((each.term, each.index) for each in report.committed), default=report.last_entry)
+    commits = [(entry.term, entry.index) for report in related for entry in report.committed]
+    if any(commit > local.last_entry for commit in commits):
+        return True
+    members = _latest_members(related)
+    not_ahead = {
+        report.member_id
+        for report in related
+        if (report.stored_entry or report.last_entry) <= local.last_entry
+    }
+    return are_quorum(members, {member.id for member in members} - not_ahead - {local.member_id})
 
 
 def _are_quorum(counted: Sequence[Report], related: Sequence[Report]) -> bool:
     """Returns whether the senders of `counted` are a quorum, by the latest log among `related`."""
-    latest = max(related, key=lambda report: report.last_entry, default=None)
-    return latest is not None and are_quorum(latest.members, {each.member_id for each in counted})
+    return are_quorum(_latest_members(related), {report.member_id for report in counted})
+
+
+def _latest_members(reports: Sequence[Report]) -> Sequence[ListedMember]:
+    """Returns the member list of the latest log."""
+    latest = max(reports, key=lambda report: report.last_entry, default=None)
+    return () if latest is None else latest.members
 
 
 def _is_copy(local: DataToForce, flags: Flags) -> bool:
