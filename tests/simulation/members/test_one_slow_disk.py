@@ -435,6 +435,29 @@ def test_no_membership_change_makes_the_quorum_depend_on_a_hung_disk(change, ask
     simulate(scenario)
 
 
+@pytest.mark.parametrize("change", ["add", "remove"])
+def test_no_membership_change_makes_the_quorum_depend_on_the_leaders_hung_disk(change):
+    """The leader has to stay, because its followers cannot reach each other."""
+
+    async def scenario(world):
+        leader = await start(world)
+        one, other = (host for host in world.hosts if host is not leader)
+        world.system.network.blocked |= links_between([one], [other])
+        await load(world, 6, rate=5)
+        set_sync(leader, 1000)
+        await load(world, 9, rate=5)
+        calls = {
+            "add": ("Cluster/MemberAdd", MemberAddRequest(["http://10.9.9.9:2380"])),
+            "remove": ("Cluster/MemberRemove", MemberRemoveRequest(other.replica.me)),
+        }
+        with pytest.raises(Failed, match="unhealthy cluster"):
+            await world.api.call(leader, *calls[change])
+        assert len(leader.replica.raft.configuration.voters) == 3
+        assert not (await load(world, 2, rate=5)).errors
+
+    simulate(scenario)
+
+
 @pytest.mark.parametrize("sync_seconds", [0.3, 0.7, 1.5])
 @pytest.mark.parametrize("seed", range(2))
 def test_an_election_waits_for_the_vote_of_a_slow_member(sync_seconds, seed):

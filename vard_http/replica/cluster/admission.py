@@ -70,14 +70,17 @@ class Admission:
         """Raises MembershipError if the quorum after `change` would need a disk that hangs.
 
         Such a member stays connected, and so passes the strict reconfiguration check. Only the
-        leader learns of the hang.
+        leader learns of another member's hang. Its own disk counts too, as it may have to stay.
         """
+        state = self._raft.state
+        disks = {member: (each.status, each.match_index) for member, each in state.progress.items()}
+        disks[self._me] = (state.status, state.log.durable_index)
         hung = {
             member
-            for member, progress in self._raft.state.progress.items()
-            if progress.status is not None
-            and progress.status.write_ms > self._settings.request_timeout * 1000
-            and progress.match_index < self._raft.commit_index
+            for member, (status, stored_index) in disks.items()
+            if status is not None
+            and status.write_ms > self._settings.request_timeout * 1000
+            and stored_index < state.commit_index
         }
         if not (self._settings.strict_reconfig_check and hung):
             return
