@@ -334,10 +334,21 @@ class Replica(Generic[M]):
         if not self._raft_loop.stopped:
             await self.leadership.transfer()
             await self._store_applied_entries()
+            self.record_commit()
         self._raft_loop.stop()
         await self.transport.close()
         if not self.storage.close():
             log.error("storage unresponsive; exiting")
+
+    def record_commit(self) -> None:
+        """Makes later starts require all entries that are committed and on this member's disk."""
+        state = self.raft.state
+        # After an error in a cycle, or during an install, the core may be ahead of the disk.
+        if self.is_halted or state.is_installing:
+            return
+        index = min(state.commit_index, state.log.durable_index)
+        if (term := state.log.term_at(index)) is not None:
+            self.storage.record_commit(index, term)
 
     async def _store_applied_entries(self) -> None:
         """Gives the disk a moment to catch up, so that the directory has all that clients saw."""

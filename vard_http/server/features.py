@@ -23,6 +23,7 @@ from vard_http.rejoin.report import PATH as REJOIN_PATH
 from vard_http.rejoin.supervisor import Supervisor
 from vard_http.replica import ServerReplica
 from vard_http.replica.cluster.introduction import introduce_members
+from vard_http.replica.maintenance._commit_recording import keep_commit_recorded
 from vard_http.replica.maintenance.free_space import keep_file_small
 from vard_http.replica.maintenance.history_erasure import HistoryEraser
 from vard_http.replica.maintenance.indexing import keep_index_stored
@@ -92,7 +93,7 @@ def client_shares(shares: SharePolicy) -> Feature:
 
 
 def storage_maintenance(replica: ServerReplica, eraser: HistoryEraser) -> Feature:
-    jobs = (close_log_gap, keep_file_small, keep_index_stored, scrub)
+    jobs = (close_log_gap, keep_commit_recorded, keep_file_small, keep_index_stored, scrub)
     return Feature(jobs=[eraser.run, *(partial(job, replica) for job in jobs)])
 
 

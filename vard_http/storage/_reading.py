@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
+from vard_http.storage._commit_record import COMMIT_RECORD
 from vard_http.storage.errors import StorageError, StorageFull, is_full, unusable
 from vard_http.storage.files import wal_path
 from vard_http.storage.lock import locked_for_reading
@@ -56,7 +57,7 @@ def _copy_files(data_dir: Path, scratch: Path) -> None:
         with locked_for_reading(data_dir), main.open("rb") as file:
             # This conflicts with SQLite's lock, in case the directory has no lock file.
             system.lock_shared(file.fileno())
-            paths = [*filter(is_present, (main, wal_path(main)))]
+            paths = [*filter(is_present, (main, wal_path(main), data_dir / COMMIT_RECORD))]
             # A copy that cannot fit would fill the disk for other programs before it fails.
             if sum(path.stat().st_size for path in paths) > shutil.disk_usage(scratch).free:
                 raise StorageFull

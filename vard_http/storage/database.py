@@ -145,7 +145,14 @@ class Database:
     permanent; see StorageFailed.
     """
 
-    def __init__(self, path: Path, migrations: "Migrations | None", *, quick: bool = False) -> None:
+    def __init__(
+        self,
+        path: Path,
+        migrations: "Migrations | None",
+        *,
+        quick: bool = False,
+        check_content: files.ContentCheck | None = None,
+    ) -> None:
         """Opens the file. Raises StorageError if it is damaged, foreign, newer, or already open."""
         self.path = path
         self.is_gone = False
@@ -162,7 +169,7 @@ class Database:
         self._is_marked = False
         self._checkpoint_pages = rng.choice(CHECKPOINT_PAGES)
         self._readers = ReadPool(partial(connect_for_reading, path))
-        files.check_files(path)
+        files.check_files(path, check_content)
         skips_bulk = quick and _file_size(path) > FULL_CHECK_BYTES
         if not skips_bulk:
             files.prefetch(path)
@@ -526,6 +533,7 @@ class Database:
                 files.wal_path(self.path).unlink(missing_ok=True)
                 fsync_directory(self.path.parent)
                 if replacement is not None:
+                    files.advance_change_counter(replacement, self.path)
                     os.rename(replacement, self.path)
                     fsync_directory(self.path.parent)
                 self._reconnect()
@@ -571,11 +579,25 @@ class Database:
         """
         # The last connection to close merges the WAL, and that must be the one that writes.
         self._readers.close()
+        is_merged = False
         try:
             # SQLite's own merge would not report an error.
             if self._failure is None:
                 with suppress(StorageFull):
                     self._merge_wal("TRUNCATE")
+                    is_merged = not self._mark.is_main_gone()
         finally:
             self._failure = StorageFailed(f"{self.path} is closed")
             self._disconnect()
+        if is_merged:
+            self._outdate_wal()
+
+    def _outdate_wal(self) -> None:
+        """Lets a later start tell that a copy of this run's WAL is older than the closed file."""
+        try:
+            # If a power cut brought the WAL back, earlier versions would reject it as too old.
+            fsync_directory(self.path.parent)
+            files.advance_change_counter(self.path, self.path)
+        except OSError as error:
+            if not is_full(error):
+                raise self._fail(translate(error, self.path)) from error

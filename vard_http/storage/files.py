@@ -12,7 +12,11 @@ acknowledged writes. The main file is complete if it has the length that its hea
 | any | bad frames only in the last transaction | power loss in a write | it is truncated |
 | any | a bad frame followed by durable writes | bit rot | rejected |
 | incomplete | missing, or without a transaction | a lost WAL, or an incomplete copy | rejected |
+| complete | older, see `is_leftover_wal` | a copy over an earlier copy | the WAL is deleted |
 | any | of another time, see `is_foreign_wal` | files from two copies | rejected |
+
+A WAL that has lost its end passes these checks, and only the commit record shows that
+(_commit_record.py).
 
 Nothing is ever repaired by guessing. These checks have to come first, because SQLite writes to a
 file merely by opening it in WAL mode.
@@ -20,14 +24,17 @@ file merely by opening it in WAL mode.
 
 import os
 import struct
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
 from vard_http.storage.errors import StorageError, damaged
 from vard_http.util import system
-from vard_http.util.files import create_file, is_present
+from vard_http.util.files import create_file, fsync_directory, is_present
+from vard_http.util.logger import Logger
 from vard_http.util.randomness import secure_rng
+
+log = Logger("storage")
 
 APPLICATION_ID = 0x76617264
 """This is "vard" in ASCII. `PRAGMA application_id` marks the file as this program's with it."""
@@ -40,8 +47,11 @@ _MAGIC = b"SQLite format 3\0"
 _HEADER_BYTES = 100
 _PAGE_SIZE = slice(16, 18)
 _CHANGE_COUNTER = slice(24, 28)
+"""In WAL mode SQLite raises this counter about once per connection, and never lowers it."""
 _PAGE_COUNT = slice(28, 32)
 _APPLICATION_ID = slice(68, 72)
+_VALID_FOR = slice(92, 96)
+"""SQLite trusts the page count only if this field equals the change counter."""
 
 _MIN_PAGE_BYTES = 512
 _MAX_PAGE_BYTES = 65536
@@ -100,11 +110,15 @@ def wal_path(path: Path) -> Path:
     return path.with_name(path.name + "-wal")
 
 
-def check_files(path: Path) -> None:
+ContentCheck = Callable[[Path, bool], None]
+"""A ContentCheck gets the main file's path, and whether the WAL applies. It must not write."""
+
+
+def check_files(path: Path, check_content: ContentCheck | None = None) -> None:
     """Raises StorageError unless `path` is a complete database of this program with its whole WAL.
 
-    The remains of a transaction that a crash interrupted are removed from the end of the WAL, and
-    the rest is made durable.
+    No file changes unless all checks pass, including `check_content`. Then a leftover WAL is
+    deleted. Any other loses the remains of a transaction that a crash interrupted, and is synced.
     """
     with path.open("rb") as file:
         header = file.read(_HEADER_BYTES)
@@ -121,6 +135,24 @@ def check_files(path: Path) -> None:
     wal = wal_path(path)
     content = wal.read_bytes() if is_present(wal) else b""
     scan = scan_wal(content)
+    is_leftover = is_leftover_wal(header, size, content, scan)
+    if not is_leftover:
+        _check_wal(path, header, size, content, scan)
+    if check_content is not None:
+        check_content(path, scan is not None and bool(scan.pages) and not is_leftover)
+    if is_leftover:
+        wal.unlink()
+        fsync_directory(path.parent)
+        log.warning("deleted a write-ahead log that is older than its database", path=str(wal))
+    elif scan is not None and scan.has_remains:
+        _truncate_wal(wal, scan.end)
+    elif scan is not None:
+        _sync_wal(wal)
+
+
+def _check_wal(path: Path, header: bytes, size: int, content: bytes, scan: WalScan | None) -> None:
+    """Raises StorageError unless the scanned WAL is intact and continues this main file."""
+    wal = wal_path(path)
     if scan is not None and scan.damage:
         raise damaged(wal, scan.damage)
     if lacks_wal(header, size, scan):
@@ -137,10 +169,6 @@ def check_files(path: Path) -> None:
         )
     if is_foreign_wal(header, size, content, scan):
         raise damaged(wal, f"it is older or newer than {path.name} (take both from the same copy)")
-    if scan is not None and scan.has_remains:
-        _truncate_wal(wal, scan.end)
-    elif scan is not None:
-        _sync_wal(wal)
 
 
 def lacks_wal(header: bytes, size: int, scan: WalScan | None) -> bool:
@@ -160,9 +188,43 @@ def is_foreign_wal(header: bytes, size: int, content: bytes, scan: WalScan | Non
     mark = size - _stated_size(header)
     if mark in _MARK_LENGTHS and mark != _mark_length_of(content):
         return True
-    # In WAL mode SQLite raises this counter about once per connection, and never lowers it.
-    logged_header = content[scan.pages[1] : scan.pages[1] + _HEADER_BYTES]
-    return logged_header[_CHANGE_COUNTER] < header[_CHANGE_COUNTER]
+    # The first transaction of a WAL raises the counter of its main file by at most one.
+    first = next(_frames(content, int.from_bytes(content[_WAL_PAGE_SIZE], "big")))
+    first_counter = _change_counter(content, _WAL_HEADER_BYTES + FRAME_HEADER_BYTES)
+    is_newer = first.page == 1 and first_counter > _change_counter(header) + 1
+    return is_newer or _is_older_wal(header, content, scan)
+
+
+def is_leftover_wal(header: bytes, size: int, content: bytes, scan: WalScan | None) -> bool:
+    """Returns whether the main file is complete, and newer than all that the scanned WAL holds."""
+    is_complete = size == _stated_size(header) and not any(header[OLD_MARK])
+    return is_complete and header.startswith(_MAGIC) and _is_older_wal(header, content, scan)
+
+
+def _is_older_wal(header: bytes, content: bytes, scan: WalScan | None) -> bool:
+    if scan is None or 1 not in scan.pages:
+        return False
+    return _change_counter(content, scan.pages[1]) < _change_counter(header)
+
+
+def _change_counter(content: bytes, start: int = 0) -> int:
+    """Returns the change counter of the database header that begins at `start`."""
+    return int.from_bytes(content[start : start + _HEADER_BYTES][_CHANGE_COUNTER], "big")
+
+
+def advance_change_counter(path: Path, predecessor: Path) -> None:
+    """Makes the closed database at `path` newer than every WAL that `predecessor` has had.
+
+    The two may be the same file. The header lies in one sector, so a power cut cannot tear it.
+    Raises OSError.
+    """
+    with predecessor.open("rb") as file:
+        counter = _change_counter(file.read(_HEADER_BYTES))
+    with path.open("r+b", buffering=0) as file:
+        header = bytearray(file.read(_HEADER_BYTES))
+        header[_CHANGE_COUNTER] = header[_VALID_FOR] = (counter + 1).to_bytes(_WORD_BYTES, "big")
+        os.pwrite(file.fileno(), header, 0)
+        system.fsync(file.fileno())
 
 
 def read_mark_length(wal_descriptor: int) -> int:

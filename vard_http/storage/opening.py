@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 
 from vard_http.raft.messages import HardState
 from vard_http.storage import drafts, files
+from vard_http.storage._commit_record import COMMIT_RECORD
+from vard_http.storage._completeness import require_recorded_writes
 from vard_http.storage.codec import checksum, signed, unsigned
 from vard_http.storage.database import Database
 from vard_http.storage.durable import INSERT_HARD_STATE, Identity, hard_state_row
@@ -97,7 +99,7 @@ def _open_locked(
 ) -> Storage:
     if identity is not None and not is_present(path):
         _create(path, identity, migrations)
-    opened = Database(path, migrations, quick=quick)
+    opened = Database(path, migrations, quick=quick, check_content=require_recorded_writes)
     try:
         stored = read_identity(opened)
         if identity is not None and stored != identity:
@@ -116,7 +118,8 @@ def _create(path: Path, identity: Identity, migrations: "Migrations | None") -> 
     wal = files.wal_path(path)
     if is_present(wal):
         raise damaged(wal, f"the database it belongs to, {path.name}, is missing")
-    path.with_name(NOTES).unlink(missing_ok=True)  # They are about an earlier database.
+    for name in (NOTES, COMMIT_RECORD):
+        path.with_name(name).unlink(missing_ok=True)  # It is about an earlier database.
     crc = checksum(identity.cluster_id, identity.node_id, identity.name)
     ids = (signed(identity.cluster_id), signed(identity.node_id))
     rows: Sequence[tuple[str, tuple[object, ...]]] = (

@@ -8,6 +8,7 @@ vard.db.bak, are neither moved nor deleted.
 from pathlib import Path
 from typing import Final
 
+from vard_http.storage._commit_record import COMMIT_RECORD
 from vard_http.storage.errors import SET_ASIDE, unusable
 from vard_http.storage.lock import DirectoryLock
 from vard_http.storage.notes import NOTES
@@ -17,7 +18,14 @@ from vard_http.util.files import create_directory, fsync_directory, is_present
 DIRECTORY: Final = SET_ASIDE
 _UNFINISHED: Final = "set-aside.partial"
 
-_OWN_FILES: Final = (DATABASE, f"{DATABASE}-shm", f"{DATABASE}-wal", f"{DATABASE}-journal", NOTES)
+_OWN_FILES: Final = (
+    DATABASE,
+    f"{DATABASE}-shm",
+    f"{DATABASE}-wal",
+    f"{DATABASE}-journal",
+    NOTES,
+    COMMIT_RECORD,
+)
 """The main file comes first. Left without its WAL, it would be an older state."""
 
 

@@ -42,6 +42,19 @@ def connect_for_reading(path: Path) -> sqlite3.Connection:
     return connection
 
 
+def connect_without_writing(path: Path, *, uses_wal: bool) -> sqlite3.Connection:
+    """Opens a database that no member uses. It neither changes nor creates any file."""
+    mode = "mode=ro&vfs=unix-none" if uses_wal else "immutable=1"
+    connection = sqlite3.connect(f"{path.absolute().as_uri()}?{mode}", uri=True)
+    try:
+        # In this mode SQLite keeps the WAL's index in memory, and not in a -shm file.
+        connection.execute("PRAGMA locking_mode=EXCLUSIVE").fetchall()
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
 def as_parameter(blob: bytes) -> bytes | bytearray:
     """sqlite3 looks for an adapter for `bytes`, which takes longer than to copy a few pages."""
     return bytearray(blob) if len(blob) <= _MAX_COPIED_BYTES else blob

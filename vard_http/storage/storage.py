@@ -15,6 +15,7 @@ from typing import TypeVar
 
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 from vard_http.statemachine.mvcc.keys.rows import Rows
+from vard_http.storage._commit_record import CommitRecorder, Position
 from vard_http.storage.database import Database, FreeSpace
 from vard_http.storage.durable import Durable, Identity, read_hard_state
 from vard_http.storage.errors import StorageError, StorageFull, as_fatal, damaged
@@ -103,6 +104,7 @@ class Storage:
         """This thread reads v3 rows for responses, so that a slow disk delays only those."""
         self._database = database
         self._lock: DirectoryLock | None = lock
+        self._recorder = CommitRecorder(database.path.parent, identity)
         self._snapshots = Snapshots(database)
         self._values = LargeValues(database)
         self._verification: Iterator[bool] = iter(())
@@ -161,6 +163,14 @@ class Storage:
         start = clocks.perf_counter()
         self.appended_bytes += self._log.append(entries, hard_state)
         self.commit_seconds = clocks.perf_counter() - start
+
+    def record_commit(self, index: int, term: int) -> None:
+        """Makes later starts require this entry, which must be committed and durable here.
+
+        It returns at once, and may be called while another thread uses the storage.
+        """
+        if self._lock is not None:
+            self._recorder.record(Position(index, term))
 
     def entries_within(self, size: int, up_to_index: int, limit: int) -> int:
         """Returns how many entries ending at `up_to_index` fit into `size` bytes, up to `limit`."""
@@ -419,6 +429,7 @@ class Storage:
         lock = self._lock
         self._lock = None
         try:
+            self._recorder.close()
             self._database.close()
         finally:
             if lock is not None:

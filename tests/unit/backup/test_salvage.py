@@ -162,7 +162,7 @@ def test_a_stale_wal_is_left_out(stopped, killed, salvage, tmp_path):
     with SteppedMember(stopped) as member:
         member.put(b"later")
     shutil.copy(killed / "vard.db-wal", stopped)
-    assert "older or newer" in salvage(stopped).report
+    assert NO_LOSS in salvage(stopped).report
     with SteppedMember(tmp_path / "restored") as member:
         assert member.intact_keys() >= {*KEYS, b"later"}
 

@@ -92,15 +92,15 @@ def test_files_from_both_sides_of_a_checkpoint_are_rejected(storage, tmp_path, s
         read_all(mixed)
 
 
-def test_the_wal_of_an_earlier_run_is_rejected_beside_a_complete_file(storage, tmp_path):
+def test_the_wal_of_an_earlier_run_is_dropped_beside_a_complete_file(storage, tmp_path):
     storage.append([entry(1)], None)
     earlier = shutil.copytree(tmp_path / "data", tmp_path / "earlier")
     storage.close()
     with closing(open_storage(tmp_path / "data", IDENTITY)) as reopened:
         reopened.append([entry(2)], None)
     shutil.copy(earlier / "vard.db-wal", tmp_path / "data")
-    with pytest.raises(StorageError, match="older or newer"):
-        read_all(tmp_path / "data")
+    _, recovered, _ = read_all(tmp_path / "data")
+    assert recovered.entries == [entry(1), entry(2)]
 
 
 @pytest.mark.parametrize("shrink", [vacuum, Storage.rewrite])

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from vard_http.storage import files
 from vard_http.storage.drafts import PAGE_SIZE
+from vard_http.storage.sql import connect_without_writing
 from vard_http.util.files import is_present
 
 
@@ -29,7 +30,9 @@ class Pages:
         is_damaged = bool(scan.damage if scan else unverified)
         header = self._read_main(1)
         size = os.fstat(self._descriptor).st_size
-        if is_damaged and past_damage:
+        if files.is_leftover_wal(header, size, self._wal, scan):
+            self._wal_offsets = {}
+        elif is_damaged and past_damage:
             self._wal_offsets = unverified
             self.notes.append(f"{wal.name} is damaged: any of the latest writes may be missing")
         elif is_damaged:
@@ -71,12 +74,9 @@ class Pages:
         """Asks SQLite, which also notices pages that no table refers to any more."""
         if len(self._read_main(1)) < PAGE_SIZE:
             return False  # SQLite would delete the WAL of an empty file.
-        # Neither mode writes or creates a file. The second ignores the WAL.
-        mode = "mode=ro&vfs=unix-none" if self._wal_offsets else "immutable=1"
-        uri = f"{self._path.absolute().as_uri()}?{mode}"
+        uses_wal = bool(self._wal_offsets)
         try:
-            with closing(sqlite3.connect(uri, uri=True)) as connection:
-                connection.execute("PRAGMA locking_mode=EXCLUSIVE").fetchall()
+            with closing(connect_without_writing(self._path, uses_wal=uses_wal)) as connection:
                 return connection.execute("PRAGMA quick_check(1)").fetchall() == [("ok",)]
         except (sqlite3.Error, UnicodeError):
             return False

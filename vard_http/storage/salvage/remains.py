@@ -8,9 +8,10 @@ from typing import NamedTuple
 from vard_http.raft.messages import Entry, HardState
 from vard_http.statemachine.mvcc.keys.keyvalue import key_of
 from vard_http.storage import generations, snapshots
+from vard_http.storage._commit_record import COMMIT_RECORD, CommitRecord, Position, read_record
 from vard_http.storage.database import Database
-from vard_http.storage.durable import INSERT_HARD_STATE, hard_state_row, read_hard_state
-from vard_http.storage.errors import StorageDamaged
+from vard_http.storage.durable import INSERT_HARD_STATE, Identity, hard_state_row, read_hard_state
+from vard_http.storage.errors import StorageDamaged, StorageError
 from vard_http.storage.generations import Generation, Generations
 from vard_http.storage.key_history import SqliteKeyHistory
 from vard_http.storage.legacy import old_rows
@@ -42,6 +43,7 @@ def open_remains(data_dir: Path, scratch: Path, *, past_damage: bool) -> Iterato
         locked_for_reading(data_dir),
         closing(Pages(data_dir / DATABASE, past_damage=past_damage)) as pages,
     ):
+        record = _intact_record(data_dir, pages.notes)
         gaps = rebuild(pages, scratch / DATABASE)
         if not (pages.notes or any(gaps.values()) or pages.pass_integrity_check()):
             pages.notes.append(
@@ -49,7 +51,18 @@ def open_remains(data_dir: Path, scratch: Path, *, past_damage: bool) -> Iterato
                 " replaced by another, writes may be missing"
             )
     with closing(Database(scratch / DATABASE, None)) as database:
-        yield Remains(database, gaps, pages.notes)
+        remains = Remains(database, gaps, pages.notes)
+        if record is not None:
+            remains.compare_with(record)
+        yield remains
+
+
+def _intact_record(data_dir: Path, notes: list[str]) -> CommitRecord | None:
+    try:
+        return read_record(data_dir)
+    except (StorageError, OSError):
+        notes.append(f"{COMMIT_RECORD} is unreadable: a loss of the latest writes would not show")
+        return None
 
 
 class Remains:
@@ -65,9 +78,10 @@ class Remains:
             connection.execute("DELETE FROM index_head")
         self._generation = self._current_generation()
         self._rows = RowTable(database, self._values, self._generation)
-        self.cluster_id = 0
+        self._identity: Identity | None = None
         with suppress(StorageDamaged):
-            self.cluster_id = read_identity(database).cluster_id
+            self._identity = read_identity(database)
+        self.cluster_id = 0 if self._identity is None else self._identity.cluster_id
         self.row_gaps = self._drop_damaged_rows()
         """v3 rows may be missing at or right after these row numbers."""
         self.has_all_metadata = self._drop_damaged_metadata()
@@ -80,6 +94,19 @@ class Remains:
         end = self.entries[-1].index if self.entries else self.snapshot.last_index
         self.has_log_end = not ends_with_gap and read_hard_state(database).commit <= end
         """Nothing suggests that later entries existed."""
+
+    def compare_with(self, record: CommitRecord) -> None:
+        """Adds a note if the log lacks the entry that the member's commit record names."""
+        identity = self._identity
+        if identity is not None and not record.is_about(identity.cluster_id, identity.node_id):
+            return
+        ends = [Position(entry.index, entry.term) for entry in self.entries[-1:]]
+        end = max([Position(self.snapshot.last_index, self.snapshot.term), *ends])
+        if not end.reaches(record.position):
+            self.notes.append(
+                f"the latest writes are missing: the log ends at {end}, but it had reached"
+                f" {record.position}"
+            )
 
     def _current_generation(self) -> Generation:
         """If its record is damaged, takes the complete store that has applied the most."""
