@@ -10,6 +10,7 @@ import functools
 from typing import NamedTuple
 
 from vard_http.embed import Server
+from vard_http.peer import handshake
 from vard_http.v3.services.catalog import PATHS
 
 
@@ -25,6 +26,8 @@ class Tables(NamedTuple):
     """These paths of `routes` also serve everything below them."""
     websocket_paths: list[str]
     """These keys of `json_paths` also accept a WebSocket."""
+    peer_routes: dict[str, str]
+    """By path on the peer port: its HTTP method."""
 
 
 @functools.cache
@@ -33,7 +36,8 @@ def tables() -> Tables:
 
 
 async def _read_tables() -> Tables:
-    async with Server(shared_loop=True, enable_v2=True) as server:
+    features = {"enable_v2": True, "auto_rejoin": True, "auto_resize": True}
+    async with Server(shared_loop=True, **features) as server:
         member = server.member
         json_routes = {f"{top}/{path}" for top in ("/v3", "/v3beta") for path in PATHS}
         routes = [route for route in member.service.routes if route.path not in json_routes]
@@ -43,4 +47,9 @@ async def _read_tables() -> Tables:
             dict(PATHS),
             {route.base for route in routes if route.is_subtree},
             [path for path in PATHS if member.v3.is_streaming(path)],
+            {
+                handshake.PATH: "GET",
+                **{path.decode(): "GET" for path in member.peers._get_handlers},
+                **{path.decode(): "POST" for path in member.peers._post_handlers},
+            },
         )

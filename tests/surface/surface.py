@@ -45,7 +45,7 @@ def extracted(root: Path) -> list[str]:
 
 
 def routes_and_rpcs() -> Iterator[str]:
-    routes, rpcs, json_paths, subtrees, _ = tables()
+    routes, rpcs, json_paths, subtrees, _, peer_routes = tables()
     for base, methods in routes.items():
         for path in (base, f"{base}/") if base in subtrees else (base,):
             yield f"route {path}"
@@ -54,6 +54,7 @@ def routes_and_rpcs() -> Iterator[str]:
     if any(path.startswith("kv/") for path in json_paths):
         # Releases recorded the prefixes of the KV methods as routes of their own.
         yield from ("route /v3/kv", "route /v3beta/kv")
+    yield from (f"peer route {path} {method}" for path, method in peer_routes.items())
     yield from (f"rpc {name}" for name in rpcs)
 
 

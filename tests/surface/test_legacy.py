@@ -6,9 +6,12 @@ import sqlite3
 from contextlib import aclosing, closing
 from urllib.request import urlopen
 
+import aiohttp
+import msgspec
 import pytest
 from vard_http.backup.directory import BackupDirectory, Draft
 from vard_http.ctl.dump_format import read_document
+from vard_http.net.fairness.demand import DEMAND
 from vard_http.server.discovery.grpc_client import CallFailed, Channel, ChannelSettings
 from vard_http.v2.on_v3.changes import first_change, open_watch
 from vard_http.v3.mvcc import commands
@@ -193,3 +196,11 @@ def test_only_grants_and_revocations_are_lease_changes():
     for request in (pb.LeaseGrantRequest(60, 7), pb.LeaseRevokeRequest(7)):
         assert change(request) == request
     assert change(pb.AlarmRequest()) is None
+
+
+async def test_the_peer_port_tells_a_member_of_0_9_its_demand():
+    async with Server(shared_loop=True) as server:
+        url = server.member.config.initial_advertise_peer_urls[0] + DEMAND.path.decode()
+        async with aiohttp.request("POST", url, data=b"null") as response:
+            demand = msgspec.json.decode(await response.read(), type=DEMAND.reply_type)
+    assert not demand.is_shared

@@ -3,6 +3,7 @@
 import ast
 import inspect
 import pkgutil
+import re
 
 import pytest
 
@@ -56,7 +57,65 @@ ASSEMBLY_OF_0_7 = {
 }
 """0.8.0 changed these. They connect the server's own parts, and a program has no use for them."""
 
+FIELDS_OF_0_7 = {
+    "backup.directory:BackupFile",
+    "backup.etcd.messages:Header",
+    "backup.etcd.messages:InternalRequest",
+    "health.metrics:MemberMetrics",
+    "net.http2_output:Stream",
+    "peer.outbound:Peer",
+    "server.proxy.endpoints:Upstreams",
+    "v3.mvcc.permissions:LeaseAccess",
+}
+"""0.8.0 changed fields of these, and their positions since then are the ones that are kept."""
+
+FIELDS_OF_0_10 = {"raft.progress:Progress"}
+"""0.10.0 put three new fields before `snapshot`. The positions of the earlier releases are kept."""
+
+STRUCT_BASES = ("msgspec.Struct", "Struct", "Message")
+
 Function = ast.FunctionDef | ast.AsyncFunctionDef
+
+
+def positional_parameters(function):
+    parameters = inspect.signature(function).parameters.values()
+    return [each.name for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD]
+
+
+def is_struct(old: ast.ClassDef, classes):
+    return any(
+        is_struct(classes[base], classes) if base in classes else base in STRUCT_BASES
+        for base in map(ast.unparse, old.bases)
+    )
+
+
+def positional_fields(old: ast.ClassDef, classes):
+    """Lists the positional parameters of a dataclass, a struct or a named tuple.
+
+    Their constructors are generated, so the source has only the fields. `classes` has the
+    definitions in the same module by name, and provides the inherited fields.
+    """
+    header = ", ".join(map(ast.unparse, (*old.decorator_list, *old.bases, *old.keywords)))
+    bases = [classes[name] for name in map(ast.unparse, old.bases) if name in classes]
+    names = [name for base in bases for name in positional_fields(base, classes)]
+    # Of the three kinds, only a struct makes fields of the annotations in a subclass.
+    adds_fields = is_struct(old, classes) or re.search(r"\b(dataclass|NamedTuple)\b", header)
+    if not adds_fields or "kw_only=True" in header:
+        return names
+    for field in (each for each in old.body if isinstance(each, ast.AnnAssign)):
+        declaration = ast.unparse(field)
+        if "KW_ONLY" in declaration:
+            break
+        is_parameter = not re.search(r"ClassVar|init=False|kw_only=True", declaration)
+        if is_parameter and field.target.id not in names:
+            names.append(field.target.id)
+    return names
+
+
+def keeps_fields(kind, old_fields):
+    """A private field may change, unless that moves a public one."""
+    public = {position: name for position, name in enumerate(old_fields) if name[0] != "_"}
+    return not public or public.items() <= set(enumerate(positional_parameters(kind)))
 
 
 def accepts(function, old: ast.arguments):
@@ -73,7 +132,9 @@ def accepts(function, old: ast.arguments):
         signature.bind(*old.posonlyargs, **{each.arg: None for each in old.args}, **named)
     except TypeError:
         return False
-    return True
+    # A new parameter before an old one would accept the call, and change its meaning.
+    positions = {name: at for at, name in enumerate(positional_parameters(function))}
+    return all(positions.get(name, at) == at for at, name in enumerate(positional))
 
 
 def has_method(kind, old: Function):
@@ -86,7 +147,9 @@ def has_method(kind, old: Function):
 
 
 def broken_names(module, source):
-    for node in ast.parse(source).body:
+    nodes = ast.parse(source).body
+    classes = {node.name: node for node in nodes if isinstance(node, ast.ClassDef)}
+    for node in nodes:
         match node:
             case ast.AnnAssign(target=ast.Name(name)) if name[0] != "_":
                 if not hasattr(module, name):
@@ -95,6 +158,8 @@ def broken_names(module, source):
                 if not node.decorator_list and not accepts(getattr(module, name), node.args):
                     yield name
             case ast.ClassDef(name) if name[0] != "_":
+                if not keeps_fields(getattr(module, name), positional_fields(node, classes)):
+                    yield name
                 for old in (each for each in node.body if isinstance(each, Function)):
                     is_public = old.name[0] != "_" or old.name == "__init__"
                     if is_public and not has_method(getattr(module, name), old):
@@ -113,4 +178,7 @@ def test_the_constants_exist_and_the_calls_are_accepted(version, tmp_path):
     if version == "0.7.0":
         # Its constructor returns another class for these calls, which test_legacy.py makes.
         broken = {each for each in broken if ":BackupDirectory" not in each} - ASSEMBLY_OF_0_7
+        broken -= FIELDS_OF_0_7
+    if version == "0.10.0":
+        broken -= FIELDS_OF_0_10
     assert not broken, "keep these working:\n" + "\n".join(sorted(broken))

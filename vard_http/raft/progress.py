@@ -51,12 +51,6 @@ class Progress:
     """The latest read round that the follower acknowledged."""
     read_sent: int = 0
     """The latest read round that was sent to the follower."""
-    status: FollowerStatus | None = None
-    """The follower's latest report, or None if it has sent none or its version has none."""
-    needs_heartbeat: bool = False
-    """A heartbeat has to wait for the storage, which has the term of the preceding entry."""
-    hint_term: int | None = None
-    """The hint of the latest rejection, until it has been looked up in the archive."""
     snapshot: SnapshotMeta | None = None
     chunk: int = 0
     """The number of the first unacknowledged chunk."""
@@ -67,6 +61,12 @@ class Progress:
     """The timeout for sending a marker (see snapshots.py) runs from this time."""
     chunks_sent: int = 0
     """Counts the chunks of all transfers to this follower, including repeated ones."""
+    status: FollowerStatus | None = None
+    """The follower's latest report, or None if it has sent none or its version has none."""
+    needs_heartbeat: bool = False
+    """A heartbeat has to wait for the storage, which has the term of the preceding entry."""
+    hint_term: int | None = None
+    """The hint of the latest rejection, until it has been looked up in the archive."""
 
     def is_paused(self, max_bytes: int) -> bool:
         """Returns whether flow control blocks more entries or chunks until a reply arrives."""

@@ -34,6 +34,9 @@ class _Load(msgspec.Struct):
 
 SYNC_TIME: Final = PeerMethod(b"/vard/sync-time", type(None), _Load, timeout_seconds=1.0)
 
+DEMAND_PATH: Final = b"/vard/demand"
+"""Members of 0.9 call this instead of SYNC_TIME."""
+
 MAX_ROUND_TRIP_SECONDS: Final = 0.5
 """A window of more work could cause an election."""
 
@@ -176,6 +179,15 @@ class ClusterFairness:
     async def handle(self, _body: bytes) -> Response:
         load = _Load(self._sync_seconds(), self._scheduler.usage.lightest)
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(load))
+
+    async def handle_demand(self, _body: bytes) -> Response:
+        """Tells a member of 0.9 the costs of the lightest and the heaviest recent client.
+
+        That member also times the call to size its window. The addresses are no longer tracked.
+        """
+        usage = self._scheduler.usage
+        demand = {"addresses": (), "lightest": usage.lightest, "heaviest": usage.heaviest}
+        return Response(200, (CONTENT_JSON,), msgspec.json.encode(demand))
 
     def metrics(self) -> Iterator["Metric"]:
         """Names no users, because /metrics needs no credentials."""

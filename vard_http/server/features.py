@@ -32,7 +32,7 @@ from vard_http.replica.maintenance.scrub import scrub
 from vard_http.resize.messages import RESIZE
 from vard_http.resize.service import ResizeService
 from vard_http.server.backups import make_backups
-from vard_http.server.fairness import SYNC_TIME, ClusterFairness, share_metrics
+from vard_http.server.fairness import DEMAND_PATH, SYNC_TIME, ClusterFairness, share_metrics
 from vard_http.server.routes import member_routes, standby_route
 from vard_http.server.stalls import StallMonitor
 from vard_http.standby.member_settings import SETTINGS as STANDBY_SETTINGS
@@ -81,7 +81,7 @@ def fairness(replica: ServerReplica, scheduler: FairScheduler, *, enabled: bool 
         scheduler.enable()
     cluster = ClusterFairness(replica, scheduler)
     return Feature(
-        peer_methods={SYNC_TIME.path: cluster.handle},
+        peer_methods={SYNC_TIME.path: cluster.handle, DEMAND_PATH: cluster.handle_demand},
         metrics=[cluster.metrics],
         jobs=[cluster.run],
         on_stop=[scheduler.close],
