@@ -8,6 +8,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -25,6 +26,7 @@ from vard_http.server.proxy import PROXY_DIRECTORY
 from vard_http.server.standalone import run_member
 from vard_http.statemachine import UnknownCommand
 from vard_http.storage import StorageError, StorageFailed, exists
+from vard_http.util._output import run_reporting_errors
 from vard_http.util.logger import Logger
 
 log = Logger("main")
@@ -53,6 +55,10 @@ _SNAPSHOT_USAGE: Final = (
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs the subcommand that the first argument names, or a server. Returns the exit status."""
     argv = sys.argv[1:] if argv is None else argv
+    return run_reporting_errors(partial(_dispatch, argv), "vard-http: ")
+
+
+def _dispatch(argv: Sequence[str]) -> int:
     match _without_etcdutl_spelling(argv):
         case ["backup" | "salvage" | "restore" | "inspect" | "import" as name, *arguments]:
             from vard_http.backup.command import COMMANDS, run_command
@@ -104,7 +110,7 @@ def _serve(flags: Sequence[str], run: Callable[[Config], _Server]) -> int:
     try:
         config = load(flags, os.environ)
     except InformationRequested as information:
-        print(information.text)
+        print(information.text, flush=True)
         return 0
     except ConfigError as error:
         print(f"{error}\n{error.usage}".rstrip(), file=sys.stderr)

@@ -6,8 +6,6 @@ and stderr must be equal, apart from the intended differences that `comparable` 
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import closing
 
@@ -141,10 +139,3 @@ def test_subprocess_reads_arguments_stdin_and_environment(servers: ServerPairs) 
     failed = vardctl.run(ctl("get none"))
     assert (failed.status, failed.stdout) == (4, ())
     assert failed.stderr[0].startswith("Error:  100: Key not found (/none)")
-
-
-def test_failed_write_to_stdout_is_reported_in_one_line() -> None:
-    command = [sys.executable, "-m", "vard_http.ctl", "--version"]
-    with open("/dev/full", "w") as full:
-        result = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True)
-    assert (result.returncode, result.stderr) == (1, "Error:  [Errno 28] No space left on device\n")

@@ -45,6 +45,7 @@ from vard_http.statemachine import UnknownCommand
 from vard_http.statemachine.v2 import CommandError, StoreSnapshotError
 from vard_http.storage import StorageError
 from vard_http.util import terminal
+from vard_http.util._output import is_closed_output
 
 _DEFAULT_ENDPOINT: Final = "http://127.0.0.1:2379"
 _EXIT_INTERRUPTED: Final = 130
@@ -77,7 +78,8 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
         error.show()
         return error.exit_code
     except _EXPECTED_ERRORS as error:
-        print_status(f"{name}: {error}")
+        if not is_closed_output(error):
+            print_status(f"{name}: {error}")
         return 1
     except KeyboardInterrupt:
         print_status(f"{name}: interrupted")

@@ -6,12 +6,11 @@ module is imported only when the command is used, which keeps start-up fast.
 "vard" is the key-value store of the Verdi project.
 """
 
-import contextlib
 import importlib
 import os
 import re
-import sys
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -33,6 +32,7 @@ from vard_http.ctl.output.console import (
     ignore_unstarted_requests,
 )
 from vard_http.ctl.session import DEFAULT_ENDPOINTS, V2, V3, Options, Session
+from vard_http.util._output import run_reporting_errors
 from vard_http.util.invisible import clean_variables
 
 _INTERRUPTED_EXIT_CODE: Final = 130  # 128 + SIGINT, as shells report it
@@ -318,17 +318,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line, given without the program name, and returns the exit status."""
     os.environ.update(clean_variables(os.environ, ("VARDCTL_", "ETCDCTL_", "VARD_CLUSTER")))
     try:
-        return _run(argv)
+        return run_reporting_errors(partial(_run, argv), "Error:  ")
     except (click.Abort, KeyboardInterrupt):
         ignore_unstarted_requests()
         return _INTERRUPTED_EXIT_CODE
-    except OSError as error:
-        if not isinstance(error, BrokenPipeError):
-            echo_error(f"Error:  {error}")
-        # Discard buffered output, or Python reports the same error when it flushes at exit.
-        with contextlib.suppress(OSError):  # standard output may have no file descriptor
-            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return ExitCode.BAD_ARGUMENTS
 
 
 def _run(argv: Sequence[str] | None) -> int:

@@ -12,6 +12,7 @@ from vard_http.deploy.certificates import CA_DAYS, MAX_SERVER_DAYS
 from vard_http.deploy.plan import Application, DeployError, PlannedMember
 from vard_http.deploy.service import Installer
 from vard_http.deploy.site import changing_site, create_site
+from vard_http.util._output import is_closed_output
 from vard_http.util.terminal import write
 
 _commands: Final = click.Group(
@@ -50,7 +51,8 @@ def main(argv: Sequence[str]) -> int:
         error.show()
         return error.exit_code
     except (DeployError, OSError, UnicodeError) as error:
-        write(f"vard-http {argv[0]}: {error}", err=True)
+        if not is_closed_output(error):
+            write(f"vard-http {argv[0]}: {error}", err=True)
         return 1
     return 0
 

@@ -7,6 +7,7 @@ stable.
 
 import asyncio
 import contextlib
+import errno
 import os
 import signal
 import socket
@@ -207,7 +208,12 @@ class DevSession:
     def _print(self, *parts: Styled) -> None:
         try:
             write(*parts)
-        except OSError:  # the reader or the terminal is gone
+        except OSError as error:
+            is_reader_gone = error.errno in (errno.EPIPE, errno.EIO)  # A terminal gives EIO.
+            if not is_reader_gone:
+                self._failed = True
+                with contextlib.suppress(OSError):
+                    write(f"vard-http dev: {error}", err=True)
             # Point stdout at /dev/null, so that the writes during shutdown do not fail too.
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
             self._stop.set()
