@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
 from typing import Final, Literal, Self, cast
 
-from aiohttp import WSCloseCode, WSMsgType, web
+from aiohttp import StreamReader, WSCloseCode, WSMsgType, web
 from aiohttp.http import HttpProcessingError, StreamWriter
 from multidict import CIMultiDict
 
@@ -17,6 +17,7 @@ from vard_http.httpapi.routing import subprotocol_of
 from vard_http.httpapi.service import Service
 from vard_http.httpapi.streaming import chunks_of, is_streamed, send_timeout_seconds
 from vard_http.net.addresses import unmapped
+from vard_http.net.body import BrokenBodyError
 from vard_http.net.handler import BODY_TIMEOUT_SECONDS, LARGE_WRITE_BYTES, WRITE_SLICE_BYTES
 from vard_http.net.http1 import FIELD_OVERHEAD_BYTES
 from vard_http.net.render import frame_part
@@ -104,6 +105,15 @@ async def read_body(request: web.Request, limit: int, head_bytes: int = 0) -> by
             except (web.RequestPayloadError, HttpProcessingError):
                 return None
     return bytes(body)
+
+
+async def read_part(content: StreamReader) -> bytes:
+    """Implements `net.body.ReadPart` for the body of a duplex request."""
+    try:
+        return await content.readany()
+    except (web.RequestPayloadError, HttpProcessingError, ConnectionError):
+        # aiohttp's own message may quote the input.
+        raise BrokenBodyError("malformed chunked encoding") from None
 
 
 async def respond(request: web.Request, response: Response) -> web.StreamResponse:

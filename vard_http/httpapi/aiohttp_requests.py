@@ -6,7 +6,7 @@ defaults.
 """
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import Final
 
@@ -15,12 +15,15 @@ from aiohttp.typedefs import Handler
 
 from vard_http.httpapi.aiohttp_io import respond
 from vard_http.httpapi.service import Service
+from vard_http.net._departure import DEADLINE_SECONDS
 from vard_http.web.request import message_response
 
 CHECK_INTERVAL_SECONDS: Final = 1.0
 
 SHUTDOWN_GRACE_SECONDS: Final = 0.5
 """At shutdown, requests have this long to finish before they are cancelled."""
+
+_DEADLINE: Final = web.RequestKey("deadline", float)
 
 
 def _drop_cancellation(task: asyncio.Task[None]) -> None:
@@ -31,10 +34,16 @@ def _drop_cancellation(task: asyncio.Task[None]) -> None:
 
 
 class OpenRequests:
-    """Cancels a handler when its client disconnects, the member stops or the server shuts down."""
+    """Cancels a handler when its client disconnects, the member stops or the server shuts down.
 
-    def __init__(self, service: Service) -> None:
+    A request for which `outlives_client` is true gets DEADLINE_SECONDS after its client has left.
+    """
+
+    def __init__(
+        self, service: Service, outlives_client: Callable[[web.Request], bool] = lambda _: False
+    ) -> None:
         self._service = service
+        self._outlives_client = outlives_client
         self._requests: dict[asyncio.Task[object], web.Request] = {}
         self._idle = asyncio.Event()
         self._idle.set()
@@ -78,5 +87,10 @@ class OpenRequests:
             await asyncio.sleep(CHECK_INTERVAL_SECONDS)
             stopped = self._service.stopped
             for task, request in self._requests.items():
-                if stopped or request.transport is None:
+                if stopped or (request.transport is None and not self._may_go_on(request)):
                     task.cancel()
+
+    def _may_go_on(self, request: web.Request) -> bool:
+        now = asyncio.get_running_loop().time()
+        deadline = request.setdefault(_DEADLINE, now + DEADLINE_SECONDS)
+        return self._outlives_client(request) and now < deadline

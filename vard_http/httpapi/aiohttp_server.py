@@ -16,11 +16,13 @@ from aiohttp.http import HttpProcessingError
 from aiohttp.typedefs import Handler
 
 from vard_http.httpapi.aiohttp_io import ON_FRAME, head_size
-from vard_http.httpapi.app import HANDLER_ARGS, PEER_NAMES, Member, create_app
+from vard_http.httpapi.app import HANDLER_ARGS, PEER_NAMES, Member, create_app, is_whole_write
 from vard_http.httpapi.handler import ClientHandler
 from vard_http.net import BoundSocket, ConnectionLimiter, serve
+from vard_http.net._departure import DEADLINE_SECONDS, DiscardingTransport
 from vard_http.net._http1_handover import Http1Handover
 from vard_http.net.addresses import remote_host
+from vard_http.net.body import CHUNK_ALLOWANCE_BYTES, MAX_EXCESS_BYTES
 from vard_http.net.handler import HEAD_TIMEOUT_SECONDS, Http2Factory
 from vard_http.net.limits import UpgradedProtocol
 from vard_http.net.tls import TlsContexts, peer_common_names
@@ -32,6 +34,9 @@ SHUTDOWN_TIMEOUT_SECONDS: Final = 1.0
 
 MAX_KEPT_HEAD_BYTES: Final = 32 << 10
 """aiohttp keeps a head until the next request, so a larger one is its connection's last."""
+
+_MAX_BYTES_PER_DATA_BYTE: Final = CHUNK_ALLOWANCE_BYTES + 5
+"""This is the most that `net/body.py` allows: the 5 are twice the byte, itself, and a CRLF."""
 
 
 async def serve_with_aiohttp(
@@ -76,8 +81,17 @@ async def _notify_connection(request: web.Request, handler: Handler) -> web.Stre
     request[PEER_NAMES] = connection.peer_names
     request[ON_FRAME] = connection.release_input
     connection.begin_request(request.content)
+    connection.current = request, asyncio.current_task()
     try:
+        if connection.has_left and not is_whole_write(request):
+            if not request.content.is_eof():
+                connection.abort()  # aiohttp would wait for the rest of the body.
+            return web.Response()
         response = await handler(request)
+    except asyncio.CancelledError:
+        if not connection.has_left:
+            raise
+        return web.Response()  # Only this read is dropped, and not the requests behind it.
     finally:
         connection.end_request()
     if head_size(request) > MAX_KEPT_HEAD_BYTES:
@@ -90,6 +104,9 @@ class _Connection(web.RequestHandler, UpgradedProtocol):
 
     It reserves what aiohttp buffers: heads, pipelined requests, WebSocket frames and unsent bytes.
     The application reserves the bodies.
+
+    If the client leaves while a write or a pipelined request is waiting, aiohttp is not told until
+    those have been executed (`net/_departure.py`).
     """
 
     def __init__(
@@ -98,6 +115,10 @@ class _Connection(web.RequestHandler, UpgradedProtocol):
         options: dict[str, Any] = {**HANDLER_ARGS, "access_log": None}
         super().__init__(server, loop=asyncio.get_running_loop(), **options)
         self.peer_names: tuple[bytes, ...] = ()
+        self.current: tuple[web.Request, asyncio.Task[Any] | None] | None = None
+        """The request that the application has, and the task of its handler."""
+        self.has_left = False
+        """True while requests are executed without their client."""
         self._limiter = limiter
         self._client_cert_auth = client_cert_auth
         self._socket: asyncio.Transport | None = None
@@ -106,6 +127,12 @@ class _Connection(web.RequestHandler, UpgradedProtocol):
         self._address = ""
         self._is_handling = False
         self._unhandled_bytes = 0
+        self._begun_requests = 0
+        self._is_aborted = False
+        self._incoming_body: StreamReader | None = None
+        """That of the latest request that aiohttp has parsed, until its end."""
+        self._incoming_bytes = 0
+        """This many bytes of it were received, with their framing."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -115,8 +142,39 @@ class _Connection(web.RequestHandler, UpgradedProtocol):
             self.peer_names = peer_common_names(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
+        if not self._continue_without_client():
+            self._close_for_good(exc)
+
+    def _continue_without_client(self) -> bool:
+        """Replaces the lost transport, if there may be writes to execute. Returns True if so."""
+        if self.has_left:
+            return True
+        # aiohttp has no task or no transport once it has closed the connection itself.
+        if self._is_aborted or self.transport is None or self._task_handler is None:
+            return False
+        request, task = self.current or (None, None)
+        is_writing = request is not None and is_whole_write(request)
+        if not (is_writing or self._has_waiting_requests):
+            return False
+        if task is not None and not is_writing:
+            task.cancel()
+        self.has_left = True
+        self._socket = self.transport = DiscardingTransport(self.transport, self._close_for_good)
+        if self.writing_paused:
+            self.resume_writing()
+        self._update_reservation()
+        return True
+
+    @property
+    def _has_waiting_requests(self) -> bool:
+        return self._request_count > self._begun_requests
+
+    def _close_for_good(self, exc: BaseException | None) -> None:
+        self.has_left = False
         self._socket = None
-        self._body = None  # It refers back to this connection.
+        # These refer back to this connection.
+        self._body = None
+        self._incoming_body = None
         self._limiter.remove(self)
         self._limiter.memory.release(self)
         super().connection_lost(exc)
@@ -126,6 +184,24 @@ class _Connection(web.RequestHandler, UpgradedProtocol):
             self._unhandled_bytes += len(data)
             self._update_reservation()
         super().data_received(data)
+        self._limit_framing(len(data))
+
+    def _limit_framing(self, size: int) -> None:
+        """Fails a body that is mostly chunk extensions, which aiohttp's parser skips endlessly.
+
+        Only the reads that are entirely within one body are counted.
+        """
+        body = self._messages[-1][1] if self._messages else self._incoming_body
+        if body is None or body.is_eof():
+            self._incoming_body = None
+        elif body is not self._incoming_body:
+            self._incoming_body = body
+            self._incoming_bytes = 0
+        else:
+            self._incoming_bytes += size
+            allowed = _MAX_BYTES_PER_DATA_BYTE * body.total_bytes + MAX_EXCESS_BYTES
+            if self._incoming_bytes > allowed:
+                body.set_exception(web.RequestPayloadError("too much non-data"))
 
     def pause_writing(self) -> None:
         super().pause_writing()
@@ -137,19 +213,27 @@ class _Connection(web.RequestHandler, UpgradedProtocol):
 
     def abort(self) -> None:
         """Closes the connection immediately."""
+        self._is_aborted = True
         if self._socket is not None:
             self._socket.abort()
 
     def begin_request(self, body: StreamReader) -> None:
         """Records that the application has taken over the bytes that were received so far."""
         self._body = body
+        self._begun_requests += 1
         self._is_handling = True
         self.release_input()
 
     def end_request(self) -> None:
         """Records that the connection is about to wait for the next request."""
         self._is_handling = False
+        self.current = None
         self.release_input()
+        if self._socket is not None and self._socket.is_closing():
+            # Writing the response would fail, and aiohttp would drop the requests behind it.
+            self._continue_without_client()
+        if self.has_left and not self._has_waiting_requests:
+            self.abort()
 
     def release_input(self) -> None:
         """Stops counting the bytes that were received so far."""
@@ -180,6 +264,7 @@ class _Connection(web.RequestHandler, UpgradedProtocol):
         awaits_head = size > 0 and not (self._is_handling or self.writing_paused)
         if self.writing_paused:
             size += self._socket.get_write_buffer_size()
-        self._limiter.memory.reserve(
-            self, size, HEAD_TIMEOUT_SECONDS if awaits_head else None, address=self._address
-        )
+        timeout = HEAD_TIMEOUT_SECONDS if awaits_head else None
+        if self.has_left:
+            timeout = DEADLINE_SECONDS
+        self._limiter.memory.reserve(self, size, timeout, address=self._address)

@@ -15,6 +15,7 @@ run from top to bottom. Their rules are in routing.py, where the built-in listen
 
 import asyncio
 from collections.abc import Mapping
+from functools import partial
 from typing import Final, Protocol
 
 import msgspec
@@ -29,11 +30,13 @@ from vard_http.httpapi.aiohttp_io import (
     encode,
     head_size,
     read_body,
+    read_part,
     respond,
     serve_websocket,
 )
 from vard_http.httpapi.aiohttp_requests import OpenRequests
 from vard_http.httpapi.service import Service
+from vard_http.net._departure import is_write
 from vard_http.net.addresses import unmapped
 from vard_http.net.fairness._lanes import http_lane
 from vard_http.net.handler import TOO_MANY_REQUESTS
@@ -91,7 +94,7 @@ def create_app(member: Member) -> web.Application:
 
 def make_app(service: Service) -> web.Application:
     """Returns an application with the routes that are mounted on `service`."""
-    open_requests = OpenRequests(service)
+    open_requests = OpenRequests(service, is_whole_write)
     app = web.Application(
         middlewares=(
             open_requests.track,
@@ -217,6 +220,9 @@ async def check_route(request: web.Request, handler: Handler) -> web.StreamRespo
     route = request.app[ROUTES][request.match_info.route]
     limit = routing.body_limit(route, call.method, call.headers.get(b"content-type", b""))
     head_bytes = head_size(request)
+    if route.is_duplex and call.method == b"POST" and b"transfer-encoding" in call.headers:
+        call = msgspec.structs.replace(call, read_part=partial(read_part, request.content))
+        limit = 0
     # One byte beyond the limit shows that the body is too long.
     body = await read_body(request, limit + 1, head_bytes) if limit else b""
     if body is None:
@@ -266,6 +272,12 @@ def _parse_head(request: web.Request) -> Request:
         address=unmapped(request.remote or ""),
         prefix=prefix,
     )
+
+
+def is_whole_write(request: web.Request) -> bool:
+    """Returns whether a request is executed even if its client has left."""
+    path = encode(request.path).removeprefix(_mount_prefix(request.app))
+    return request.content.is_eof() and is_write(request.method.encode(), path)
 
 
 def _mount_prefix(app: web.Application) -> bytes:

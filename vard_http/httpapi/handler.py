@@ -23,6 +23,8 @@ from vard_http.net import (
     RequestHandler,
     ResponseWriter,
 )
+from vard_http.net._departure import is_write
+from vard_http.net.body import ReadPart
 from vard_http.net.fairness import costs
 from vard_http.net.fairness._lanes import QUORUM_READ, WRITE, Lane, http_lane
 from vard_http.net.handler import TOO_MANY_REQUESTS, Http2Factory
@@ -104,6 +106,27 @@ class ClientHandler(RequestHandler):
 
     def may_wait_forever(self, match: object) -> bool:
         return isinstance(match, Match) and match.route.may_wait_forever
+
+    def is_write(self, head: Head, match: KeysRequest | Match) -> bool:
+        return is_write(head.method, match.path)
+
+    def is_duplex(self, head: Head, match: KeysRequest | Match) -> bool:
+        return isinstance(match, Match) and match.route.is_duplex and head.method == b"POST"
+
+    def serve_duplex(
+        self, head: Head, match: Match, read_part: ReadPart, writer: ResponseWriter
+    ) -> None:
+        request = Request(
+            head.method,
+            match.path,
+            match.query,
+            head.fields.headers,
+            b"",
+            writer.peer_names,
+            writer.address,
+            read_part=read_part,
+        )
+        self.spawn(self._call_endpoint(head, match.route, request, writer), writer)
 
     def serve(
         self,

@@ -1,6 +1,7 @@
 """Reads an HTTP/1 request body, by Content-Length or chunked (v2 contract 1.5)."""
 
 import re
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -13,6 +14,12 @@ MAX_TRAILER_BYTES: Final = 4096
 MAX_CHUNKS_PER_FEED: Final = 100
 """Limits the work of one call, so that a flood of tiny chunks cannot block the event loop."""
 
+CHUNK_ALLOWANCE_BYTES: Final = 16
+"""A chunk may have this much framing, plus twice its data. Anything beyond that is excess."""
+
+MAX_EXCESS_BYTES: Final = 16 << 10
+"""As in Go, this limits the excess of a body, which chunk extensions could make endless."""
+
 _MAX_CHUNK_SIZE_DIGITS: Final = 16  # Go parses the size into 64 bits.
 _HEX = re.compile(rb"[0-9A-Fa-f]+")
 _FIELD_NAME = re.compile(rb"[^:\s]+:")
@@ -22,6 +29,14 @@ class BrokenBody(msgspec.Struct, frozen=True):
     """Replaces a body that could not be read. `error` is the message that Go would give."""
 
     error: str
+
+
+class BrokenBodyError(Exception):
+    """Reports that the rest of a body cannot be read, with the message that Go would give."""
+
+
+ReadPart = Callable[[], Awaitable[bytes]]
+"""Waits for the next bytes of a body, and returns b"" at its end. Raises BrokenBodyError."""
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -43,6 +58,7 @@ class BodyReader:
     _state: str = "size"
     """Names what comes next: a "size" line, chunk "data", the CRLF at its "end", or the "trailer".
     """
+    _excess_bytes: int = 0
 
     @property
     def complete(self) -> bool:
@@ -136,3 +152,11 @@ class BodyReader:
         else:
             self._chunk_remaining = int(size, 16)
             self._state = "data" if self._chunk_remaining else "trailer"
+            self._count_framing(len(line) + len(b"\r\n"))
+
+    def _count_framing(self, size: int) -> None:
+        """Adds a chunk's excess. A chunk with less framing than it may have reduces the sum."""
+        allowance = CHUNK_ALLOWANCE_BYTES + 2 * self._chunk_remaining
+        self._excess_bytes = max(0, self._excess_bytes + size - allowance)
+        if self._excess_bytes > MAX_EXCESS_BYTES:
+            self.error = "chunked encoding contains too much non-data"

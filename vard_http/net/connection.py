@@ -12,11 +12,16 @@ Its base class (http1_writer.py) writes the responses. A connection is in one of
 | CLOSING  | the last response was written  | discarded            | the close of the socket   |
 
 If the handler does not need a request's body, a short body is read and discarded. A long one is
-not waited for: the connection closes after the response.
+not waited for: the connection closes after the response. A duplex request is served from its head
+on, and its handler takes the body from the buffer during HANDLING and STREAM.
+
+If the client leaves while a write or a pipelined request is waiting, the connection goes on as
+after a half-close. It discards the responses, and skips all further reads (_departure.py).
 
 The connection guarantees that:
 
-- the handler has at most one of its requests at a time, and never a partial or invalid one;
+- the handler has at most one of its requests at a time, and no invalid one, nor a partial one
+  unless it is duplex;
 - responses are written in the order of the requests, and none after the connection is lost;
 - a client cannot make the server buffer bytes or wait without a limit (memory.py);
 - one client cannot monopolize the event loop (fairness/, MAX_REQUESTS_PER_ITERATION).
@@ -27,12 +32,14 @@ and a handler can hand one over to a WebSocket with `switch_protocols`.
 """
 
 import asyncio
+import sys
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, cast
 
+from vard_http.net._departure import DEADLINE_SECONDS, DiscardingTransport
 from vard_http.net.addresses import remote_address
-from vard_http.net.body import BodyReader, BrokenBody
+from vard_http.net.body import BodyReader, BrokenBody, BrokenBodyError
 from vard_http.net.charges import Charge
 from vard_http.net.fairness._lanes import WRITE
 from vard_http.net.fairness.queues import Flow
@@ -43,7 +50,7 @@ from vard_http.net.handler import (
     TOO_MANY_REQUESTS,
     RequestHandler,
 )
-from vard_http.net.http1 import MAX_DISCARDED_BYTES, BadRequest, Head, find_head_end
+from vard_http.net.http1 import MAX_DISCARDED_BYTES, BadRequest, Hangup, Head, find_head_end
 from vard_http.net.http1_writer import Http1Writer, State
 from vard_http.net.http2 import PREFACE
 from vard_http.net.http2_connection import Http2Connection
@@ -68,6 +75,9 @@ LINGER_SECONDS: Final = 0.5
 
 _FIRST_PROBE_SECONDS: Final = 0.01
 
+_SKIPPED: Final = Response(204, ())
+"""Takes the place of a read whose client has left."""
+
 # The hot path reads these, because a global is faster than an attribute of an enum.
 _HEAD: Final = State.HEAD
 _BODY: Final = State.BODY
@@ -86,8 +96,10 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         "_charge",
         "_eof",
         "_flow",
+        "_has_left",
         "_has_reservation",
         "_head_cache",
+        "_input_arrived",
         "_is_first_request",
         "_processing",
         "_progress_bytes",
@@ -116,6 +128,9 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._charge: Charge | None = None
         self._processing = False
         self._eof = False
+        self._has_left = False
+        self._input_arrived: asyncio.Event | None = None
+        """Exists while the body of a duplex request is being read."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -130,6 +145,9 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        if not self._has_left and self._may_have_writes():
+            self._continue_without_client()
+            return
         self._transport = None
         self._limiter.remove(self)
         self._limiter.memory.release(self)
@@ -140,6 +158,28 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self.ticket.abandon()
         self._notify_drained()
         self._cancel()
+
+    def _may_have_writes(self) -> bool:
+        """Returns whether the current request is a write, or further requests are buffered."""
+        if self._transport is None or self._state is _CLOSING:
+            return False
+        return bool(self._buffer) or (self._state is _HANDLING and self._is_write())
+
+    def _is_write(self) -> bool:
+        if self._head is None or type(self._route) is Response:
+            return False
+        return self._handler.is_write(self._head, self._route)
+
+    def _continue_without_client(self) -> None:
+        """Works off the requests that have arrived. All limits count the connection until then."""
+        assert self._transport is not None
+        self._has_left = True
+        self._transport = transport = DiscardingTransport(self._transport, self.connection_lost)
+        self.write_paused = False
+        self._notify_drained()
+        self._update_reservation()
+        if not self.eof_received():
+            transport.close()
 
     def pause_writing(self) -> None:
         self.write_paused = True
@@ -157,34 +197,31 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
     def eof_received(self) -> bool:
         """Handles a half-close. Returns True to keep the connection open for a pending response."""
         self._eof = True
+        if self._input_arrived is not None:
+            self._input_arrived.set()
         if self._state is _STREAM and self.on_disconnect is not None:
             self._cancel()
             self.end()
         elif self._state is _HANDLING and self._handler.may_wait_forever(self._route):
             self.abort()
-        elif self._state is _HANDLING and not self._secure:
+        elif self._state is _HANDLING and not (self._secure or self._has_left):
             self._probe_soon(_FIRST_PROBE_SECONDS)
-        elif self._state is _BODY and self._body is not None:
-            self._body.feed_eof()
+        elif self._state is _BODY or (self._state is _HEAD and self._buffer):
             self._process_buffer()
-        elif self._state is _HEAD and self._buffer:
-            # Like etcd, send nothing if not even the connection's first line is complete.
-            is_silent = self._is_first_request and b"\n" not in self._buffer
-            if not is_silent:
-                self._close_gracefully(BadRequest("400 Bad Request").to_bytes())
+        has_work = self._state not in (_HEAD, _BODY) or bool(self._buffer)
         # A TLS transport cannot stay half-open.
-        return self._state not in (_HEAD, _BODY) and not self._secure
+        return has_work and (self._has_left or not self._secure)
 
     def _probe_soon(self, seconds: float) -> None:
         asyncio.get_running_loop().call_later(seconds, self._probe, 2 * seconds)
 
     def _probe(self, next_seconds: float) -> None:
-        """Finds out whether a client has half-closed or left, if its work could still be dropped.
+        """Finds out whether a client has half-closed or left, if its read could still be dropped.
 
         Both look the same until something is sent. A closed socket then answers with a reset,
         which fails the next write.
         """
-        if self._state is not _HANDLING or self._head is None:
+        if self._state is not _HANDLING or self._head is None or self._is_write():
             return
         is_queued = self.ticket is not None and self.ticket.is_waiting
         if (is_queued or self._head.method == b"GET") and self._send_byte_early():
@@ -209,6 +246,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._progress_bytes += len(data)
         if state is _HEAD or state is _BODY:
             self._process_buffer()
+        elif self._input_arrived is not None:
+            self._input_arrived.set()
         if self._buffer or self._has_reservation or self._state is _BODY:
             if (
                 len(self._buffer) > MAX_READ_AHEAD_BYTES
@@ -234,7 +273,9 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         if self.write_paused:
             size += transport.get_write_buffer_size()
         timeout = None
-        if self._expects_input and self._state is _BODY:
+        if self._has_left:
+            timeout = DEADLINE_SECONDS
+        elif self._expects_input and self._state is _BODY:
             timeout = BODY_TIMEOUT_SECONDS
         elif self._expects_input and self._buffer:
             timeout = HEAD_TIMEOUT_SECONDS
@@ -299,10 +340,14 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
                 make_protocol = handler.http2_factory or Http2Connection
                 self._upgrade(make_protocol(self._limiter, handler))
                 return False
-            if PREFACE.startswith(buffer):
+            if PREFACE.startswith(buffer) and not self._eof:
                 return False  # The rest of the preface may still arrive.
         end = find_head_end(buffer, self._scanned, first=self._is_first_request) if buffer else 0
         if not end:
+            if self._eof:
+                # Like etcd, send nothing if not even the connection's first line is complete.
+                is_silent = not buffer or (self._is_first_request and b"\n" not in buffer)
+                raise Hangup if is_silent else BadRequest("400 Bad Request")
             self._scanned = len(buffer)
             return False
         self._scanned = 0
@@ -310,6 +355,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         head, route = self._head_cache.get(raw) or handler.parse_and_route(raw, self._secure)
         self._head = head
         self._route = route
+        if self._has_left and not self._is_write():
+            self._route = route = _SKIPPED
         length = head.fields.length
         if length is not None and end + length <= len(buffer) and not head.fields.expectation:
             body = bytes(buffer[end : end + length])
@@ -317,6 +364,9 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self._serve(body)
             return True
         del buffer[:end]
+        if length is None and not isinstance(route, Response) and handler.is_duplex(head, route):
+            self._serve_duplex(head)
+            return True
         limit = 0 if isinstance(route, Response) else handler.body_limit(head, route)
         # One byte beyond the limit lets the handler see that the body is too long.
         self._body = BodyReader(length, limit + 1 if limit else 0)
@@ -365,7 +415,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         body = self._body
         assert body is not None
         if not (self._must_close or body.complete):
-            body.feed(self._buffer)
+            self._feed(body)
             if body.error is not None:
                 self._must_close = body.chunked or body.full
             elif body.full and body.overflow + (body.remaining or 0) >= MAX_DISCARDED_BYTES:
@@ -376,6 +426,53 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._body = None
         self._serve(bytes(body.data) if body.error is None else BrokenBody(body.error))
         return True
+
+    def _feed(self, body: BodyReader) -> None:
+        """Passes the buffered bytes to `body`, and then the end of the input if that has come."""
+        body.feed(self._buffer)
+        if self._eof and not (body.complete or body.has_more_chunks or body.error):
+            body.feed_eof()
+
+    def _serve_duplex(self, head: Head) -> None:
+        """Serves a request whose chunked body the handler reads part by part."""
+        self._state = _HANDLING
+        self._is_first_request = False
+        self._after_post = head.method == b"POST"
+        self._must_close = True  # Until the body has ended, no further request can be found.
+        if head.memory_bytes > LARGE_CALL_BYTES:
+            if rejection := self._overload_response():
+                self.respond(rejection)
+                return
+            self._request_bytes = head.memory_bytes
+            self._update_reservation()
+        if head.expects_continue and self._transport is not None:
+            self._transport.write(CONTINUE)
+        self._input_arrived = asyncio.Event()
+        # The handler takes the data as soon as it is decoded, so the read-ahead limits it.
+        read_part = partial(self._read_part, BodyReader(None, sys.maxsize), self._input_arrived)
+        self._handler.serve_duplex(head, self._route, read_part, self)
+
+    async def _read_part(self, body: BodyReader, input_arrived: asyncio.Event) -> bytes:
+        """Implements `ReadPart` for a duplex request."""
+        while not (body.data or body.complete):
+            if body.error is not None:
+                raise BrokenBodyError(body.error)
+            if body.has_more_chunks:
+                await asyncio.sleep(0)
+            input_arrived.clear()
+            self._feed(body)
+            if not self.disconnected and len(self._buffer) <= MAX_READ_AHEAD_BYTES:
+                cast(asyncio.Transport, self._transport).resume_reading()
+            self._update_reservation()
+            if body.complete:
+                self._input_arrived = None
+                # A response that has begun has announced the close.
+                self._must_close = self._state is not _HANDLING
+            elif not (body.data or body.has_more_chunks or body.error):
+                await input_arrived.wait()
+        part = bytes(body.data)
+        body.data.clear()
+        return part
 
     def _serve(self, body: bytes | BrokenBody) -> None:
         head = self._head
@@ -431,8 +528,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self.respond(self._handler.timeout_response(self._route))
 
     def _resume(self, step: Callable[..., None], *arguments: object) -> None:
-        """Continues with a request that has waited, unless its client has left."""
-        if self._transport is None or self._transport.is_closing():
+        """Continues with a request that has waited, unless it has been dropped."""
+        if self._transport is None or self._state is _CLOSING:
             return
         try:
             step(*arguments)
@@ -453,7 +550,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         if transport is None:
             return
         if self._buffer:
-            transport.resume_reading()
+            if not transport.is_closing():
+                transport.resume_reading()
             self._process_buffer()
         elif self._eof:
             transport.close()
@@ -469,7 +567,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         transport = self._transport
         if transport is None:
             return
-        if data:
+        if data and not transport.is_closing():
             transport.write(data)
         self._head = None
         self._body = None
@@ -479,7 +577,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._request_bytes = 0
         self._state = _CLOSING
         self._update_reservation()
-        if self._eof or not transport.can_write_eof():
+        if self._eof or transport.is_closing() or not transport.can_write_eof():
             transport.close()
             return
         transport.write_eof()

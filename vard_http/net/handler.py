@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
 
-from vard_http.net.body import BrokenBody
+from vard_http.net.body import BrokenBody, ReadPart
 from vard_http.net.fairness import costs
 from vard_http.net.fairness._lanes import WRITE, Lane
 from vard_http.net.fairness.queues import Ticket
@@ -163,6 +163,20 @@ class RequestHandler(ABC):
     def may_wait_forever(self, route: Any, /) -> bool:
         """Returns whether a client that half-closes must be assumed to have given up."""
         return False
+
+    def is_write(self, head: Head, route: Any, /) -> bool:
+        """Returns whether a complete request is executed even if its client has left."""
+        return False
+
+    def is_duplex(self, head: Head, route: Any, /) -> bool:
+        """Returns whether a request whose body has no known length goes to `serve_duplex`."""
+        return False
+
+    def serve_duplex(
+        self, head: Head, route: Any, read_part: ReadPart, writer: ResponseWriter, /
+    ) -> None:
+        """Responds to a request while its body is still arriving."""
+        raise NotImplementedError
 
     def spawn(self, coroutine: Coroutine[None, None, None], writer: ResponseWriter) -> None:
         """Runs `coroutine` in a task that is cancelled if the client disconnects."""

@@ -105,6 +105,9 @@ class Http1Writer(ResponseWriter):
 
     def abort(self) -> None:
         if self._transport is not None:
+            # This tells `connection_lost` that it was not the client who left.
+            self._state = State.CLOSING
+            self._buffer.clear()
             self._transport.abort()
 
     def _send_byte_early(self) -> bool:
@@ -143,8 +146,6 @@ class Http1Writer(ResponseWriter):
             if self._buffer or not self._limiter.outbox.defer(self._id, self._write_success, data):
                 self._write_success(data)
             return
-        if transport.is_closing():
-            return
         keep_alive = head.fields.keep_alive and not self._must_close
         parts, keep_alive = render(response, head, cors, date, keep_alive=keep_alive)
         if len(parts[1]) > WRITE_SLICE_BYTES:
@@ -170,7 +171,7 @@ class Http1Writer(ResponseWriter):
         # The connection may have closed while the response was in the outbox.
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(self._skip_early_bytes(data) if self._early_bytes else data)
-            self._finish()
+        self._finish()
 
     def begin(self, block: bytes, *, cors: bool = True) -> None:
         if self.ticket is not None:
@@ -222,7 +223,7 @@ class Http1Writer(ResponseWriter):
         if len(data) > LARGE_WRITE_BYTES and not self._limiter.memory.can_reserve(
             len(data), address=self.address
         ):
-            transport.abort()
+            self.abort()
             return
         self._has_written = True
         transport.write(self._skip_early_bytes(data) if self._early_bytes else data)

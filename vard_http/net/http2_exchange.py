@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
+from vard_http.net._departure import DEADLINE_SECONDS
 from vard_http.net.charges import Charge
 from vard_http.net.fairness.queues import Flow, Ticket
 from vard_http.net.handler import TOO_MANY_REQUESTS, WRITE_SLICE_BYTES, RequestHandler
@@ -100,7 +101,7 @@ class Http2Exchange:
     """Collects the body of one request, passes it to the handler, and implements `ResponseWriter`.
 
     The exchange is closed once its response is complete, though flow control may still delay parts
-    of that, or once either side has reset the stream.
+    of that, or once either side has reset the stream. A complete write is executed even then.
     """
 
     def __init__(
@@ -125,7 +126,14 @@ class Http2Exchange:
         """This many bytes of the body are kept, and the others only counted."""
         self._received_bytes = 0
         self._receiving = False
+        self._awaits_response = False
+        """True from the end of the request until the response begins."""
+        self._is_postponed = False
+        self._input_arrived: asyncio.Event | None = None
+        """Exists only for a duplex request."""
         self._charge: Charge | None = None
+        self._deadline: asyncio.TimerHandle | None = None
+        """Exists while a write goes on after the exchange has closed."""
 
         # This exchange's shares of the connection's counters of the same names.
         self._held_bytes = 0
@@ -166,19 +174,61 @@ class Http2Exchange:
                 self._stop_receiving()
                 return
             self._output.send_headers(self._stream, (b":status", b"100"))
-        self.receive(b"")
+        if self._is_duplex():
+            self._serve_duplex()
+        else:
+            self.receive(b"")
+
+    def _is_duplex(self) -> bool:
+        assert self._head is not None
+        return (
+            b"content-length" not in self._head.fields.headers
+            and type(self._route) is not Response
+            and self._handler.is_duplex(self._head, self._route)
+        )
+
+    def _serve_duplex(self) -> None:
+        assert self._head is not None
+        if self._held_bytes > LARGE_CALL_BYTES and self._is_memory_short():
+            self.respond(TOO_MANY_REQUESTS)
+            return
+        self._input_arrived = asyncio.Event()
+        self._handler.serve_duplex(self._head, self._route, self._read_part, self)
+
+    async def _read_part(self) -> bytes:
+        """Implements `ReadPart` for a duplex request."""
+        assert self._input_arrived is not None
+        while self._receiving and not self._body:
+            self._connection.http2.unthrottle(self._stream)
+            self._connection.flush_soon()
+            self._input_arrived.clear()
+            await self._input_arrived.wait()
+        part = bytes(self._body)
+        self._body.clear()
+        self._hold(-len(part), waits_for_client=False)
+        return part
+
+    def _is_memory_short(self) -> bool:
+        return self._connection.memory.rejects_large_request(
+            is_held_back=self._connection.flow.client.is_held_back, address=self.address
+        )
 
     def receive(self, data: bytes) -> None:
         """Adds bytes to the body. Those beyond its capacity are discarded."""
         if not self._receiving:
             return
+        if self._input_arrived is not None:
+            # Flow control limits what the handler has not read yet.
+            self._stream.throttled = True
+            self._body += data
+            self._hold(len(data), waits_for_client=False)
+            self._input_arrived.set()
+            return
         kept = data[: self._body_capacity - len(self._body)]
         self._body += kept
         self._received_bytes += len(data)
         self._hold(len(kept), waits_for_client=True)
-        if self._held_bytes > LARGE_CALL_BYTES and self._connection.memory.rejects_large_request(
-            is_held_back=self._connection.flow.client.is_held_back, address=self.address
-        ):
+        if self._held_bytes > LARGE_CALL_BYTES and self._is_memory_short():
             self.respond(TOO_MANY_REQUESTS)
         elif self._stream.ended:
             pass  # `half_close` follows.
@@ -201,7 +251,10 @@ class Http2Exchange:
             return
         assert self._head is not None
         fields = self._head.fields
-        if b"content-length" in fields.headers and fields.length != self._received_bytes:
+        if self._input_arrived is not None:
+            self._receiving = False
+            self._input_arrived.set()
+        elif b"content-length" in fields.headers and fields.length != self._received_bytes:
             self._reset(PROTOCOL_ERROR)  # The request is malformed (RFC 9113 8.1.1).
         else:
             self._stop_receiving()
@@ -211,14 +264,16 @@ class Http2Exchange:
         self._connection.stalls.bodies.pop(self._stream, None)
         self._connection.incomplete_bytes -= self._incomplete_bytes
         self._incomplete_bytes = 0
+        self._awaits_response = True
         self._submit()
 
     def _submit(self) -> None:
         """Executes the complete request, now or in its turn."""
-        if self._connection.is_full:
+        if self._connection.is_full and not self._closed:
             # The client is not reading its responses, so no more are produced for now.
             self._release_ticket()
-            self._connection.postpone(self._stream, self._submit)
+            self._is_postponed = True
+            self._connection.postpone(self._stream, self._resubmit)
             return
         needs_ticket = self.ticket is None and type(self._route) is not Response
         if needs_ticket and (cost := self._handler.cost(self._route, self._body)):
@@ -229,6 +284,10 @@ class Http2Exchange:
                 self.ticket.wait(self._submit, self._time_out)
                 return
         self._execute()
+
+    def _resubmit(self) -> None:
+        self._is_postponed = False
+        self._submit()
 
     def _time_out(self) -> None:
         cancel = self.on_disconnect
@@ -243,7 +302,7 @@ class Http2Exchange:
 
     def _execute(self) -> None:
         """Passes the complete request to the handler."""
-        if self._closed:
+        if self._closed and self._deadline is None:
             return
         assert self._head is not None
         body = bytes(self._body)
@@ -298,7 +357,9 @@ class Http2Exchange:
 
     def respond(self, response: Response) -> None:
         if self._closed:
+            self._end_departed_write()
             return
+        self._awaits_response = False
         self._release_ticket()
         body = response.body
         is_long = len(body) > WRITE_SLICE_BYTES
@@ -334,13 +395,14 @@ class Http2Exchange:
 
     def begin(self, block: bytes, *, cors: bool = True, status: int = 200) -> None:
         if not self._closed:
+            self._awaits_response = False
             self._release_ticket()
             fields = self._fields(status, block, cors=cors)
             self._output.send_headers(self._stream, *fields, last=self._is_head_request)
             self._connection.flush_soon()
         if self._closed or self._is_head_request:
             # Nobody waits for the body. The handler may have set `on_disconnect` only just now.
-            self.close()
+            self._close()
 
     def send(self, part: bytes) -> None:
         is_large = len(part) > PAUSE_WRITING_BYTES or self.write_paused
@@ -384,7 +446,7 @@ class Http2Exchange:
     def _finish(self) -> None:
         """Closes the exchange after a complete response."""
         self.on_disconnect = None
-        self.close()
+        self._close()
         self._connection.flush_soon()
 
     def _fail(self) -> None:
@@ -395,22 +457,58 @@ class Http2Exchange:
     def _reset(self, code: int) -> None:
         if not self._closed:
             self._output.reset(self._stream, code)
-            self.close()
+            self._close()
             self._connection.flush_soon()
 
     def close(self) -> None:
+        """Handles a reset of the stream, or the loss of the connection."""
+        if self._closed or not self._is_pending_write():
+            self._close()
+            return
+        loop = asyncio.get_running_loop()
+        self._deadline = loop.call_later(DEADLINE_SECONDS, self._close)
+        self._leave_connection()
+        if self._is_postponed:
+            loop.call_soon(self._resubmit)
+
+    def _is_pending_write(self) -> bool:
+        """Returns whether a complete write awaits its response, and memory allows it to go on.
+
+        A reset frees its stream, so nothing but the memory budget limits the number of such writes.
+        """
+        return (
+            self._awaits_response
+            and self._head is not None
+            and type(self._route) is not Response
+            and self._handler.is_write(self._head, self._route)
+            and self._connection.memory.can_reserve(0, low_priority=True, address=self.address)
+        )
+
+    def _end_departed_write(self) -> None:
+        """Ends a write that has gone on without its client, if this is one."""
+        if self._deadline is not None:
+            self._deadline.cancel()
+            self._deadline = None
+            self.on_disconnect = None
+            self._release_ticket()
+
+    def _close(self) -> None:
         """Releases the exchange's resources, and notifies a handler that has not finished."""
         if self.on_disconnect is not None:
             # As on HTTP/1, this happens later, because the handler itself may be the caller.
             asyncio.get_running_loop().call_soon(self.on_disconnect)
             self.on_disconnect = None
         if self._closed:
+            self._end_departed_write()
             return
-        self._closed = True
         if self.ticket is not None:
             self.ticket.abandon()
-        self._receiving = False
         self._body.clear()
+        self._leave_connection()
+
+    def _leave_connection(self) -> None:
+        self._closed = True
+        self._receiving = False
         self._connection.remove_call(self._stream)
         if not self._stream.response_started:
             size = CALL_OVERHEAD_BYTES + self._held_bytes - self._incomplete_bytes

@@ -92,7 +92,8 @@ def v3_routes(v3: V3Api) -> list[Route]:
                 base_cost=costs.EXEMPT if is_exempt else costs.TASK_REQUEST,
             )
             if v3.is_streaming(path):
-                routes.append(route("POST,GET", f"{prefix}/{path}", websocket=v3.serve_websocket))
+                stream = partial(route, websocket=v3.serve_websocket, is_duplex=True)
+                routes.append(stream("POST,GET", f"{prefix}/{path}"))
             else:
                 routes.append(route("POST", f"{prefix}/{path}", shortcut=v3.shortcut(path)))
         # The gateway has its own responses to unknown paths and methods.

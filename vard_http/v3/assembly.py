@@ -277,6 +277,8 @@ class V3Api:
             counters=self.counters[path],
             certificate_names=request.peer_names,
             ticket=request.ticket,
+            read_part=request.read_part,
+            max_request_bytes=self.max_body,
         )
 
     async def serve_websocket(self, request: Request, socket: WebSocket) -> None:

@@ -6,6 +6,7 @@ from typing import Final
 import msgspec
 
 from vard_http.gocompat.encoding import json_string
+from vard_http.net.body import ReadPart
 from vard_http.net.fairness.queues import Ticket
 from vard_http.net.responses import Headers as Headers
 from vard_http.net.responses import Response as Response
@@ -75,6 +76,8 @@ class Request(msgspec.Struct, frozen=True):
     address: str = ""
     prefix: bytes = b""
     ticket: Ticket | None = None
+    read_part: ReadPart | None = None
+    """Reads the body of a duplex request, whose `body` is empty."""
 
     @property
     def credentials(self) -> Credentials:

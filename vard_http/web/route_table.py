@@ -64,6 +64,8 @@ class Route:
     base_cost: float = costs.TASK_REQUEST
     timeout_response: Callable[[], Response] | None = None
     """Words the timeout of a request that has waited for its turn, as this route's API does."""
+    is_duplex: bool = False
+    """If so, the handler gets a POST of unknown length at once, with `Request.read_part`."""
 
     def cost(self, body: bytes | bytearray) -> float:
         """Estimates the work of a request without parsing its body."""

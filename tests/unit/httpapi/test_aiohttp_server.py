@@ -144,6 +144,23 @@ async def test_a_response_that_is_not_read_is_counted(aiohttp_client):
         await until(lambda: api.member.memory.used_bytes == 0)
 
 
+@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
+async def test_megabytes_of_chunk_extensions_are_rejected_but_tiny_chunks_are_not(
+    kind, aiohttp_client
+):
+    def put(size, extension):
+        body = b"".join(
+            b"1%b\r\n%c\r\n" % (extension, byte) for byte in b"value=".ljust(size, b"v")
+        )
+        headers = {"Content-Type": FORM, "Transfer-Encoding": "chunked"}
+        return request_bytes("PUT", "/v2/keys/k", headers, body + b"0\r\n\r\n")
+
+    async with serving(kind, aiohttp_client) as api:
+        # The server may close the connection before the client has read its 400.
+        assert await status_of(api, put(1000, b";" + b"e" * 4000)) in (400, None)
+        assert await status_of(api, put(100_000, b"")) == 201
+
+
 DIFFERENCES = [
     (request_bytes("FOO", "/v2/keys/k"), 405, 400),
     (b"GET /version HTTP/1.1\nHost: h\n\n", 200, 400),

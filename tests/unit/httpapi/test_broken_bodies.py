@@ -44,6 +44,8 @@ async def test_every_endpoint_that_reads_a_body_rejects_a_broken_one(framing, bo
             for route in service.routes
             for method in ("PUT", "POST")
             if route.allows(method.encode())
+            # A stream executes the requests that precede the fault: see test_duplex.py.
+            and not (route.is_duplex and framing == CHUNKED)
         ]
         assert ("POST", "/v3/kv/txn") in requests
         for method, path in requests:

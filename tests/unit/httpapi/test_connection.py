@@ -304,8 +304,8 @@ async def test_a_lost_connection_is_unregistered_and_gets_no_response(
 ) -> None:
     client.send(put())
     client.connection.connection_lost(None)
-    assert list(client.limiter) == []
-    await until(lambda: not len(service.replica.proposals.pending))
+    await until(lambda: not list(client.limiter))
+    assert not len(service.replica.proposals.pending)
     assert client.transport.written == b""
 
 

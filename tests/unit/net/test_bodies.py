@@ -90,6 +90,19 @@ def test_only_crlf_ends_a_line_of_a_chunked_body(text: bytes, line_end: bytes) -
         assert not body.complete
 
 
+@pytest.mark.parametrize(
+    ("extension_bytes", "data_bytes", "is_rejected"),
+    [(0, 1, False), (28, 1, False), (40, 1, True), (4000, 1, True), (400, 200, False)],
+)
+def test_a_body_that_is_mostly_chunk_extensions_is_rejected(
+    extension_bytes: int, data_bytes: int, is_rejected: bool
+) -> None:
+    chunk = b"%x;%b\r\n%b\r\n" % (data_bytes, b"e" * extension_bytes, b"v" * data_bytes)
+    body = BodyReader(None, LIMIT)
+    feed_pieces(body, *[chunk] * 1000, b"0\r\n\r\n")
+    assert body.error == ("chunked encoding contains too much non-data" if is_rejected else None)
+
+
 @pytest.mark.parametrize("length", [10, None])
 def test_a_truncated_body_gives_unexpected_eof(length: int | None) -> None:
     body = BodyReader(length, LIMIT)

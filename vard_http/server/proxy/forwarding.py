@@ -21,6 +21,7 @@ from vard_http.net import (
     RequestHandler,
     ResponseWriter,
 )
+from vard_http.net._departure import is_write
 from vard_http.net.http1 import all_fields
 from vard_http.net.urls import UrlError, clean_path, escape_non_ascii, escape_path, split_target
 from vard_http.replica import Histogram
@@ -117,6 +118,9 @@ class ProxyHandler(RequestHandler):
     def body_limit(self, head: Head, path: bytes) -> int:
         """Returns the maximum body size for a path."""
         return 0 if path in (METRICS_PATH, CONFIG_PATH) else MAX_BODY_BYTES
+
+    def is_write(self, head: Head, path: bytes) -> bool:
+        return is_write(head.method, path)
 
     def serve(
         self, head: Head, path: bytes, body: bytes | BrokenBody, writer: ResponseWriter

@@ -1,11 +1,12 @@
 """Serves the v3 methods as JSON over HTTP, like etcd's gRPC gateway (v3 contract 7).
 
 A unary call has one JSON object in each direction. For a streaming call, the request body is a
-sequence of JSON objects, and the response has one line for each message. `services.catalog` lists
-the URL paths.
+sequence of JSON objects, and the response has one line for each message. Both may be in
+progress at once. `services.catalog` lists the URL paths.
 """
 
 import asyncio
+import sys
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing
@@ -15,6 +16,7 @@ from typing import Final, cast
 
 from vard_http.config.claim import DEFAULT_CLAIM, Claim
 from vard_http.gocompat.gojson import GoJsonError
+from vard_http.net.body import ReadPart
 from vard_http.net.fairness.queues import Ticket
 from vard_http.net.http1_writer import MAX_UNCHECKED_CHUNK_BYTES
 from vard_http.net.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget, Reservation
@@ -26,6 +28,7 @@ from vard_http.statemachine.mvcc import errors
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.readers import Pause
 from vard_http.util import clocks
+from vard_http.v3.rpc._json_requests import RequestReader
 from vard_http.v3.rpc.calls import (
     NO_SUFFIXES,
     Call,
@@ -81,12 +84,16 @@ async def handle_request(
     counters: CallCounters = UNEXPORTED,
     certificate_names: tuple[bytes, ...] = (),
     ticket: Ticket | None = None,
+    read_part: ReadPart | None = None,
+    max_request_bytes: int = sys.maxsize,
 ) -> Response:
     """Calls `method` with the JSON in `body`, and returns the HTTP response.
 
     Header names must be in lower case. `names` authenticate the caller as a certificate's common
     names would. `memory` is the budget of all clients. A caller in this process omits it, and then
     receives even a large response in one piece. `certificate_names` only describe the client.
+
+    A stream takes further requests from `read_part`, each of at most `max_request_bytes`.
     """
     offload = _offload_for(method, body)
     try:
@@ -101,6 +108,8 @@ async def handle_request(
                 method, metadata, peer, names, memory or MemoryBudget(), claim, counters
             )
             stream.trace.certificate_names = certificate_names
+            if read_part is not None:
+                stream.receive_from(read_part, max_request_bytes)
             return await stream.begin(text)
         request, _ = parse_request(claim, method.request_type, text)
     except GoJsonError as error:
@@ -326,6 +335,9 @@ class JsonStream:
         self._changed = asyncio.Event()
         self._requests: Iterator[Message] | None = None
         """The handler has not received these yet. It is None once it has received all."""
+        self._receiving: asyncio.Task[None] | None = None
+        """Feeds the requests of a body that is still arriving."""
+        self._has_invalid_request = False
         self._paused = False
         self._waits_for_memory = False
         self._handler = method.open(self)
@@ -422,8 +434,51 @@ class JsonStream:
         self._text_bytes = len(text)
         self._keep_request(len(text))
         self.trace.request_bytes += len(text)
-        self._requests = _parse_requests(self._claim, self._handler.request_type, text)
+        self._requests = self._parse_requests(text)
         self._changed.set()
+
+    def _parse_requests(self, text: str) -> Iterator[Message]:
+        """Yields the requests in `text`.
+
+        As in etcd, an invalid first request of a body raises GoJsonError, but a later one just ends
+        the requests.
+        """
+        is_first = self._receiving is None or not self.trace.request_count
+        request_type = self._handler.request_type
+        position = skip_whitespace(text, 0)
+        while position < len(text):
+            try:
+                request, position = parse_request(self._claim, request_type, text, position)
+            except GoJsonError:
+                if is_first:
+                    raise
+                self._has_invalid_request = True
+                return
+            yield request
+            is_first = False
+            position = skip_whitespace(text, position)
+
+    def receive_from(self, read_part: ReadPart, max_request_bytes: int) -> None:
+        """Feeds each request of a body as soon as it has arrived. Call it before `begin`."""
+        reader = RequestReader(read_part, max_request_bytes, self._memory, self.peer, self.abort)
+        delivered = asyncio.Event()
+        self.on_delivered = delivered.set
+        self._receiving = asyncio.create_task(self._receive(reader, delivered))
+
+    async def _receive(self, reader: RequestReader, delivered: asyncio.Event) -> None:
+        try:
+            await delivered.wait()
+            async with aclosing(reader.texts()) as texts:
+                async for text in texts:
+                    delivered.clear()
+                    self.feed(request_text(text))
+                    del text  # An idle stream must not keep its last request.
+                    await delivered.wait()
+                    if self._has_invalid_request:
+                        break
+            self._handler.half_close()
+        except StatusError as error:
+            self.end(error)
 
     async def begin(self, text: str) -> Response:
         """Delivers requests until a response decides the HTTP status. Raises GoJsonError."""
@@ -498,6 +553,9 @@ class JsonStream:
         self._counters.record_end(self, code)
         self.closed = True
         self._requests = None
+        if self._receiving is not None:
+            self._receiving.cancel()
+            self._receiving = None  # A cancelled task keeps its frames, which refer to this call.
         self._handler.close()
         del self._handler  # It refers back to this call.
         self._release()
@@ -511,22 +569,3 @@ class JsonStream:
                 line.close()
         self._lines.clear()
         self._unread_bytes = 0
-
-
-def _parse_requests(claim: Claim, request_type: type[Message], text: str) -> Iterator[Message]:
-    """Yields the requests of a stream.
-
-    As in etcd, an invalid first request raises GoJsonError, but a later one just ends the stream.
-    """
-    is_first = True
-    position = skip_whitespace(text, 0)
-    while position < len(text):
-        try:
-            request, position = parse_request(claim, request_type, text, position)
-        except GoJsonError:
-            if is_first:
-                raise
-            return
-        yield request
-        is_first = False
-        position = skip_whitespace(text, position)
