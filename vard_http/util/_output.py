@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, TextIO
 
-from vard_http.util.terminal import write
+from vard_http.util.escapes import escape_controls
 
 _FAILURE: Final = 1
 
@@ -22,7 +22,7 @@ def run_reporting_errors(command: Callable[[], int], prefix: str) -> int:
     except OSError as error:
         if not is_closed_output(error):
             with suppress(OSError):
-                write(f"{prefix}{error}", err=True)
+                print(escape_controls(f"{prefix}{error}"), file=sys.stderr, flush=True)
         return _FAILURE
     finally:
         _flush_or_discard(sys.stdout)
