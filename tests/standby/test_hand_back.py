@@ -11,6 +11,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
+from msgspec.structs import replace
 
 from tests.cluster.transfers import run
 from tests.harness.processes import Endpoint, Server, etcd_release, start_server
@@ -30,11 +31,12 @@ from tests.standby.support import (
     vardctl,
 )
 from vard_http.client import ClientError
-from vard_http.standby._hand_back.journal import Journal
+from vard_http.standby._hand_back.journal import Journal, Step
 from vard_http.standby.source import SourceConnection
 
 pytestmark = pytest.mark.etcd
 
+ACCEPT = "--accept-snapshot"
 ROOT = {"username": "root", "password": "secret"}
 
 
@@ -177,7 +179,7 @@ def test_a_repetition_finishes_or_undoes_a_killed_run(site, effects, monkeypatch
         assert "still runs" in fails(site.old, *site.command(), "--wait=0.1")
         assert not accepts_writes(site.old)
         site.old.kill()
-    result = vardctl(site.old, *site.command("false"))
+    result = vardctl(site.old, *site.command("false"), ACCEPT)
     assert (result.status == 0) == has_switched == (effects > 3), result
     assert (accepts_writes(site.etcd), accepts_writes(site.old)) == (has_switched, not has_switched)
 
@@ -189,7 +191,9 @@ def test_with_both_sides_down_the_one_that_is_started_wins(site, ending):
         subprocess.run(f"{site.restore}; {site.start}", shell=True, check=True)
     else:
         site.old.start()
-    assert (vardctl(site.old, *site.command()).status == 0) == (ending == "finish")
+    assert (ACCEPT if ending == "finish" else "undone") in fails(site.old, *site.command())
+    if ending == "finish":
+        succeeds(site.old, *site.command(), ACCEPT)
     assert accepts_writes(site.etcd if ending == "finish" else site.old)
 
 
@@ -259,7 +263,7 @@ def test_members_that_were_restored_apart_stay_fenced(site):
         for member in members:
             member.kill()
             restore_and_start(member, members)
-        succeeds(site.old, *command)
+        succeeds(site.old, *command, ACCEPT)
         assert accepts_writes(second)
 
 
@@ -316,7 +320,7 @@ def test_a_signal_does_not_undo_a_switch_that_may_still_take_effect(site):
     subprocess.run(when_serving(site.etcd, "alarm list"), shell=True, check=True)
     without_journal = ("standby", "hand-back", f"{site.file}2", "--dry-run")
     assert "Do not disarm" in fails(site.etcd, *without_journal)
-    succeeds(site.old, *site.command())
+    succeeds(site.old, *site.command(), ACCEPT)
 
 
 def test_a_journal_whose_fence_was_disarmed_cannot_harm_the_next_hand_back(site, tmp_path):
@@ -329,6 +333,35 @@ def test_a_journal_whose_fence_was_disarmed_cannot_harm_the_next_hand_back(site,
     interrupt(site, signal.SIGKILL)
     error = fails(site.old, *first)
     assert ("superseded" in error, "stop etcd" in error) == (True, False)
+
+
+@pytest.mark.parametrize(("step", "attempts"), [(Step.SWITCHING, 2), (Step.RELEASING, 1)])
+def test_a_journal_does_not_release_etcd_without_the_writes_after_it(site, step, attempts):
+    interrupt(site, signal.SIGKILL)
+    first = site.command()
+    journal = Journal(site.file)
+    journal.write(replace(journal.read(), step=step))
+    succeeds(site.old, "alarm", "disarm", "--yes")
+    etcdctl(site.old, "put", "later", "v")
+    if attempts == 2:
+        site.file = site.etcd.directory / "second.db"
+        interrupt(site, signal.SIGKILL)
+    site.old.kill()
+    subprocess.run(site.restore, shell=True, check=True)  # This is the first snapshot.
+    site.etcd.spawn()
+    assert "cannot tell whether" in fails(site.old, *first)
+    assert not accepts_writes(site.etcd)
+    site.etcd.kill()
+    site.old.spawn()
+    subprocess.run(when_serving(site.old, "alarm list"), shell=True, check=True)
+    error = fails(site.old, *first)
+    if attempts == 2:
+        assert "superseded" in error
+        assert "undone" in fails(site.old, *site.command())
+    else:
+        assert "was disarmed" in error
+    assert accepts_writes(site.old)
+    assert etcdctl(site.old, "get", "later")
 
 
 def test_an_etcd_that_was_disarmed_by_hand_may_be_kept(site):
@@ -354,6 +387,7 @@ def test_an_etcd_on_another_directory_is_not_to_be_kept_at_any_revision(site):
 
 def test_mistakes_are_found_before_the_fence(site):
     assert "--switch" in fails(site.old, "standby", "hand-back", str(site.file))
+    assert "no journal" in fails(site.old, *site.command(), ACCEPT)
     site.file.write_text("precious")
     assert "exists" in fails(site.old, *site.command())
     site.etcd.start()
@@ -384,7 +418,7 @@ def test_a_rejected_write_stays_rejected_when_etcd_restarts(site):
     subprocess.run(site.restore, shell=True, check=True)
     site.etcd.spawn()
     subprocess.run(put, shell=True, check=True)
-    result = vardctl(site.old, *site.command())
+    result = vardctl(site.old, *site.command(), ACCEPT)
     assert (result.status, "put any key" in result.err) == (0, etcd_release() == (3, 4))
     assert accepts_writes(site.etcd)
     site.etcd.terminate()

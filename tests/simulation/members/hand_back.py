@@ -74,7 +74,8 @@ class _HandBack:
         self._check_outcome()
 
     def _new_move(self, record):
-        return Move(self._source, self._journal, record, lambda _: None)
+        """This operator disarms nothing between two runs, and so may accept the snapshot."""
+        return Move(self._source, self._journal, record, lambda _: None, trusts_snapshot=True)
 
     async def _move(self, record):
         move = self._new_move(record)

@@ -28,7 +28,7 @@ def test_a_fence_is_removed_only_if_the_other_side_cannot_accept_writes():
             etcd_id=etcd_id,
             is_isolated=is_isolated,
         )
-        decision = decide(record, found, prefers_undo=not is_isolated)
+        decision = decide(record, found, prefers_undo=not is_isolated, trusts_snapshot=True)
         outcomes.add(type(decision))
         etcd = [each for each in found if each.side is Side.ETCD and not each.error]
         if isinstance(decision, Undo):
@@ -37,9 +37,11 @@ def test_a_fence_is_removed_only_if_the_other_side_cannot_accept_writes():
         elif isinstance(decision, Release):
             assert step not in (Step.SAVING, Step.UNDOING)
             old = [each for each in found if each.side not in (Side.ETCD, Side.NOBODY)]
+            unconfirmed = decide(record, found, prefers_undo=not is_isolated, trusts_snapshot=False)
+            assert isinstance(unconfirmed, Release) == bool(old)
             assert all(is_isolated and each.alarms >= FENCE for each in old)
             assert {each.member_id for each in decision.members} == {1, 2}
             assert {(each.cluster_id, each.alarms) for each in etcd} == {
                 (etcd[0].cluster_id, FENCE)
             }
-    assert len(outcomes) == 5
+    assert len(outcomes) == 6

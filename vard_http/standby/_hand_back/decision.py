@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from enum import Enum, auto
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from vard_http.pb._fences import is_hand_back_fence
 from vard_http.pb.messages import AlarmType
@@ -38,6 +38,11 @@ class Endpoint(NamedTuple):
     def fences(self) -> set[int]:
         return {member_id for _, member_id in self.alarms if is_hand_back_fence(member_id)}
 
+    def was_disarmed(self, fence: int) -> bool:
+        """Returns whether this is the old cluster, and it is known to lack that fence."""
+        is_serving = self.side is Side.OLD and not self.error
+        return is_serving and (AlarmType.CORRUPT, fence) not in self.alarms
+
 
 class Undo(NamedTuple):
     url: str
@@ -58,7 +63,7 @@ class Wait(NamedTuple):
 
 
 class Conflict(NamedTuple):
-    """Somebody has acted outside this journal, so its usual remedies could discard writes."""
+    """Somebody may have acted outside this journal, so its usual remedies could lose writes."""
 
     reason: str
 
@@ -76,18 +81,37 @@ class Unfenced(NamedTuple):
         )
 
 
+_MAY_BE_OUTDATED: Final = (
+    "etcd is ready, but the old cluster does not respond, so this run cannot tell whether that has"
+    " accepted writes since the snapshot. If you are sure that nobody has disarmed it, repeat this"
+    " command with --accept-snapshot. Otherwise stop etcd, start the old cluster, and repeat this"
+    " command as it is"
+)
+
+
 def decide(
-    record: Record, endpoints: Sequence[Endpoint], *, prefers_undo: bool
+    record: Record, endpoints: Sequence[Endpoint], *, prefers_undo: bool, trusts_snapshot: bool
 ) -> Undo | Release | Released | Wait | Conflict | Unfenced:
-    """Without `prefers_undo`, an old cluster that serves is expected to stop."""
+    """Chooses the next action. Without `prefers_undo`, a serving old cluster is expected to stop.
+
+    Only the old cluster knows whether it was disarmed between two runs. So without
+    `trusts_snapshot`, etcd is released only while that cluster shows its fence.
+    """
     old = [each for each in endpoints if each.side in (Side.OLD, Side.UNKNOWN)]
     serving = [each for each in old if each.side is Side.OLD and not each.error]
     etcd = [each for each in endpoints if each.side is Side.ETCD and not each.error]
     evidence = Evidence(responding_urls=[each.url for each in old], has_quorum=bool(serving))
     liveness = judge(evidence).liveness
-    if any(each.fences and record.fence not in each.fences for each in serving):
+    disarmed = [each for each in endpoints if each.was_disarmed(record.fence)]
+    if any(each.fences for each in disarmed):
         return Conflict(
             "a later hand-back has superseded this one: delete this FILE and its journal"
+        )
+    if disarmed and record.step is Step.RELEASING:
+        return Conflict(
+            "the old cluster was disarmed after the release of etcd had begun, so each may have"
+            " writes that the other lacks: stop the one that you give up, and delete this FILE and"
+            " its journal"
         )
     for each in etcd:
         if each.accepts_writes and each.cluster_id != record.etcd_id:
@@ -114,7 +138,10 @@ def decide(
         # It may turn out to be another cluster, or to accept writes.
         if each.side is Side.ETCD and each.error and not any(one.accepts_writes for one in etcd):
             return Wait(f"{each.url} does not serve yet: {each.error}")
-    return _decide_for_etcd(record, etcd)
+    decision = _decide_for_etcd(record, etcd)
+    if isinstance(decision, Release) and not (trusts_snapshot or serving):
+        return Conflict(_MAY_BE_OUTDATED)
+    return decision
 
 
 def _may_keep_running(record: Record, old: Sequence[Endpoint]) -> bool:

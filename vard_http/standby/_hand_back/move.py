@@ -40,7 +40,10 @@ _QUIET_SECONDS: Final = 2.0
 """A wait is reported only if it is longer than an election."""
 
 _STOP_ETCD: Final = "stop it, which loses what it has accepted, and repeat this command"
-_KEEP_ETCD: Final = "keep it, leave the old cluster stopped or fenced, and delete the journal"
+_KEEP_ETCD: Final = (
+    "keep it, leave the old cluster stopped or fenced, and delete the journal. If the old cluster"
+    " was disarmed too, it has the only copy of its later writes"
+)
 
 
 class Conflicting(Refused):
@@ -51,9 +54,20 @@ class Move:
     """Its methods raise Refused, CALL_ERRORS and OSError. `conclude` continues after each."""
 
     def __init__(
-        self, source: Source, journal: Journal, record: Record, report: Callable[[str], None]
+        self,
+        source: Source,
+        journal: Journal,
+        record: Record,
+        report: Callable[[str], None],
+        *,
+        trusts_snapshot: bool = False,
     ) -> None:
+        """`trusts_snapshot` is the operator's word that the old cluster was never disarmed.
+
+        The run that saves the snapshot needs none, because it watches the fence itself.
+        """
         self.record = record
+        self._trusts_snapshot = trusts_snapshot
         self.has_switched = False
         """Whether this run has seen the operator's command succeed."""
         self._journal = journal
@@ -84,6 +98,7 @@ class Move:
                 if change := await self._find_change(connection, saved):
                     raise Refused(change)
         self._write(replace(self.record, step=Step.SWITCHING, saved=saved))
+        self._trusts_snapshot = True
 
     async def watch_fence(self) -> None:
         """Runs until cancelled, or until the old cluster has something that the snapshot lacks."""
@@ -136,9 +151,11 @@ class Move:
     async def _try_to_conclude(self, *, prefers_undo: bool) -> str:
         """Returns what it has to wait for."""
         found = await self._members.survey()
-        if any(each.side is Side.OLD and each.accepts_writes for each in found):
+        if any(each.was_disarmed(self.record.fence) for each in found):
             self._rule_out_release()
-        match decide(self.record, found, prefers_undo=prefers_undo):
+        match decide(
+            self.record, found, prefers_undo=prefers_undo, trusts_snapshot=self._trusts_snapshot
+        ):
             case Wait(reason):
                 return reason
             case Conflict(reason):

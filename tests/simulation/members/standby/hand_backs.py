@@ -65,6 +65,7 @@ class _Command:
         self.etcd = new_etcd(drill.world, etcd_size)
         self.journal = Journal(new_path(drill.world))
         self.move = None
+        self.accepts_snapshot = True
 
     @property
     def step(self):
@@ -79,7 +80,9 @@ class _Command:
         return (AlarmType.CORRUPT, self.move.record.fence) in alarms
 
     def _new_move(self, record):
-        return Move(source_of(self.old), self.journal, record, lambda _: None)
+        source = source_of(self.old)
+        trusts = self.accepts_snapshot
+        return Move(source, self.journal, record, lambda _: None, trusts_snapshot=trusts)
 
     async def prepare(self):
         to = _urls(self.etcd)[:1]
@@ -238,9 +241,13 @@ async def disarm_old_cluster(drill):
     await later.begin()
     command.journal.write(switching)
     await drill.start(command.etcd)
-    await command.require_no_change(is_isolated=True)
+    await command.repeat(prefers_undo=False, is_isolated=True)
+    require(command.step is Step.UNDOING, "hand_backs_are_exact", "superseded")
     later.old.stop()
     await later.require_no_change()  # etcd has the snapshot of the first.
+    command.journal.write(switching)
+    command.accepts_snapshot = False
+    await command.require_no_change()
     command.etcd.stop()
     await later.undo()
 

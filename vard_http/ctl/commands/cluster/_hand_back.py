@@ -51,6 +51,7 @@ class Arguments:
     etcd_urls: Sequence[str]
     wait_seconds: float | None
     is_isolated: bool
+    accepts_snapshot: bool
     is_confirmed: bool
     is_dry_run: bool
 
@@ -77,6 +78,10 @@ def _begin(source: Source, journal: Journal, arguments: Arguments) -> None:
         raise command_error(ExitCode.BAD_ARGUMENTS, "give --switch COMMAND, or --dry-run")
     if arguments.is_isolated and not arguments.etcd_urls:
         raise command_error(ExitCode.BAD_ARGUMENTS, "--source-isolated needs --to URLS")
+    if arguments.accepts_snapshot:
+        # As a fixed part of the command, it would vouch for all later interruptions.
+        reason = "--accept-snapshot only finishes a hand-back, but this FILE has no journal"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     record, warnings = asyncio.run(prepare(source, arguments.etcd_urls, arguments.file))
     record = replace(record, is_isolated=arguments.is_isolated)
     for warning in warnings:
@@ -114,7 +119,7 @@ def _resume(source: Source, journal: Journal, record: Record, arguments: Argumen
         etcd_urls=tuple(arguments.etcd_urls) or record.etcd_urls,
         is_isolated=arguments.is_isolated or record.is_isolated,
     )
-    move = Move(source, journal, record, _tell)
+    move = Move(source, journal, record, _tell, trusts_snapshot=arguments.accepts_snapshot)
     asyncio.run(_recover(move, arguments.wait_seconds or DEFAULT_WAIT_SECONDS))
     _report_outcome(move)
 

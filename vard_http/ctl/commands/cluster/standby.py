@@ -445,6 +445,12 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
     " that stays would read old data, and believe that it still holds its locks.",
 )
 @click.option(
+    "--accept-snapshot",
+    is_flag=True,
+    help="Finish an interrupted move, because nobody has disarmed the stopped cluster since the"
+    " snapshot. If somebody has, its later writes are lost.",
+)
+@click.option(
     "--wait",
     type=click.FloatRange(min=0, min_open=True),
     metavar="SECONDS",
@@ -461,11 +467,12 @@ def hand_back(
     to: str,
     source_isolated: bool,
     wait: float | None,
+    accept_snapshot: bool = False,
 ) -> None:
     """Move any cluster to etcd: fence it, save FILE, run --switch, compare, and release etcd.
 
     No v3 write is lost. After a failure or a crash, run it again with the same FILE: it undoes the
-    move if the old cluster serves, and finishes it if only etcd does.
+    move if the old cluster serves, and with --accept-snapshot finishes it if only etcd does.
     """
     from vard_http.ctl.commands.cluster import _hand_back  # The gRPC client is slow to import.
 
@@ -480,6 +487,7 @@ def hand_back(
         etcd_urls=etcd_urls,
         wait_seconds=wait,
         is_isolated=source_isolated,
+        accepts_snapshot=accept_snapshot,
         is_confirmed=yes,
         is_dry_run=dry_run,
     )
