@@ -1,6 +1,7 @@
 """`vardctl standby hand-back`, from a cluster that never was a standby to a real etcd."""
 
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -395,6 +396,36 @@ def test_mistakes_are_found_before_the_fence(site):
     assert "not vard_http" in fails(site.etcd, *site.command())
     assert accepts_writes(site.old)
     assert site.file.read_text() == "precious"
+
+
+def test_a_snapshot_that_outgrows_the_quota_is_found_before_the_fence(tmp_path):
+    """etcd needs a page of 4 KiB for each of these values."""
+    with (
+        start_server("vard", (*SOURCE_FLAGS, "--quota-backend-bytes=1000000")) as old,
+        closing(Site(old, tmp_path, same_address=False)) as site,
+    ):
+        for batch in range(3):
+            keys = (to_base64(f"{batch}/{number}") for number in range(100))
+            puts = [{"request_put": {"key": key, "value": to_base64("v" * 2100)}} for key in keys]
+            assert "error" not in post_v3(old, "kv/txn", success=puts)
+        for options in (["--dry-run"], ["--to-quota-bytes=1100000"], []):
+            error = fails(old, *site.command(*site.switch), *options)
+            needed = int(re.search(r"--quota-backend-bytes=(\d+)", error)[1])
+            assert not list(tmp_path.iterdir())
+        assert accepts_writes(old)
+
+        def start(quota):
+            return site.start.replace(" 2>", f" --quota-backend-bytes={quota} 2>")
+
+        put = when_serving(site.etcd, "put rejected v || true")
+        fails(old, *site.command(site.stop), f"--to-quota-bytes={needed}", "--wait=1")
+        subprocess.run(f"{site.restore}; {start(1_000_000)}\n{put}", shell=True, check=True)
+        assert "restore it again" in fails(old, *site.command(), "--wait=0.1")
+        site.stop_etcd()
+        shutil.rmtree(site.etcd.directory / "data")
+        subprocess.run(f"{site.restore}; {start(needed)}", shell=True, check=True)
+        succeeds(old, *site.command(), ACCEPT)
+        assert accepts_writes(site.etcd)
 
 
 @pytest.mark.parametrize("large_roles", [0, 3], ids=["one chunk of metadata", "several"])

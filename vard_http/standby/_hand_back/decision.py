@@ -10,6 +10,12 @@ from vard_http.standby._hand_back.journal import Record, Step
 from vard_http.standby._liveness import NOT_RESPONDING, Evidence, Liveness, judge
 from vard_http.statemachine.mvcc.standby.state import SourceMember
 
+REMEDY_FOR_QUOTA: Final = (
+    "give etcd a --quota-backend-bytes well above the snapshot's size, and restore it again into"
+    " empty directories"
+)
+"""A restart would keep a NOSPACE alarm, and `etcdctl alarm disarm` would remove the fence too."""
+
 
 class Side(Enum):
     OLD = auto()
@@ -166,7 +172,7 @@ def _decide_for_etcd(record: Record, etcd: Sequence[Endpoint]) -> Release | Rele
         if fence not in each.alarms:
             return Wait(f"{each.url} was not restored from this snapshot: check its --data-dir")
         if each.alarms != {fence}:
-            return Wait(f"{each.url} has raised another alarm: check its --quota-backend-bytes")
+            return Wait(f"{each.url} has raised another alarm: {REMEDY_FOR_QUOTA}")
     reached = {each.member_id: each for each in etcd}
     for member in first.members:
         if member.id not in reached:

@@ -12,6 +12,7 @@ from msgspec.structs import asdict, replace
 
 from vard_http.pb.messages import AlarmAction, AlarmType
 from vard_http.standby._hand_back.decision import (
+    REMEDY_FOR_QUOTA,
     Conflict,
     Endpoint,
     Release,
@@ -205,7 +206,7 @@ class Move:
         async with self._members.connect(url, Side.ETCD) as connection:
             quota = await connection.quota_bytes()
             if quota and 0 < quota <= (await connection.status()).dbSize:
-                raise Refused(f"the data exceeds the quota of {url}: raise --quota-backend-bytes")
+                raise Refused(f"the data exceeds the quota of {url}: {REMEDY_FOR_QUOTA}")
             found = await read_fingerprint(connection, self._scratch)
         if found.auth != self.saved.auth:
             raise Refused(f"users or roles were changed at {url} under the fence: restore it again")

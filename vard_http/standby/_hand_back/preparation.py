@@ -1,5 +1,6 @@
 """What precedes the fence. It changes nothing, and raises Refused, CALL_ERRORS and OSError."""
 
+import math
 import os
 import shutil
 import tempfile
@@ -14,6 +15,7 @@ from vard_http.standby._hand_back.decision import Endpoint, Side
 from vard_http.standby._hand_back.journal import Journal, Record
 from vard_http.standby._hand_back.members import Members, read_auth, save_with_fingerprint
 from vard_http.standby.errors import Refused
+from vard_http.standby.headroom import MAX_QUOTA_USAGE
 from vard_http.standby.source import Source, SourceConnection
 from vard_http.standby.tasks import now
 from vard_http.util.formatting import format_size
@@ -33,6 +35,13 @@ class Preparation(NamedTuple):
 class Estimate(NamedTuple):
     snapshot_bytes: int
     snapshot_seconds: float
+    quota_bytes: int | None
+    """Is that of the old cluster: negative if it has none, and None if it is unknown."""
+
+    @property
+    def min_quota_bytes(self) -> int:
+        """Returns the least quota with which etcd has room for writes."""
+        return math.ceil(self.snapshot_bytes / MAX_QUOTA_USAGE)
 
     @property
     def pause_seconds(self) -> float:
@@ -133,12 +142,30 @@ async def _find_warnings(connection: SourceConnection, scratch: Path) -> list[st
 
 
 async def estimate(source: Source, record: Record, scratch: Path) -> Estimate:
-    """Times the work that the fence would wait for, while the cluster accepts writes."""
+    """Measures and times a snapshot, while the cluster accepts writes."""
     started = now()
     with tempfile.TemporaryFile(dir=scratch) as file:
         async with Members(source).connect(record.old_urls[0], Side.OLD) as connection:
             await save_with_fingerprint(connection, file, scratch)
-        return Estimate(os.fstat(file.fileno()).st_size, now() - started)
+            seconds = now() - started
+            quota_bytes = await connection.quota_bytes()
+        return Estimate(os.fstat(file.fileno()).st_size, seconds, quota_bytes)
+
+
+def check_quota(found: Estimate, etcd_quota_bytes: int | None) -> None:
+    """Refuses a snapshot that would fill etcd's quota, which by default is the old cluster's.
+
+    etcd does not run yet, so it cannot be asked. Its pages can make the same data twice as large.
+    """
+    quota = etcd_quota_bytes or found.quota_bytes
+    if quota and 0 < quota < found.min_quota_bytes:
+        origin = "--to-quota-bytes" if etcd_quota_bytes else "this cluster's quota"
+        raise Refused(
+            f"the data takes {format_size(found.snapshot_bytes)} in etcd, which would raise NOSPACE"
+            f" with {origin} of {format_size(quota)}: configure etcd with"
+            f" --quota-backend-bytes={found.min_quota_bytes} or more, and give that number as"
+            " --to-quota-bytes"
+        )
 
 
 async def require_no_vard(source: Source, snapshot: Path) -> None:

@@ -20,7 +20,7 @@ from vard_http.dial.tls import Tls
 from vard_http.standby._hand_back.journal import Journal, Record, Step
 from vard_http.standby._hand_back.members import CALL_ERRORS
 from vard_http.standby._hand_back.move import POLL_SECONDS, Conflicting, Move
-from vard_http.standby._hand_back.preparation import estimate, prepare, require_no_vard
+from vard_http.standby._hand_back.preparation import check_quota, estimate, prepare, require_no_vard
 from vard_http.standby.errors import Refused
 from vard_http.standby.messages import DEFAULT_WAIT_SECONDS
 from vard_http.standby.source import Source, is_denial
@@ -49,6 +49,7 @@ class Arguments:
     file: Path
     switch: str
     etcd_urls: Sequence[str]
+    etcd_quota_bytes: int | None
     wait_seconds: float | None
     is_isolated: bool
     accepts_snapshot: bool
@@ -90,12 +91,14 @@ def _begin(source: Source, journal: Journal, arguments: Arguments) -> None:
     echo("stays behind: v2's keys and users, the key history, and tokens (clients log in again)")
     duty = "move all clients" if record.is_isolated else "stop this cluster"
     echo(f"--switch must {duty}, and start etcd at {' or '.join(record.etcd_urls)}")
+    found = asyncio.run(estimate(source, record, arguments.file.parent))
+    check_quota(found, arguments.etcd_quota_bytes)
+    echo(f"etcd needs --quota-backend-bytes={found.min_quota_bytes} or more")
+    size = format_size(found.snapshot_bytes)
+    echo(f"ready: a snapshot has {size}, and took {found.snapshot_seconds:.1f} s")
+    seconds = math.ceil(found.pause_seconds)
+    echo(f"writes will pause for about {seconds} s, plus the time to copy it and stop members")
     if arguments.is_dry_run:
-        found = asyncio.run(estimate(source, record, arguments.file.parent))
-        size = format_size(found.snapshot_bytes)
-        echo(f"ready: a snapshot has {size}, and took {found.snapshot_seconds:.1f} s")
-        seconds = math.ceil(found.pause_seconds)
-        echo(f"writes will pause for about {seconds} s, plus the time to copy it and stop members")
         return
     if not arguments.is_confirmed:
         confirm("stop writes and hand the cluster back to etcd")

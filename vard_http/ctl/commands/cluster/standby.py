@@ -439,6 +439,12 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
     help="Where etcd will serve, comma-separated. [default: this cluster's client URLs]",
 )
 @click.option(
+    "--to-quota-bytes",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="etcd's --quota-backend-bytes, which the snapshot must fit. [default: this cluster's]",
+)
+@click.option(
     "--source-isolated",
     is_flag=True,
     help="Leave this cluster running and fenced, because --switch moves all clients to --to. One"
@@ -468,6 +474,7 @@ def hand_back(
     source_isolated: bool,
     wait: float | None,
     accept_snapshot: bool = False,
+    to_quota_bytes: int | None = None,
 ) -> None:
     """Move any cluster to etcd: fence it, save FILE, run --switch, compare, and release etcd.
 
@@ -485,6 +492,7 @@ def hand_back(
         file=file,
         switch=switch,
         etcd_urls=etcd_urls,
+        etcd_quota_bytes=to_quota_bytes,
         wait_seconds=wait,
         is_isolated=source_isolated,
         accepts_snapshot=accept_snapshot,
