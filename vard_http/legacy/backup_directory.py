@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from vard_http.backup.archive import SUFFIX
 from vard_http.backup.background import directory
+from vard_http.backup.background._room import shares_space
 from vard_http.backup.background.directory import BackupFile as BackupFile
 from vard_http.backup.places.encryption import Recipients
 from vard_http.backup.places.local import SYNC_INTERVAL_BYTES as SYNC_INTERVAL_BYTES
@@ -57,7 +58,7 @@ class PathDirectory:
 
     def require_space(self, size: int, reserve: int) -> None:
         """Raises OSError if writing `size` bytes would leave the member less than `reserve`."""
-        is_shared = self.path.stat().st_dev == self._data_dir.stat().st_dev
+        is_shared = shares_space(self._data_dir, self.path)
         if is_shared and shutil.disk_usage(self.path).free - size < reserve:
             raise OSError(errno.ENOSPC, "the member needs the space that is left on the disk")
 

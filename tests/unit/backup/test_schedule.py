@@ -7,6 +7,7 @@ import os
 import shutil
 import time
 from itertools import accumulate
+from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -163,6 +164,34 @@ async def test_a_backup_leaves_the_space_that_the_member_needs(start, tmp_path, 
     await backups.back_up_if_due()
     assert not files(tmp_path)
     assert "the member needs the space" in metric(backups, "failing").labels["reason"]
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+@pytest.mark.parametrize("is_same_device", [False, True])
+async def test_backups_give_way_if_they_take_the_stores_space_on_any_device(
+    start, replica, tmp_path, monkeypatch, is_shared, is_same_device
+):
+    """Subvolumes share their space but not their device, and a quota can do the opposite."""
+    stat = Path.stat
+
+    def stat_on_device(path, **options):
+        status = stat(path, **options)
+        if path == tmp_path and not is_same_device:
+            return os.stat_result((*status[:2], status.st_dev + 1, *status[3:]))
+        return status
+
+    def disk_usage(path):
+        return mock.Mock(free=(60 if Path(path) == tmp_path and not is_shared else 10) << 20)
+
+    backups = start(keep=9)
+    for hours in range(3):
+        await back_up_at(hours, backups, replica)
+    monkeypatch.setattr(_room, "NEGLIGIBLE_BYTES", 0)
+    monkeypatch.setattr(shutil, "disk_usage", disk_usage)
+    with mock.patch.object(Path, "stat", stat_on_device):
+        await back_up_at(3, backups, replica)
+    assert len(files(tmp_path)) == (1 if is_shared else 4)
+    assert metric(backups, "failing").value == is_shared
 
 
 def test_the_next_draft_replaces_what_a_kill_has_left(tmp_path, monkeypatch):

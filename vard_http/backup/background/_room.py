@@ -32,10 +32,25 @@ _ROOM_FACTOR: Final = 4
 NEGLIGIBLE_BYTES: Final = RESERVE_BYTES // 4
 """Deleting the last backups of this total size would cost their history, and gain nothing."""
 
+_TOLERANCE_BYTES: Final = 1 << 20
+"""Other programs can take and free this much between two readings of the free space."""
+
 
 def min_free_bytes(replica: ServerReplica) -> int:
     """With less on its disk, the member is close to rejecting writes."""
     return 2 * RESERVE_BYTES + replica.machine.snapshot_bytes
+
+
+def shares_space(data_dir: Path, directory: Path) -> bool:
+    """Returns whether two directories have the same free space. Raises OSError.
+
+    Their devices say nothing: subvolumes and datasets share a pool, and a quota divides a disk.
+    The data's space is read twice, because the member goes on writing.
+    """
+    before, other, after = (
+        shutil.disk_usage(each).free for each in (data_dir, directory, data_dir)
+    )
+    return min(before, after) - _TOLERANCE_BYTES <= other <= max(before, after) + _TOLERANCE_BYTES
 
 
 def bytes_to_delete(missing_bytes: int, stored_bytes: int) -> int:
@@ -119,4 +134,4 @@ class Room:
         if not isinstance(self._place, LocalDirectory):
             return False
         data_dir = Path(self._replica.settings.data_dir)
-        return Path(self._place.path()).stat().st_dev == data_dir.stat().st_dev
+        return shares_space(data_dir, Path(self._place.path()))

@@ -4,7 +4,7 @@ import errno
 import shutil
 from pathlib import Path
 
-from vard_http.backup.background._room import min_free_bytes
+from vard_http.backup.background._room import min_free_bytes, shares_space
 from vard_http.backup.errors import TransferError
 from vard_http.backup.history_tag import tag_of
 from vard_http.pb.messages import AlarmType
@@ -13,8 +13,9 @@ from vard_http.replica import ServerReplica
 
 def require_space(replica: ServerReplica, directory: Path, size: int) -> None:
     """Raises OSError if `size` more bytes would bring the member close to rejecting writes."""
-    is_shared = directory.stat().st_dev == Path(replica.settings.data_dir).stat().st_dev
-    if is_shared and shutil.disk_usage(directory).free - size < min_free_bytes(replica):
+    data_dir = Path(replica.settings.data_dir)
+    is_short = shutil.disk_usage(data_dir).free - size < min_free_bytes(replica)
+    if is_short and shares_space(data_dir, directory):
         raise OSError(errno.ENOSPC, "the member needs the space that is left on the disk")
 
 
