@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from vard_http.backup import TransferError
 from vard_http.backup.background._own_files import OwnFiles
 from vard_http.backup.background._room import Room
+from vard_http.backup.background._unverified import NOT_LISTED, Backoff, listing_pauses
 from vard_http.backup.background.directory import BackupDirectory, BackupFile
 from vard_http.backup.background.preconditions import (
     history_tag,
@@ -94,6 +95,10 @@ class ScheduledBackups:
         self._interval_seconds = config.backup_interval / NANOSECONDS_PER_SECOND
         self._keep = config.backup_keep
         self._newest: BackupFile | None = None
+        self._written: BackupFile | None = None
+        self._backoff = Backoff(
+            replica.clock.monotonic, FIRST_RETRY_SECONDS, self._interval_seconds
+        )
         self._rotated_for: BackupFile | None = None
         self._foreign: set[BackupFile] = set()
         self._status = BackupStatus(config.backup_dir, config.backup_interval, continuous=False)
@@ -137,11 +142,7 @@ class ScheduledBackups:
             await self._find_newest()
             written_bytes = 0
             if not self._seconds_until_due():
-                # On a full disk, a lower --backup-keep must take effect before the next backup.
-                with contextlib.suppress(OSError):
-                    await self._rotate()
-                await self._room.make()
-                self._newest = newest = await self._write()
+                self._newest = newest = await self._back_up()
                 log.info("backup written", path=self._place.path(newest.name), bytes=newest.size)
                 written_bytes = newest.size
             await self._rotate()
@@ -150,6 +151,33 @@ class ScheduledBackups:
             self._status.record_failure("backup", error)
         else:
             self._status.record_success("backup")
+
+    async def _back_up(self) -> BackupFile:
+        """Returns a new backup once the place lists it as intact."""
+        last = self._written
+        is_replacement = last is not None and 0 <= self._now() - last.time_ns < self._interval_ns
+        if last and is_replacement and not self._backoff.is_over:
+            await self._verify(last, pauses=())
+        # On a full disk, a lower --backup-keep must take effect before the next backup.
+        with contextlib.suppress(OSError):
+            await self._rotate()
+        await self._room.make()
+        self._written = written = await self._write()
+        if is_replacement:
+            self._backoff.record_replacement()
+        await self._verify(written, listing_pauses(self._place))
+        return written
+
+    async def _verify(self, file: BackupFile, pauses: Sequence[float]) -> None:
+        """Raises TransferError unless the file is intact, after waiting for it to be listed."""
+        problem = await threads.in_thread(self._directory.find_problem, file.name)
+        for seconds in pauses:
+            if problem != NOT_LISTED:
+                break
+            await asyncio.sleep(seconds)
+            problem = await threads.in_thread(self._directory.find_problem, file.name)
+        if problem:
+            raise TransferError(problem)
 
     def metrics(self) -> Iterator[Metric]:
         """Yields the state of the backups for /metrics."""

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from vard_http.backup.archive import SUFFIX, ArchiveReader
 from vard_http.backup.background._own_files import OwnFiles
 from vard_http.backup.background._room import Freed, bytes_to_delete
+from vard_http.backup.background._unverified import NOT_LISTED, cause_for
 from vard_http.backup.background.retention import count_expired
 from vard_http.backup.background.verifier import Verdict, Verifier
 from vard_http.backup.errors import TransferError
@@ -83,8 +84,15 @@ class BackupDirectory:
         if self._own:
             self._own.add([truncate_time(time_ns)])
         size = self._destination.store(name, parts)
-        self._verifier.record_written(name, size)
+        self._verifier.record_stored(name, size)
         return BackupFile(truncate_time(time_ns), name, size)
+
+    def find_problem(self, name: str) -> str:
+        """Returns why that backup does not count, or "" if it is intact. Raises OSError."""
+        stored = self._place.stat(name)
+        if stored is None:
+            return NOT_LISTED
+        return "" if self._check(stored, thorough=False) is Verdict.INTACT else cause_for(stored)
 
     def rotate(self, newest: BackupFile, keep: int, interval_ns: int = 0) -> None:
         """Deletes the damaged and the expired backups, and never `newest`. Raises OSError.

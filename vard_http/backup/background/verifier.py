@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from vard_http.backup.background._unverified import NOT_LISTED
 from vard_http.backup.errors import KeyNeeded, TransferError
 from vard_http.backup.places.encryption import SUFFIX, Identities
 from vard_http.backup.places.place import Archived, Place, StoredFile
@@ -47,11 +48,18 @@ class Verifier:
         self._known: dict[str, _Known] = {}
         self._uploaded_sizes: dict[str, int] = {}
 
+    def record_stored(self, name: str, size: int) -> None:
+        """Notes a new file now if it is listed, and else at the next listing. Raises OSError."""
+        try:
+            self.record_written(name, size)
+        except NotListed:
+            self.record_uploaded(name, size)
+
     def record_written(self, name: str, size: int) -> None:
         """Notes how the place lists a file that it has just verified. Raises OSError."""
         file = self._place.stat(name)
         if file is None or file.size != size:
-            raise NotListed(errno.EIO, "the location does not list the file as it was written")
+            raise NotListed(errno.EIO, NOT_LISTED)
         self._known[name] = _Known(file, Verdict.INTACT, self._monotonic())
 
     def record_uploaded(self, name: str, size: int) -> None:

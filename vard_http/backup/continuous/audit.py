@@ -4,10 +4,12 @@ Every member does so, because a place that only the leader reaches is lost with 
 leader reads all files; the others go by the listing, and read what has changed.
 """
 
+import asyncio
 from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
+from vard_http.backup.background._unverified import NOT_LISTED, cause_for, listing_pauses
 from vard_http.backup.background.verifier import Verdict, Verifier
 from vard_http.backup.continuous.pieces import FULL, SEGMENT, Piece, plan_route
 from vard_http.backup.continuous.reading import verify_piece
@@ -43,6 +45,15 @@ class AuditResult(NamedTuple):
     """The next audit is due after this many."""
     listing: list[StoredFile] | None = None
     """All files of a bucket, if one request has returned them."""
+    rejection: str = ""
+    """Says why the last full backup or a later piece is listed, but cannot be used."""
+
+    @property
+    def problem(self) -> str:
+        """Returns why the last full backup and the segments after it do not restore, or ""."""
+        if self.is_complete and self._is_latest(self.route[0]):
+            return ""
+        return self.rejection or NOT_LISTED
 
     @property
     def is_restorable(self) -> bool:
@@ -91,21 +102,30 @@ class Audit:
         return self._clock.monotonic() >= self.result.next_due(interval_seconds)
 
     async def run(self, progress: BackupProgress, *, thorough: bool) -> AuditResult:
-        """Raises OSError."""
+        """Lists the place, and again while it lacks files that are new. Raises OSError."""
+        is_idle = self.result is not None and self.result.progress == progress
+        has_new_files = progress.fingerprint and not is_idle
         try:
-            listing = await self._list_if_small(progress)
-            listed, route = await threads.in_thread(self._find_route, progress, listing, thorough)
+            result = await self._look(progress, thorough)
+            for seconds in listing_pauses(self._place) if has_new_files else ():
+                if result.problem != NOT_LISTED:
+                    break
+                await asyncio.sleep(seconds)
+                result = await self._look(progress, thorough)
         except Exception:
             self.result = None
             raise
-        is_idle = self.result is not None and self.result.progress == progress
-        self.result = AuditResult(progress, listed, route, self._clock.monotonic(), listing=listing)
-        if self.is_bucket and self.result.is_complete:
+        if self.is_bucket and result.is_complete:
             intervals = _BUCKET_LEADER_INTERVALS if thorough else _BUCKET_FOLLOWER_INTERVALS
-            if is_idle and listing is None:
+            if is_idle and result.listing is None:
                 intervals *= _LARGE_IDLE_FACTOR
-            self.result = self.result._replace(intervals=intervals)
-        return self.result
+            result = result._replace(intervals=intervals)
+        self.result = result
+        return result
+
+    async def _look(self, progress: BackupProgress, thorough: bool) -> AuditResult:
+        listing = await self._list_if_small(progress)
+        return await threads.in_thread(self._find_route, progress, listing, thorough)
 
     async def _list_if_small(self, progress: BackupProgress) -> list[StoredFile] | None:
         """A bucket that was too large is tried again after the next full backup."""
@@ -130,20 +150,29 @@ class Audit:
 
     def _find_route(
         self, progress: BackupProgress, listing: list[StoredFile] | None, thorough: bool
-    ) -> tuple[list[Piece], list[Piece]]:
+    ) -> AuditResult:
+        rejected: list[Piece] = []
+
         def is_usable(piece: Piece) -> bool:
             # Of an encrypted file from before this process, nothing but the size can be checked.
             is_newest_full = piece.kind == FULL and piece.time_ns == progress.full_time_ns
-            if is_newest_full and piece.size != progress.full_bytes:
+            has_other_size = is_newest_full and piece.size != progress.full_bytes
+            if has_other_size or not self.is_intact(piece, stored[piece], thorough=thorough):
+                rejected.append(piece)
                 return False
-            return self.is_intact(piece, stored[piece], thorough=thorough)
+            return True
 
         files = TimelineFiles(self._place, progress.cluster_id, progress.timeline, listing)
         stored = dict(files.stored(FULL))
         if base := plan_route(stored, is_usable):
             stored.update(files.stored(SEGMENT, base[0].index + 1))
         self.verifier.retain(file.name for file in stored.values())
-        return list(stored), plan_route(stored, is_usable)
+        route = plan_route(stored, is_usable)
+        # An older file is no cause: it is tried only if a newer one is missing or unusable.
+        current = (stored[piece] for piece in rejected if piece.time_ns >= progress.full_time_ns)
+        rejection = next(map(cause_for, current), "")
+        now = self._clock.monotonic()
+        return AuditResult(progress, list(stored), route, now, listing=listing, rejection=rejection)
 
 
 def _base(progress: BackupProgress) -> tuple[int, int, int]:

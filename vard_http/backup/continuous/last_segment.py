@@ -4,14 +4,16 @@ Every member does so, because the leader may have stopped first, and a write is 
 a member that has applied it. Segments may overlap, so this needs no quorum.
 """
 
+import asyncio
 from functools import partial
 
 from msgspec.structs import replace
 
+from vard_http.backup.background._unverified import listing_pauses
 from vard_http.backup.background.threads import store_in_thread
 from vard_http.backup.continuous.backlog import Backlog
 from vard_http.backup.continuous.observer import observe
-from vard_http.backup.continuous.pieces import SEGMENT, segments_after
+from vard_http.backup.continuous.pieces import SEGMENT, Piece, segments_after
 from vard_http.backup.continuous.segment import VERSION, SegmentHeader, write_segment
 from vard_http.backup.continuous.timeline import TimelineFiles
 from vard_http.backup.errors import TransferError
@@ -35,10 +37,14 @@ async def ship_last_segment(
     if not any(is_leader or write_time(replica.machine, record) for record in records):
         return
     files = TimelineFiles(destination.place, progress.cluster_id, progress.timeline)
-    full, segments = await threads.in_thread(files.newest)
-    if full is None:
+    last = await _last_piece(files)
+    for seconds in listing_pauses(destination.place) if progress.fingerprint else ():
+        if last and last.index >= progress.index:
+            break
+        await asyncio.sleep(seconds)
+        last = await _last_piece(files)
+    if last is None:
         raise TransferError("the backup location has no full backup")
-    *_, last = full, *segments_after(full.index, segments)
     if last.index >= now.index:
         return
     if last.index < progress.index or backlog.contradicts(last.index, last.checksum):
@@ -58,3 +64,12 @@ async def ship_last_segment(
         VERSION, piece.stem, progress.checksum, replica.key_history.excluded, backlog.complete_ns
     )
     await store_in_thread(write_segment(header, records), partial(destination.store, piece.name))
+
+
+async def _last_piece(files: TimelineFiles) -> Piece | None:
+    """Returns the end of the newest full backup and the segments that continue it."""
+    full, segments = await threads.in_thread(files.newest)
+    if full is None:
+        return None
+    *_, last = full, *segments_after(full.index, segments)
+    return last

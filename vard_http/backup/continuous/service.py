@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
+from vard_http.backup.background._unverified import ARCHIVED
 from vard_http.backup.background.status import BackupStatus
 from vard_http.backup.continuous import shipper
 from vard_http.backup.continuous.audit import ACTIVITY, Audit
@@ -130,7 +131,7 @@ class ContinuousBackup:
                 result = await self._audit.run(progress, thorough=False)
                 # Without a fingerprint, the leader knows of the gap, and is closing it.
                 if progress.fingerprint and not result.is_complete:
-                    raise TransferError(_NOT_FOUND)
+                    raise TransferError(ARCHIVED if result.problem == ARCHIVED else _NOT_FOUND)
             except Exception as error:
                 self._status.record_failure(ACTIVITY, error)
                 await asyncio.sleep(shipper.SHIP_INTERVAL_SECONDS)

@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from vard_http.backup.background._room import Freed, Room
+from vard_http.backup.background._unverified import Backoff
 from vard_http.backup.background.preconditions import history_tag, require_current_data
 from vard_http.backup.background.status import BackupStatus
 from vard_http.backup.background.threads import store_in_thread, stream_to_thread
-from vard_http.backup.background.verifier import NotListed
 from vard_http.backup.continuous.audit import ACTIVITY, Audit, AuditResult
 from vard_http.backup.continuous.backlog import Backlog
 from vard_http.backup.continuous.observer import Moment, Version, observe
@@ -24,6 +24,7 @@ from vard_http.backup.continuous.pieces import FULL, SEGMENT, Piece, entry_check
 from vard_http.backup.continuous.segment import VERSION, SegmentHeader, write_segment
 from vard_http.backup.continuous.timeline import TimelineFiles
 from vard_http.backup.endpoint import backup_parts
+from vard_http.backup.errors import TransferError
 from vard_http.backup.history_tag import new_timeline_id, tag_of_timeline
 from vard_http.backup.places.transfer import Destination
 from vard_http.replica import ServerReplica, await_callback
@@ -43,13 +44,14 @@ SEGMENT_BYTES: Final = 8 << 20
 AUDIT_INTERVAL_SECONDS: Final = 30.0
 """Every member audits the place this often."""
 
-_MAX_UNLISTED_PAUSE_SECONDS: Final = 600.0
 _MAX_REST_SECONDS: Final = 60.0
 
 _RETRY_BYTES_PER_SECOND: Final = 4 << 20
 """Full backups that fail are repeated at this average rate, which clients do not notice."""
 
 _CHECKS_PER_INTERVAL: Final = 10
+
+_VERIFYING: Final = "verifying the backup"
 
 
 class Schedule(NamedTuple):
@@ -97,7 +99,8 @@ class Shipper:
         self._children: set[int] = set()
         self._is_full_wanted = False
         self._next_full_attempt = 0.0
-        self._unlisted_pause = SHIP_INTERVAL_SECONDS
+        interval_seconds = schedule.interval_ns / NANOSECONDS_PER_SECOND
+        self._repairs = Backoff(self._clock.monotonic, SHIP_INTERVAL_SECONDS, interval_seconds)
         self._pruned_for: Piece | None = None
         self._room = Room(replica, destination.place, status, schedule.keep, self._free)
 
@@ -203,17 +206,23 @@ class Shipper:
 
     def _repair(self, result: AuditResult) -> None:
         """Asks for a full backup unless the files lead to where this chain has come."""
-        if not self._has_base:
+        if not self._has_base or self._is_full_wanted:
             return
+        if not result.problem:
+            self._status.record_success(_VERIFYING)
+            return
+        if not self._repairs.is_over:
+            self._status.record_failure(_VERIFYING, TransferError(result.problem))
+            return
+        self._repairs.record_replacement()
         if result.is_complete:
-            self._is_full_wanted |= (
-                self._full is not None and result.route[0].index < self._full.index
-            )
+            log.info("replacing the last full backup", reason=result.problem)
+            self._is_full_wanted = True
             return
         time_ns = result.route[-1].time_ns if result.route else 0
         self._progress = replace(self._progress, time_ns=time_ns, fingerprint=0)
         self._full = None
-        self._start_chain("a file that the newest state needs is missing or damaged")
+        self._start_chain(result.problem)
 
     async def _outlast_children(self, result: AuditResult) -> None:
         """Shows that an idle cluster goes on, or a restore would take a drill for its successor."""
@@ -291,7 +300,7 @@ class Shipper:
         if piece.kind == SEGMENT and self._audit.is_bucket:
             self._audit.verifier.record_uploaded(piece.name, size)
         else:
-            self._audit.verifier.record_written(piece.name, size)
+            self._audit.verifier.record_stored(piece.name, size)
         return size
 
     def _record_restorable(self, moment: Moment) -> None:
@@ -335,13 +344,7 @@ class Shipper:
             moment = self._observe()
             piece = self._piece(FULL, moment)
             store = partial(self._store, piece)
-            try:
-                size = await stream_to_thread(self._replica, self._charge_retry(parts), store)
-            except NotListed:
-                # Each attempt leaves a file that retention cannot delete, so back off.
-                self._next_full_attempt += self._unlisted_pause
-                self._unlisted_pause = min(2 * self._unlisted_pause, _MAX_UNLISTED_PAUSE_SECONDS)
-                raise
+            size = await stream_to_thread(self._replica, self._charge_retry(parts), store)
         # Backups that take longer than the interval must leave time for compactions.
         finished = self._clock.monotonic()
         self._next_full_attempt = finished + min(finished - started, _MAX_REST_SECONDS)

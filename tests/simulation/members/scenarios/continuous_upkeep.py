@@ -13,8 +13,12 @@ from tests.simulation.members.scenarios.locations import (
     change,
     delete,
     failing_uploads,
+    late_listings,
     nearly_full_disk,
+    require_few_repetitions,
+    require_no_failures,
     slow_uploads,
+    spoiled_uploads,
     truncate,
     until_age,
 )
@@ -82,6 +86,35 @@ async def _is_repaired(cluster, locations, rng):
         for path in damaged:
             path.unlink(missing_ok=True)
         location.check_encryption()
+
+
+async def _cannot_be_verified(cluster, locations, rng):
+    """Whatever spoils the files, full backups become rare, and the status has the cause."""
+    suffixes = rng.sample(("", ".backup", ".changes"), 3)
+    for cause, suffix in zip(("GLACIER", "does not list", "damaged"), suffixes, strict=True):
+        location = locations.new(is_bucket=True)
+        recording = await _begin(cluster, location, backup_interval="1h")
+        host = recording.host
+        with spoiled_uploads(locations, cause, suffix) as fulls:
+            for path in location.paths:
+                path.unlink()
+            await require_few_repetitions(host, fulls, cause, partial(recording.write, 3))
+        await asyncio.sleep(60)
+        await until_age(host)
+        location.require(recording.data)
+
+
+async def _is_listed_late(cluster, locations, rng):
+    location = locations.new(is_bucket=True, is_encrypted=rng.random() < 0.3)
+    with late_listings(locations, rng.choice((1, 3))):
+        recording = await _begin(cluster, location, backup_interval="1h")
+        await recording.write_for(8, rng)
+        await require_no_failures(recording.host)
+        await recording.write(3)
+        await recording.host.shut_down()
+    await asyncio.sleep(3)
+    require(len(fulls_in(location)) == 1, "backups_are_kept", fulls_in(location))
+    location.require(recording.data)
 
 
 async def _every_change_counts(cluster, locations, rng):
@@ -205,5 +238,13 @@ async def _only_the_leader_has_the_files(cluster, locations, rng):
 CASES = suite(
     "continuous_upkeep",
     BackupScenario,
-    (_is_repaired, _every_change_counts, _upload_is_slow, _expires, _only_the_leader_has_the_files),
+    (
+        _is_repaired,
+        _cannot_be_verified,
+        _is_listed_late,
+        _every_change_counts,
+        _upload_is_slow,
+        _expires,
+        _only_the_leader_has_the_files,
+    ),
 )

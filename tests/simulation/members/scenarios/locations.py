@@ -8,6 +8,7 @@ import shlex
 from contextlib import contextmanager
 from itertools import count, product
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
@@ -38,7 +39,7 @@ class Locations:
     def __init__(self, world, rng):
         self.world = world
         self.rng = rng
-        self.s3 = s3.install(world.patch, world.root, rng)
+        self.s3 = s3.install(world.patch, world.root, rng, lambda: world.seconds)
         self._numbers = count()
         age.install(world.patch)
         if rng.random() < 0.3:  # As on NFS.
@@ -151,6 +152,10 @@ def data_in(content):
 
 
 async def backup_age(host):
+    return (await _backup_sample(host, "age_seconds")).value
+
+
+async def _backup_sample(host, name):
     """Asks only the source of this metric, because all of /metrics takes as long as a start."""
     sources = host.member.service.metric_sources
     (source,) = (each for each in sources if "Backup" in getattr(each, "__qualname__", ""))
@@ -158,7 +163,7 @@ async def backup_age(host):
 
     def read():
         families = {family.name: family for family in source()}
-        result.set_result(families["vard_backup_age_seconds"].samples[0].value)
+        result.set_result(families[f"vard_backup_{name}"].samples[0])
 
     host.process.call_soon(read)
     return await result
@@ -215,6 +220,48 @@ def nearly_full_disk():
             disk = SimpleNamespace(disk_usage=lambda _: usage)
             patch.setattr(f"vard_http.backup.background.{module}.shutil", disk)
         yield
+
+
+@contextmanager
+def late_listings(locations, seconds):
+    with mock.patch.object(locations.s3, "listing_delay_seconds", seconds):
+        yield
+
+
+@contextmanager
+def spoiled_uploads(locations, cause, suffix=""):
+    """The bucket spoils each new file with that suffix at once. Yields the new full backups."""
+    fulls = []
+    spoil = {
+        "GLACIER": lambda path: locations.s3.archived.add(path.name),
+        "does not list": lambda path: path.unlink(),
+        "damaged": lambda path: os.truncate(path, 10),
+    }[cause]
+
+    def on_upload(path):
+        if path.suffix == ".backup":
+            fulls.append(path)
+        if path.name.endswith(suffix):
+            spoil(path)
+
+    with mock.patch.object(locations.s3, "on_upload", on_upload):
+        yield fulls
+
+
+async def require_few_repetitions(host, fulls, cause, write):
+    """The pauses double from two seconds, so a minute has room for five repetitions."""
+    reasons = set()
+    for _ in range(12):
+        await write()
+        await asyncio.sleep(5)
+        reasons.update((await _backup_sample(host, "failing")).labels.values())
+    require(0 < len(fulls) <= 6, "backups_are_kept", f"{cause}: {len(fulls)} full backups")
+    require(any(cause in each for each in reasons), "damage_is_noticed", f"{cause}: {reasons}")
+
+
+async def require_no_failures(host):
+    failures = (await _backup_sample(host, "failures")).value
+    require(not failures, "backups_are_complete", host.events)
 
 
 def delete(path, rng):

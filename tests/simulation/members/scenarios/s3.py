@@ -17,9 +17,9 @@ _KEYS_PER_PAGE = 3
 _READ_BYTES = 700
 
 
-def install(patch, directory, rng):
+def install(patch, directory, rng, now):
     """Returns the client, which all buckets then use."""
-    client = _Client(directory, rng)
+    client = _Client(directory, rng, now)
     patch.setattr(s3, "_new_client", lambda: client)
     patch.setattr(s3, "_read_settings_files", tuple)
     patch.setattr(s3, "PART_BYTES", _PART_BYTES)
@@ -50,9 +50,14 @@ class _Body(io.BytesIO):
 class _Client:
     """Its methods take S3's parameters. An object's time says nothing about its content."""
 
-    def __init__(self, directory, rng):
+    def __init__(self, directory, rng, now):
         self.archived = set()
         """The names of the objects that are in Glacier."""
+        self.on_upload = None
+        """Is called with the path of each new object."""
+        self.listing_delay_seconds = 0
+        self._now = now
+        self._listed_from = {}
         self._directory = directory
         self._rng = rng
         self._uploads = {}
@@ -64,12 +69,15 @@ class _Client:
     def paginate(self, **request):
         prefix = request["Prefix"]
         folder = self._directory / prefix.rpartition("/")[0]
-        paths = sorted(path for path in folder.glob("*") if path.is_file())
+        paths = sorted(path for path in folder.glob("*") if self._is_listed(path))
         keys = (path.relative_to(self._directory).as_posix() for path in paths)
         after = request.get("StartAfter", "")
         items = [self._item(key) for key in keys if key.startswith(prefix) and key > after]
         for start in range(0, len(items), _KEYS_PER_PAGE):
             yield {"Contents": items[start : start + _KEYS_PER_PAGE]}
+
+    def _is_listed(self, path):
+        return path.is_file() and self._now() >= self._listed_from.get(path, 0)
 
     def _item(self, key):
         path = self._directory / key
@@ -104,6 +112,9 @@ class _Client:
         path = self._directory / key
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(content)
+        self._listed_from[path] = self._now() + self.listing_delay_seconds
+        if self.on_upload:
+            self.on_upload(path)
 
     def delete_object(self, **request):
         (self._directory / request["Key"]).unlink(missing_ok=True)

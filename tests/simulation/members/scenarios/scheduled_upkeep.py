@@ -3,6 +3,7 @@
 import asyncio
 import math
 import shutil
+from functools import partial
 
 from tests.simulation.durability import require
 from tests.simulation.members.scenarios.locations import (
@@ -11,7 +12,11 @@ from tests.simulation.members.scenarios.locations import (
     change,
     delete,
     failing_uploads,
+    late_listings,
     nearly_full_disk,
+    require_few_repetitions,
+    require_no_failures,
+    spoiled_uploads,
     truncate,
     until_age,
 )
@@ -71,6 +76,26 @@ async def _is_repaired(cluster, locations, rng):
                 require(math.isinf(seconds), "damage_is_noticed", f"{damage.__name__}: {seconds}")
             await _next_backups(host)
             location.require(data)
+
+
+async def _cannot_be_verified(cluster, locations, rng):
+    """Whatever spoils the files, backups become rare, and the status has the cause."""
+    for cause in ("GLACIER", "does not list", "damaged"):
+        location = locations.new(is_bucket=True)
+        host, _ = await _begin(cluster, location, backup_interval="1h")
+        with spoiled_uploads(locations, cause) as fulls:
+            location.paths[-1].unlink()
+            await require_few_repetitions(host, fulls, cause, partial(cluster.write, host))
+
+
+async def _is_listed_late(cluster, locations, rng):
+    location = locations.new(is_bucket=True, is_encrypted=rng.random() < 0.3)
+    with late_listings(locations, rng.choice((1, 3))):
+        host, data = await _begin(cluster, location, backup_interval="5s", backup_keep=1)
+        await _next_backups(host, 3)
+        await require_no_failures(host)
+    require(len(location.paths) == 1, "backups_expire", location.paths)
+    location.require(data)
 
 
 async def _expires(cluster, locations, rng):
@@ -158,5 +183,7 @@ async def _is_corrupt(cluster, locations, rng):
 
 
 CASES = suite(
-    "scheduled_upkeep", BackupScenario, (_is_repaired, _expires, _has_a_clone, _is_corrupt)
+    "scheduled_upkeep",
+    BackupScenario,
+    (_is_repaired, _cannot_be_verified, _is_listed_late, _expires, _has_a_clone, _is_corrupt),
 )
