@@ -1,6 +1,9 @@
 """After a start or a command as root, the service's user still owns all of its directory."""
 
 import os
+import shutil
+import subprocess
+import sys
 
 import pytest
 
@@ -69,6 +72,30 @@ def test_all_that_root_creates_belongs_to_the_owner_of_the_directory(flags, tmp_
     # Elsewhere, the owner of a directory is not thereby entitled to the secrets in a backup.
     run("backup", "--data-dir", data / "set-aside", tmp_path / "private.backup")
     assert foreign_files(tmp_path) == [tmp_path / "private.backup"]
+
+
+@pytest.mark.skipif(not shutil.which("setpriv"), reason="needs setpriv")
+@pytest.mark.parametrize(
+    ("capabilities", "mode"),
+    [("+chown,+setuid,+setgid", 0o777), ("+chown,+dac_override", 0o1777), ("+fowner", 0o777)],
+)
+def test_root_keeps_its_files_if_it_could_not_use_another_users(capabilities, mode, tmp_path):
+    volume = tmp_path / "volume"
+    volume.mkdir()
+    volume.chmod(mode)
+    os.chown(volume, *SERVICE)
+    limited = ["setpriv", f"--bounding-set=-all,{capabilities}", "--inh-caps=-all"]
+    flags = [f"--data-dir={volume}/data", f"--backup-dir={volume}"]
+    with Server("vard", extra_flags=flags) as server:
+        command = server.command()
+        server.command = lambda: [*limited, *command]
+        server.start()
+        write(server, "key", "1")
+        wait_for_log(server, "backup written")
+    (backup,) = volume.glob("*.backup")
+    restore = ["-m", "vard_http", "restore", backup, "--data-dir", volume / "restored"]
+    subprocess.run([*limited, sys.executable, *restore], check=True)
+    assert {owner(path) for path in volume.rglob("*")} == {(0, 0)}
 
 
 @pytest.mark.parametrize("link", [os.link, os.symlink])

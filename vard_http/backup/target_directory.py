@@ -17,6 +17,7 @@ from vard_http.storage.files import wal_path
 from vard_http.storage.opening import DATABASE
 from vard_http.util.files import create_directory, fsync_directory
 from vard_http.util.formatting import summarize_paths
+from vard_http.util.system import may_manage_all_files
 
 _LOST_AND_FOUND: Final = "lost+found"
 """mkfs.ext4 creates this directory at the root of a file system."""
@@ -107,7 +108,7 @@ def _is_scratch(path: Path) -> bool:
 
 def _chown_to_parent_owner(directory: Path) -> None:
     """When run as root, gives `directory` to its parent's owner, as which the service will run."""
-    if os.geteuid() != 0:
+    if not may_manage_all_files():
         return
     owner = directory.parent.stat()
     # Use a descriptor, because the parent's owner could replace the directory with a symlink.

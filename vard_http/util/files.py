@@ -34,10 +34,11 @@ def fsync_directory(directory: Path) -> None:
 def inherit_owner(descriptor: int, directory: Path) -> None:
     """As root, gives a file that was just created in `directory` to that directory's owner.
 
-    Otherwise one start with sudo would leave files that keep the service from starting.
+    Otherwise one start with sudo would leave files that keep the service from starting. A root
+    that could not use the file afterwards keeps it.
     """
-    if os.geteuid() == 0:
-        # Root may lack the right, as in some containers and on NFS. The file is usable anyway.
+    if system.may_manage_all_files():
+        # The file system may refuse, as NFS does. The file is usable anyway.
         with contextlib.suppress(OSError):
             owner = directory.stat()
             if owner.st_uid != 0:

@@ -9,6 +9,7 @@ import errno
 import fcntl
 import functools
 import os
+import re
 import resource
 import signal
 import socket
@@ -27,6 +28,9 @@ _PROC_SELF: Final = Path("/proc/self")
 # Options of prctl(2).
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_CHILD_SUBREAPER: Final = 36
+
+_FILE_CAPABILITIES: Final = 1 << 0 | 1 << 1 | 1 << 3
+"""These are CAP_CHOWN, CAP_DAC_OVERRIDE and CAP_FOWNER."""
 
 _MFD_CLOEXEC: Final = 1
 
@@ -67,6 +71,21 @@ def fsync(descriptor: int) -> None:
         else:
             return
     os.fsync(descriptor)
+
+
+def may_manage_all_files() -> bool:
+    """Returns whether this process can give a file to another user, and go on using it.
+
+    Root can, unless it lacks some of Linux's capabilities, as it does in many containers.
+    """
+    if os.geteuid() != 0:
+        return False
+    try:
+        status = (_PROC_SELF / "status").read_bytes()
+    except OSError:
+        return True
+    effective = re.search(rb"^CapEff:\s*([0-9a-f]+)$", status, re.MULTILINE)
+    return effective is None or int(effective[1], 16) & _FILE_CAPABILITIES == _FILE_CAPABILITIES
 
 
 def drop_from_page_cache(descriptor: int) -> None:
