@@ -38,6 +38,7 @@ class Release:
             "minReadySeconds": 1,
             **values,
         }
+        self.values.setdefault("preUpgradeJob", {})["printLogs"] = True
         self.values.setdefault("auth", {}).setdefault("client", {"secureTransport": True})
 
     def helm(self, command, *arguments, values=None):

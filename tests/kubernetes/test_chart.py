@@ -201,3 +201,11 @@ def test_the_plain_manifest_is_current_and_keeps_its_immutable_fields():
     assert spec["selector"] == {"matchLabels": {"app.kubernetes.io/name": "vard-http"}}
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "8Gi"}}}
     assert spec["volumeClaimTemplates"] == [{"metadata": {"name": "data"}, "spec": claim}]
+
+
+def test_helm_prints_the_jobs_log_only_on_request():
+    """The annotation for that crashes the Helm controller of Flux."""
+    annotation = "helm.sh/hook-output-log-policy"
+    assert annotation not in render(NO_KEYS)
+    job = job_of(objects(NO_KEYS | {"preUpgradeJob": {"printLogs": True}}))
+    assert job["metadata"]["annotations"][annotation] == "hook-failed,hook-succeeded"

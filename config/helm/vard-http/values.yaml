@@ -163,6 +163,7 @@ metrics:
 # The Job that removes members before their pods are deleted, and refuses unsafe restarts.
 preUpgradeJob:
   waitSeconds: 60
+  printLogs: false  # Helm prints the Job's log. Never set this under Flux, whose controller crashes on it.
   resources:  # A ResourceQuota can demand each of the four.
     requests: {cpu: 50m, memory: 128Mi}
     limits: {cpu: 500m, memory: 256Mi}

@@ -22,7 +22,9 @@ metadata:
   annotations:
     helm.sh/hook: pre-upgrade,pre-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- if .Values.preUpgradeJob.printLogs }}
     helm.sh/hook-output-log-policy: hook-failed,hook-succeeded
+    {{- end }}
 spec:
   backoffLimit: 0
   # A pod that could not start must not remove members long after Helm has given up.
