@@ -463,6 +463,32 @@ def test_old_objects_are_not_mixed_into_a_new_installation(store):
     assert (store.undelete(f"--yes {option}").status, store.shop()) == (0, SHOP)
 
 
+def installed_again(values):
+    """Returns equal objects with new UIDs."""
+    documents = {key: json.loads(value) for key, value in values.items()}
+    for document in documents.values():
+        document["metadata"]["uid"] += "-new"
+    return {key: json.dumps(document) for key, document in documents.items()}
+
+
+@pytest.mark.parametrize("lacks", ["", "configmaps/shop/owned"], ids=["equal", "one less"])
+def test_an_equal_installation_does_not_hide_the_old_volume(store, lacks):
+    store.delete_shop()
+    store.write(installed_again(SHOP) | ({lacks: None} if lacks else {}))
+    result = store.undelete("--dry-run")
+    assert (result.status, "has been created again" in result.err) == (4, True)
+    assert "released volume disk" in result.err
+
+
+def test_a_claim_whose_name_is_taken_names_its_old_volume(store):
+    claim = "persistentvolumeclaims/shop/data"
+    before = store.write({})
+    store.write({claim: None})
+    store.write(installed_again({claim: SHOP[claim]}))
+    assert "released volume disk" in store.undelete(f"--dry-run --at {before}").out
+    assert "released volume disk" in store.vardctl("kubernetes undelete pvc data -n shop").err
+
+
 @pytest.mark.parametrize("was_undeleted", [False, True])
 def test_the_moment_before_an_uninstall_is_offered(store, was_undeleted):
     def release(status):

@@ -127,7 +127,7 @@ def plan_undelete(
         raise NotPossible(f"{root} is not restored: {verdict.note}")
     decisions = list(planner.decisions.values())
     restored = [decision.object for decision in decisions if decision.action is Action.RESTORE]
-    if root.resource == NAMESPACES and restored:
+    if root.resource == NAMESPACES:
         _reject_new_installation(root, decisions, present)
     puts = list(_reservations(restored, present))
     unseen: set[str] = set()
@@ -187,9 +187,12 @@ def _reject_new_installation(root: Object, decisions: Sequence[Decision], presen
     if not (rivals and present.get(root.key)):
         return
     text = f"the namespace {root.name} has been created again, with a new {rivals[0]}"
-    claims = (each.object for each in decisions if each.object.resource == CLAIMS)
-    bound = (claim for claim in claims if claim.get("spec", "volumeName"))
+    bound = (each.object for each in decisions if _is_bound_claim(each.object))
     raise NamespaceRecreated(". ".join([text, *(_locate_data(each, present) for each in bound)]))
+
+
+def _is_bound_claim(each: Object) -> bool:
+    return each.resource == CLAIMS and bool(each.get("spec", "volumeName"))
 
 
 def _locate_data(claim: Object, present: Present) -> str:
@@ -270,7 +273,10 @@ class _Planner:
         if is_regenerated(each, self._past):
             return Action.SKIP, "left to its controller"
         if current := self._current(each):
-            return _judge_existing(each, current)
+            action, note = _judge_existing(each, current)
+            if action is Action.CANNOT and each.uid != current.uid and _is_bound_claim(each):
+                note += f". {_locate_data(each, self._present)}"
+            return action, note
         if has_expired(each, self._now):
             return Action.SKIP, "it is past its ttlSecondsAfterFinished"
         owners = [self._by_uid.get(uid) for uid in each.owner_uids]
