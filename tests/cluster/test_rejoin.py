@@ -11,7 +11,16 @@ import pytest
 from tests.cluster.client import metric_samples, value_of, wait_converged, write
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.membership import NO_RECONFIG_CHECK, id_of
-from tests.cluster.repairs import EXISTING, REJOIN, damage, set_back, vardctl, wait_for_log, wipe
+from tests.cluster.repairs import (
+    EXISTING,
+    REJOIN,
+    damage,
+    run_advice,
+    set_back,
+    vardctl,
+    wait_for_log,
+    wipe,
+)
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Endpoint, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
@@ -108,6 +117,25 @@ def test_by_default_it_exits_and_prints_the_commands_that_repair_it(lose, option
         wait_converged(cluster.servers)
         assert value_of(victim, "key") == "kept"
         assert metric_samples(victim)["etcd_server_is_learner", frozenset()] == 0
+
+
+def test_a_copy_of_another_members_directory_leads_to_the_repair_of_the_lost_one():
+    with stable_cluster(NO_RECONFIG_CHECK) as cluster:
+        leader, healthy, victim = leader_first(cluster)
+        wipe(victim)
+        healthy.terminate()
+        shutil.copytree(healthy.directory / "data", victim.directory / "data")
+        healthy.start()
+        write(leader, "key", "kept")
+        victim.spawn()
+        assert victim.wait_end() == 1
+        assert f"directory of another member, {healthy.endpoint.name}" in victim.log()
+        wipe(victim)
+        victim.spawn()
+        assert victim.wait_end() == 1
+        run_advice(leader, victim.log(), meanwhile=victim)
+        wait_converged(cluster.servers)
+        assert value_of(victim, "key") == "kept"
 
 
 def test_an_empty_member_does_not_elect_one_that_lacks_a_write():

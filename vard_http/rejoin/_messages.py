@@ -12,7 +12,7 @@ from vard_http.rejoin._start.facts import (
     NoData,
 )
 from vard_http.rejoin._start.outcomes import Cause, Exit, Proof, Reason
-from vard_http.rejoin.report import Reports, responses
+from vard_http.rejoin.report import ListedMember, Reports, responses
 from vard_http.replica.cluster.history import describe_history, describe_peers
 from vard_http.replica.errors import OtherHistory, StartError, add_command
 from vard_http.storage.notes import NOTES
@@ -152,6 +152,15 @@ def exit_error(outcome: Exit, local: Local, flags: Flags, reports: Reports) -> S
     ours = _ours(local)
     theirs = _theirs(outcome, reports)
     match outcome.cause, local:
+        case Cause.OTHER_MEMBER, Data(owner=ListedMember() as owner):
+            return StartError(
+                f"{flags.data_dir} is the directory of another member, {owner.name} at"
+                f" {', '.join(owner.peer_urls)}, and members cannot share one. Leave {owner.name}"
+                " in the cluster. Move this directory away, and start this member on its own"
+                " directory, or if that is lost on an empty one: it then repairs itself, or logs"
+                f" how to replace it. Only if {owner.name} has moved here and no longer runs"
+                f" elsewhere, give it --name={owner.name}"
+            )
         case Cause.OTHER_HISTORY, _:
             return OtherHistory(flags.data_dir, ours, theirs)
         case Cause.RESTORED_BESIDE_CLUSTER, _:

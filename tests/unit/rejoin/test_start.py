@@ -292,3 +292,29 @@ def test_forcing_past_failed_disks_loses_no_entry_that_a_quorum_may_have_stored(
 def test_the_manual_has_a_row_for_each_cause():
     page = (Path(__file__).parents[3] / "docs/internals/start.md").read_text()
     assert [each for each in (*Cause, *Proof) if f"`{each.name}`" not in page] == []
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_another_member"),
+    [
+        ({"name": "b", "peer_urls": ("b",)}, True),
+        ({"name": "b", "peer_urls": ("new",)}, True),
+        ({"name": "new", "peer_urls": ("b",)}, True),
+        ({"name": "a", "peer_urls": ("b",)}, False),
+        ({"name": "b", "peer_urls": ("a",)}, False),
+        ({"name": "new", "peer_urls": ("new",)}, False),
+        ({"name": "default", "peer_urls": ("b",), "has_default_peer_urls": True}, False),
+    ],
+)
+def test_a_member_may_move_or_be_renamed_but_not_take_anothers_place(changes, is_another_member):
+    listed = [ListedMember(id, (id,), True, name=id) for id in "abc"]
+    local = Data(
+        cluster_id="1",
+        member_id="a",
+        claim=HistoryClaim(OURS),
+        members=listed,
+        log=LogFacts(last_entry=(3, 10)),
+    )
+    for flags in FLAGS:
+        outcome = decide_start(local, replace(flags, **changes), {})
+        assert isinstance(outcome, Exit if is_another_member else Resume)

@@ -68,6 +68,11 @@ class Stored:
     claim: HistoryClaim
     members: Sequence[ListedMember]
 
+    @property
+    def owner(self) -> ListedMember | None:
+        """Returns the member whose directory this is, unless its log does not list it."""
+        return next((each for each in self.members if each.id == self.member_id), None)
+
     def is_related(self, report: Report) -> bool:
         return report.cluster_id == self.cluster_id and not self.claim.conflicts_with(report.claim)
 

@@ -31,6 +31,7 @@ class Cause(Enum):
     OTHERS_AHEAD = auto()
 
     # With data that only an operator may give up
+    OTHER_MEMBER = auto()
     OTHER_HISTORY = auto()
     SUPERSEDED = auto()
     DIVERGED = auto()

@@ -31,13 +31,33 @@ def decide(local: Data, flags: Flags, reports: Reports) -> Outcome:
         if report.cluster_id == local.cluster_id and url not in related
     }
     return (
-        _check_directory(local, flags)
+        _check_owner(local, flags)
+        or _check_directory(local, flags)
         or _check_histories(local, foreign)
         or _check_installation(local, flags, peers)
         or _check_divergence(local, related, reports.keys())
         or _check_loss(local, flags, related, peers)
         or Resume(tuple(_warnings(local, flags, reports, foreign)))
     )
+
+
+def _check_owner(local: Data, flags: Flags) -> Exit | None:
+    """Rejects a directory if the flags describe another listed member, and not its owner.
+
+    A copy would vote under the ID of a healthy member, and pass for an outdated directory of it.
+    Nothing repairs this, because the directory may have been moved, and be its owner's only one.
+    """
+    if local.has_started_raft or flags.has_default_peer_urls:
+        return None
+    described = {
+        member.id
+        for member in local.members
+        if member.name == flags.name or not set(member.peer_urls).isdisjoint(flags.peer_urls)
+    }
+    owner = local.owner
+    if owner and owner.name and described and owner.id not in described:
+        return Exit(Cause.OTHER_MEMBER, owner.peer_urls)
+    return None
 
 
 def _check_directory(local: Data, flags: Flags) -> Exit | Outdated | None:

@@ -121,6 +121,19 @@ async def _volumes_of_an_earlier_installation(cluster, disks, rng):
         require_kept(host)
 
 
+async def _has_another_members_directory(cluster, disks, rng):
+    """The owner of the directory is healthy, so no advice may be about its ID."""
+    cluster.boot(disks.current.images)
+    await cluster.serves(disks.current.data)
+    host, *others = cluster.hosts
+    for owner in others:
+        host.boot(rng.choice((disks.old.images[owner.name], owner.image)))
+        await host.exits(f"is the directory of another member, {owner.name}")
+        require("member remove" not in host.advice, "unfit_members_stay_out", host.advice)
+        require_kept(host)
+    await cluster.serves(disks.current.data, others)
+
+
 async def _is_restored_alone(cluster, disks, rng):
     host = cluster.hosts[0]
     alone = ("--name", host.name, "--initial-cluster", f"{host.name}={host.peer_url}")
@@ -233,6 +246,7 @@ CASES = suite(
         _meets_another_history,
         _was_removed_while_down,
         _volumes_of_an_earlier_installation,
+        _has_another_members_directory,
         _is_restored_alone,
         _is_restored_again,
         _others_are_reverted,
