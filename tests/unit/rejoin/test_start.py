@@ -259,8 +259,10 @@ def test_a_member_that_cannot_store_prevents_forcing_only_if_that_would_lose_wri
                 outcome = decide_start(replace(local, last_entry=stale_end), FLAGS[0], seen)
                 assert isinstance(outcome, Resume if responds else Force), (others, stalled)
             outcome = decide_start(replace(local, last_entry=(3, 10)), FLAGS[0], seen)
-            assert isinstance(outcome, Resume if has_quorum else Force), (others, stalled)
-            if not has_quorum and len(storing) < count(others, INTACT):
+            others_respond = 2 * count(others, INTACT) > len(others) + 1
+            works = others_respond and 2 * (len(storing) + 1) > len(others) + 1
+            assert isinstance(outcome, Resume if works else Force), (others, stalled)
+            if not works and len(storing) < count(others, INTACT):
                 outcome = decide_start(replace(local, has_waited=False), FLAGS[0], seen)
                 assert outcome == Wait(Cause.UNDECIDED)
 

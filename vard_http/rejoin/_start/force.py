@@ -22,7 +22,10 @@ def decide(local: DataToForce, flags: Flags, reports: Reports) -> Force | Resume
         return Resume((Reason(Cause.FLAG_LEFT_SET),))
     related = list(filter(local.is_related, responses(reports).values()))
     storing = [report for report in related if not report.cannot_store]
-    if _are_quorum(storing, related):
+    members = _latest_members(related)
+    others_are_quorum = are_quorum(members, {report.member_id for report in related})
+    working = {local.member_id, *(report.member_id for report in storing)}
+    if others_are_quorum and are_quorum(members, working):
         return Resume((Reason(Cause.CLUSTER_WORKS),))
     leaders = [report for report in related if report.is_leader]
     silences = {each.cause for each in reports.values() if isinstance(each, NoReport)}
@@ -33,7 +36,7 @@ def decide(local: DataToForce, flags: Flags, reports: Reports) -> Force | Resume
     if not all(report.cannot_commit for report in leaders):
         return Resume((Reason(Cause.CLUSTER_WORKS),))
     # If only their disks keep the others from working, a repair would save their later writes.
-    if (leaders or _are_quorum(related, related)) and _may_lack_commits(local, related):
+    if (leaders or others_are_quorum) and _may_lack_commits(local, related):
         return Resume((Reason(Cause.OTHERS_AHEAD),))
     return Force()
 
@@ -54,11 +57,6 @@ def _may_lack_commits(local: DataToForce, related: Sequence[Report]) -> bool:
         if (report.stored_entry or report.last_entry) <= local.last_entry
     }
     return are_quorum(members, {member.id for member in members} - not_ahead - {local.member_id})
-
-
-def _are_quorum(counted: Sequence[Report], related: Sequence[Report]) -> bool:
-    """Returns whether the senders of `counted` are a quorum, by the latest log among `related`."""
-    return are_quorum(_latest_members(related), {report.member_id for report in counted})
 
 
 def _latest_members(reports: Sequence[Report]) -> Sequence[ListedMember]:
