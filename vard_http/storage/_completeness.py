@@ -11,7 +11,7 @@ from pathlib import Path
 from vard_http.storage import log_batches
 from vard_http.storage._commit_record import COMMIT_RECORD, Position, read_record
 from vard_http.storage.codec import unsigned
-from vard_http.storage.errors import damaged, translate
+from vard_http.storage.errors import COPY_ADVICE, damaged, translate
 from vard_http.storage.sql import connect_without_writing
 
 _LAST_BATCH = (
@@ -40,8 +40,7 @@ def require_recorded_writes(path: Path, uses_wal: bool) -> None:
         raise damaged(
             path,
             f"its latest writes are missing: the log ends at {end}, but {COMMIT_RECORD} shows that"
-            f" it had reached {record.position} (if the files were copied, copy all of them again,"
-            " from a member that is stopped)",
+            f" it had reached {record.position} ({COPY_ADVICE})",
         )
 
 

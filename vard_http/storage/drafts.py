@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 from vard_http.storage import files, schema_script
 from vard_http.storage.errors import StorageFailed, explain
 from vard_http.storage.sql import connect
-from vard_http.util import system
 from vard_http.util.files import create_file, fsync_directory
 
 if TYPE_CHECKING:
@@ -55,8 +54,7 @@ def create(
                 connection.execute(sql, parameters)
     except sqlite3.Error as error:
         raise StorageFailed(explain(error, draft)) from error
-    with draft.open("rb") as file:
-        system.fsync(file.fileno())
+    files.randomize_change_counter(draft)  # This also syncs the file.
     os.rename(draft, path)
     fsync_directory(path.parent)
 

@@ -11,6 +11,11 @@ from pathlib import Path
 SET_ASIDE = "set-aside"
 """A repair moves the old database to this subdirectory."""
 
+COPY_ADVICE = (
+    "if the directory is a copy, make it again while its member is stopped, into an empty"
+    " directory, so that no file of an earlier copy is left"
+)
+
 _SPARE_MIB = 64
 """A member that has this much space beyond its WAL can start, compact and accept writes."""
 

@@ -12,7 +12,7 @@ acknowledged writes. The main file is complete if it has the length that its hea
 | any | bad frames only in the last transaction | power loss in a write | it is truncated |
 | any | a bad frame followed by durable writes | bit rot | rejected |
 | incomplete | missing, or without a transaction | a lost WAL, or an incomplete copy | rejected |
-| complete | older, see `is_leftover_wal` | a copy over an earlier copy | the WAL is deleted |
+| complete | older, see `is_leftover_wal` | a copy over an earlier copy | the WAL is renamed |
 | any | of another time, see `is_foreign_wal` | files from two copies | rejected |
 
 A WAL that has lost its end passes these checks, and only the commit record shows that
@@ -28,7 +28,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from vard_http.storage.errors import StorageError, damaged
+from vard_http.storage.errors import COPY_ADVICE, StorageError, damaged
 from vard_http.util import system
 from vard_http.util.files import create_file, fsync_directory, is_present
 from vard_http.util.logger import Logger
@@ -79,6 +79,9 @@ _SECTOR_BYTES = 512
 _MARK_LENGTHS = range(1, _SECTOR_BYTES)
 """A mark is shorter than a sector, so that a torn page is never taken for one."""
 
+_FIRST_CHANGE_COUNTERS = range(1 << 20, 1 << 30)
+"""Earlier versions start at 1. The field has 32 bits, which leaves room to grow."""
+
 _PREFETCH_BYTES = 1 << 20
 
 _WORD_BYTES = 4
@@ -118,7 +121,7 @@ def check_files(path: Path, check_content: ContentCheck | None = None) -> None:
     """Raises StorageError unless `path` is a complete database of this program with its whole WAL.
 
     No file changes unless all checks pass, including `check_content`. Then a leftover WAL is
-    deleted. Any other loses the remains of a transaction that a crash interrupted, and is synced.
+    renamed. Any other loses the remains of a transaction that a crash interrupted, and is synced.
     """
     with path.open("rb") as file:
         header = file.read(_HEADER_BYTES)
@@ -141,9 +144,10 @@ def check_files(path: Path, check_content: ContentCheck | None = None) -> None:
     if check_content is not None:
         check_content(path, scan is not None and bool(scan.pages) and not is_leftover)
     if is_leftover:
-        wal.unlink()
+        # It may belong to another database, which an operator has moved away.
+        renamed = wal.replace(wal.with_name(f"{wal.name}.leftover"))
         fsync_directory(path.parent)
-        log.warning("deleted a write-ahead log that is older than its database", path=str(wal))
+        log.warning("a leftover write-ahead log is not used, and may be deleted", path=str(renamed))
     elif scan is not None and scan.has_remains:
         _truncate_wal(wal, scan.end)
     elif scan is not None:
@@ -168,7 +172,7 @@ def _check_wal(path: Path, header: bytes, size: int, content: bytes, scan: WalSc
             " not copied, put it back)",
         )
     if is_foreign_wal(header, size, content, scan):
-        raise damaged(wal, f"it is older or newer than {path.name} (take both from the same copy)")
+        raise damaged(wal, f"it is older or newer than {path.name} ({COPY_ADVICE})")
 
 
 def lacks_wal(header: bytes, size: int, scan: WalScan | None) -> bool:
@@ -212,17 +216,26 @@ def _change_counter(content: bytes, start: int = 0) -> int:
     return int.from_bytes(content[start : start + _HEADER_BYTES][_CHANGE_COUNTER], "big")
 
 
+def randomize_change_counter(path: Path) -> None:
+    """Keeps the WAL of another database from passing for that of this new one. Raises OSError."""
+    _set_change_counter(path, secure_rng.choice(_FIRST_CHANGE_COUNTERS))
+
+
 def advance_change_counter(path: Path, predecessor: Path) -> None:
     """Makes the closed database at `path` newer than every WAL that `predecessor` has had.
 
-    The two may be the same file. The header lies in one sector, so a power cut cannot tear it.
-    Raises OSError.
+    The two may be the same file. Raises OSError.
     """
     with predecessor.open("rb") as file:
         counter = _change_counter(file.read(_HEADER_BYTES))
+    _set_change_counter(path, counter + 1)
+
+
+def _set_change_counter(path: Path, counter: int) -> None:
+    """Writes and syncs the header. That lies in one sector, so a power cut cannot tear it."""
     with path.open("r+b", buffering=0) as file:
         header = bytearray(file.read(_HEADER_BYTES))
-        header[_CHANGE_COUNTER] = header[_VALID_FOR] = (counter + 1).to_bytes(_WORD_BYTES, "big")
+        header[_CHANGE_COUNTER] = header[_VALID_FOR] = counter.to_bytes(_WORD_BYTES, "big")
         os.pwrite(file.fileno(), header, 0)
         system.fsync(file.fileno())
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from vard_http.raft.messages import HardState
 from vard_http.storage import drafts, files
-from vard_http.storage._commit_record import COMMIT_RECORD
+from vard_http.storage._commit_record import COMMIT_RECORD, read_record
 from vard_http.storage._completeness import require_recorded_writes
 from vard_http.storage.codec import checksum, signed, unsigned
 from vard_http.storage.database import Database
@@ -118,6 +118,13 @@ def _create(path: Path, identity: Identity, migrations: "Migrations | None") -> 
     wal = files.wal_path(path)
     if is_present(wal):
         raise damaged(wal, f"the database it belongs to, {path.name}, is missing")
+    record = read_record(path.parent)
+    if record is not None and record.is_about(identity.cluster_id, identity.node_id):
+        raise damaged(
+            path,
+            f"it is missing, but {COMMIT_RECORD} shows that it had reached {record.position} (put"
+            f" it back, or delete {COMMIT_RECORD} if you have deleted the data on purpose)",
+        )
     for name in (NOTES, COMMIT_RECORD):
         path.with_name(name).unlink(missing_ok=True)  # It is about an earlier database.
     crc = checksum(identity.cluster_id, identity.node_id, identity.name)

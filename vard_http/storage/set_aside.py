@@ -28,10 +28,11 @@ _OWN_FILES: Final = (
 )
 """The main file comes first. Left without its WAL, it would be an older state."""
 
+_SIGNS_OF_DATA: Final = (DATABASE, f"{DATABASE}-wal", COMMIT_RECORD, _UNFINISHED)
+
 
 def has_had_data(data_dir: Path) -> bool:
-    names = (DATABASE, f"{DATABASE}-wal", DIRECTORY, _UNFINISHED)
-    return any(is_present(data_dir / name) for name in names)
+    return any(is_present(data_dir / name) for name in (*_SIGNS_OF_DATA, DIRECTORY))
 
 
 def move_database(data_dir: Path) -> Path | None:
@@ -42,9 +43,7 @@ def move_database(data_dir: Path) -> Path | None:
     unfinished = data_dir / _UNFINISHED
     finished = data_dir / DIRECTORY
     try:
-        if not any(
-            is_present(data_dir / name) for name in (DATABASE, f"{DATABASE}-wal", _UNFINISHED)
-        ):
+        if not any(is_present(data_dir / name) for name in _SIGNS_OF_DATA):
             return None
         lock = DirectoryLock(data_dir)
         try:

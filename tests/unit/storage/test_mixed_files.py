@@ -16,7 +16,7 @@ from tests.harness.waiting import wait_until
 from tests.unit.backup.support import files
 from vard_http.cli import main
 from vard_http.replica.start import StartError
-from vard_http.storage import StorageError
+from vard_http.storage import StorageError, set_aside
 from vard_http.storage._commit_record import COMMIT_RECORD, read_record
 
 MAIN = "vard.db"
@@ -202,6 +202,37 @@ def test_a_wal_is_rejected_beside_a_file_that_lacks_a_whole_run(tmp_path):
     sources = [run.moments[name] for name in ("first", "killed", "killed")]
     with pytest.raises(StorageError, match="older or newer"):
         started_keys(build(tmp_path / "mixed", sources))
+
+
+def test_the_wal_of_another_database_is_never_applied(tmp_path):
+    """Both have the same member and the same number of runs, as after a wipe."""
+    runs = [Run(tmp_path / name) for name in ("one", "other")]
+    for run, count in zip(runs, (2, 1), strict=True):
+        for number in range(2):
+            with SteppedMember(run.directory) as member:
+                run.write(member, count)
+                run.copy(f"killed {number}")
+            run.copy(f"stopped {number}")
+    for number, (own, other) in enumerate(itertools.permutations(runs)):
+        stopped = own.moments["stopped 0"]
+        foreign = other.moments["killed 1"]
+        directory = build(tmp_path / str(number), [stopped, foreign, stopped])
+        try:
+            assert started_keys(directory) == set(stopped.keys)
+            assert (directory / f"{WAL}.leftover").read_bytes() == foreign.contents[WAL]
+        except StorageError:
+            (directory / WAL).unlink()
+            assert started_keys(directory) == set(stopped.keys)
+
+
+def test_a_member_does_not_start_empty_beside_its_record(moments, tmp_path):
+    nothing = Moment({}, [])
+    directory = build(tmp_path / "data", [nothing, nothing, moments["late"]])
+    with pytest.raises(StorageError, match="it is missing"):
+        started_keys(directory)
+    assert set_aside.has_had_data(directory)
+    assert set_aside.move_database(directory)
+    assert started_keys(directory) == set()
 
 
 def test_a_power_cut_may_tear_either_slot_of_the_record(moments, tmp_path):
