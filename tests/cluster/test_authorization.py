@@ -421,7 +421,7 @@ async def test_websockets_reject_callers_without_permission(server: Server, setu
     if not setup.v3_auth:
         pytest.skip("all RPCs are open without v3 auth")
     callers = {"": (), "v3": ("Bearer", log_in(server, "norole"))}
-    _, _, json_paths, _, websocket_paths = await asyncio.to_thread(tables)
+    _, _, json_paths, _, websocket_paths, *_ = await asyncio.to_thread(tables)
     assert websocket_paths
     async with aiohttp.ClientSession(f"http://127.0.0.1:{server.port}") as session:
         for path, (api, protocols) in itertools.product(websocket_paths, callers.items()):
