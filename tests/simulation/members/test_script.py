@@ -18,7 +18,7 @@ class Started(Script):
 async def lose_leader(script):
     old = script.leader
     with script.cut_off(old):
-        await until(lambda: script.leader is not old)
+        await until(lambda: any(each is not old for each in script.site.leaders))
 
 
 async def wait_in_vain(script):
