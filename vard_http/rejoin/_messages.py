@@ -31,7 +31,10 @@ _TEXTS: Final = {
         "the member at {peers} may have backups of this cluster; its log has the choices"
     ),
     Cause.NOT_RESTORED_YET: "{flags.restorer} has to restore the backup first",
-    Cause.NO_PEERS: "--initial-cluster has no other member; list all present members there",
+    Cause.NO_PEERS: (
+        "--initial-cluster has no other member; list all present members there. If this is the only"
+        " one, put its vard.db back, or empty the data directory to restore a backup or start anew"
+    ),
     Cause.LEADER_SILENT: (
         "no leader with a quorum has responded; start the other members with --auto-rejoin, and"
         " check the network and the peer certificates; no response from {silent}"
@@ -159,7 +162,8 @@ def exit_error(outcome: Exit, local: Local, flags: Flags, reports: Reports) -> S
                 " in the cluster. Move this directory away, and start this member on its own"
                 " directory, or if that is lost on an empty one: it then repairs itself, or logs"
                 f" how to replace it. Only if {owner.name} has moved here and no longer runs"
-                f" elsewhere, give it --name={owner.name}"
+                f" elsewhere, give it --name={owner.name} and that peer URL, or change"
+                " the URL first with `vardctl member update`"
             )
         case Cause.OTHER_HISTORY, _:
             return OtherHistory(flags.data_dir, ours, theirs)
