@@ -193,6 +193,7 @@ def test_a_verdict_does_not_outlast_its_remedy(remedy):
         victim.terminate()
         current = (data / "vard.db").read_bytes()
         (data / "vard.db").write_bytes(old)
+        (data / "vard.db-commit").unlink()  # Without it, only the other members notice the loss.
         victim.spawn()
         assert victim.wait_end() == 1
         if remedy == "force":
