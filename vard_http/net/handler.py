@@ -175,7 +175,10 @@ class RequestHandler(ABC):
     def serve_duplex(
         self, head: Head, route: Any, read_part: ReadPart, writer: ResponseWriter, /
     ) -> None:
-        """Responds to a request while its body is still arriving."""
+        """Responds to a request while its body is still arriving.
+
+        Only a handler that overrides `is_duplex` is called here, so only that has to override this.
+        """
         raise NotImplementedError
 
     def spawn(self, coroutine: Coroutine[None, None, None], writer: ResponseWriter) -> None:

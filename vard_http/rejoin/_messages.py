@@ -33,7 +33,7 @@ _TEXTS: Final = {
     Cause.NOT_RESTORED_YET: "{flags.restorer} has to restore the backup first",
     Cause.NO_PEERS: (
         "--initial-cluster has no other member; list all present members there. If this is the only"
-        " one, put its vard.db back, or empty the data directory to restore a backup or start anew"
+        " one, put its vard.db back, or empty the data directory to restore a backup or start over"
     ),
     Cause.LEADER_SILENT: (
         "no leader with a quorum has responded; start the other members with --auto-rejoin, and"

@@ -99,7 +99,8 @@ def _with_checksum(fields: bytes) -> bytes:
 class CommitRecorder:
     """Writes the record in a thread of its own, so that no request waits for its sync.
 
-    A failed write only leaves an earlier record, so it does not stop the member.
+    A failed write or sync only leaves an earlier record, so it does not stop the member. The next
+    attempt writes the whole slot again, and does not rely on a second sync of the same data.
     """
 
     def __init__(self, data_dir: Path, identity: Identity) -> None:
