@@ -10,9 +10,9 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.client import value_of, write
+from tests.cluster.client import value_of, write, write_with_retry
 from tests.cluster.clusters import STABLE_LEADER, leader_first, stable_cluster
-from tests.cluster.membership import id_of
+from tests.cluster.membership import NO_RECONFIG_CHECK, id_of
 from tests.cluster.repairs import (
     EXISTING,
     REJOIN,
@@ -31,7 +31,7 @@ from tests.ctl.in_process import run_with_environment
 from tests.harness import v3
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.ports import lease_port
-from tests.harness.processes import start_server
+from tests.harness.processes import Server, start_server
 from tests.harness.waiting import wait_until
 
 
@@ -118,6 +118,103 @@ def test_a_backup_is_restored_when_no_member_has_usable_data(tmp_path):
         cluster.start()
         assert_healthy(cluster.servers)
         assert value_of(first, "key") == "kept"
+
+
+@pytest.mark.parametrize("remedy", ["put back", "restore", "start over"])
+def test_the_only_member_recovers_from_the_loss_of_its_database(remedy, tmp_path):
+    with start_server("vard", [REJOIN]) as server:
+        backup = back_up(server, tmp_path)
+        server.kill()
+        database = server.directory / "data/vard.db"
+        shutil.move(database, tmp_path)
+        server.spawn()
+        wait_for_log(server, "If this is the only one")
+        server.terminate()
+        if remedy == "put back":
+            shutil.move(tmp_path / "vard.db", database)
+        elif remedy == "restore":
+            restore(server, backup)
+        else:
+            shutil.rmtree(database.parent)
+        server.start()
+        assert_healthy([server])
+        assert value_of(server, "key") == (None if remedy == "start over" else "kept")
+
+
+def test_the_only_member_starts_over_after_it_had_joined():
+    with Server("vard", extra_flags=[REJOIN, EXISTING]) as server:
+        server.spawn()
+        wait_for_log(server, "If this is the only one")
+        server.terminate()
+        server.extra_flags = [REJOIN, EXISTING, *re.findall(r"over with ([\w=-]+)", server.log())]
+        server.start()
+        assert_healthy([server])
+
+
+def test_a_member_without_data_rejoins_once_the_others_are_listed():
+    with stable_cluster(REJOIN) as cluster:
+        leader, _, victim = leader_first(cluster)
+        write(leader, "key", "kept")
+        wipe(victim)
+        only_itself = f"--initial-cluster={victim.endpoint.name}={victim.endpoint.peer_url}"
+        victim.extra_flags = [*victim.extra_flags, EXISTING, only_itself]
+        victim.spawn()
+        wait_for_log(victim, "list all present members there")
+        victim.terminate()
+        victim.extra_flags.remove(only_itself)
+        victim.spawn()
+        assert_healthy(cluster.servers)
+        assert value_of(victim, "key") == "kept"
+
+
+def start_on_copy(server, owner):
+    """Stops both, and starts `server` on a copy of the directory of `owner`. Returns its error."""
+    write(owner, "key", "kept")
+    for each in (server, owner):
+        each.terminate()
+    (server.directory / "data").rename(server.directory / "own")
+    shutil.copytree(owner.directory / "data", server.directory / "data")
+    error = failure_of(server)
+    assert f"directory of another member, {owner.endpoint.name}" in error
+    return error
+
+
+@pytest.mark.parametrize("remedy", ["own directory", "self-repair", "replacement"])
+def test_a_member_recovers_from_a_start_on_anothers_directory(remedy):
+    flags = [REJOIN] if remedy == "self-repair" else []
+    with stable_cluster(NO_RECONFIG_CHECK, *flags) as cluster:
+        leader, owner, victim = leader_first(cluster)
+        start_on_copy(victim, owner)
+        owner.start()
+        (victim.directory / "data").rename(victim.directory / "copy")
+        if remedy == "own directory":
+            (victim.directory / "own").rename(victim.directory / "data")
+        if remedy == "replacement":
+            run_advice(leader, failure_of(victim), meanwhile=victim)
+        else:
+            victim.spawn()
+        assert_healthy(cluster.servers)
+        assert value_of(victim, "key") == "kept"
+        assert id_of(leader, owner.endpoint.name) == owner.endpoint.member_id
+
+
+@pytest.mark.parametrize("keeps_url", [True, False])
+def test_a_member_moves_to_the_machine_of_another(keeps_url):
+    """With five members, the others have a quorum for the change of the URL."""
+    with stable_cluster(NO_RECONFIG_CHECK, size=3 if keeps_url else 5) as cluster:
+        leader, owner, moved, *_ = leader_first(cluster)
+        error = start_on_copy(moved, owner)
+        moved.extra_flags = [*moved.extra_flags, re.search(r"--name=\w+", error)[0]]
+        if keeps_url:
+            for flag in ("--listen-peer-urls", "--initial-advertise-peer-urls"):
+                moved.extra_flags.append(f"{flag}={owner.endpoint.peer_url}")
+        else:
+            assert "remove the member that has it now" in error
+            run_advice(leader, f"`vardctl member remove {moved.endpoint.member_id}`")
+            run_advice(leader, error.replace("URL`", f"{moved.endpoint.peer_url}`"))
+        moved.start()
+        write_with_retry(moved, "moved")
+        assert value_of(moved, "key") == "kept"
 
 
 def advice_of(server, check):

@@ -15,7 +15,6 @@ from tests.cluster.repairs import (
     EXISTING,
     REJOIN,
     damage,
-    run_advice,
     set_back,
     vardctl,
     wait_for_log,
@@ -117,25 +116,6 @@ def test_by_default_it_exits_and_prints_the_commands_that_repair_it(lose, option
         wait_converged(cluster.servers)
         assert value_of(victim, "key") == "kept"
         assert metric_samples(victim)["etcd_server_is_learner", frozenset()] == 0
-
-
-def test_a_copy_of_another_members_directory_leads_to_the_repair_of_the_lost_one():
-    with stable_cluster(NO_RECONFIG_CHECK) as cluster:
-        leader, healthy, victim = leader_first(cluster)
-        wipe(victim)
-        healthy.terminate()
-        shutil.copytree(healthy.directory / "data", victim.directory / "data")
-        healthy.start()
-        write(leader, "key", "kept")
-        victim.spawn()
-        assert victim.wait_end() == 1
-        assert f"directory of another member, {healthy.endpoint.name}" in victim.log()
-        wipe(victim)
-        victim.spawn()
-        assert victim.wait_end() == 1
-        run_advice(leader, victim.log(), meanwhile=victim)
-        wait_converged(cluster.servers)
-        assert value_of(victim, "key") == "kept"
 
 
 def test_an_empty_member_does_not_elect_one_that_lacks_a_write():

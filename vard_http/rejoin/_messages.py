@@ -33,7 +33,8 @@ _TEXTS: Final = {
     Cause.NOT_RESTORED_YET: "{flags.restorer} has to restore the backup first",
     Cause.NO_PEERS: (
         "--initial-cluster has no other member; list all present members there. If this is the only"
-        " one, put its vard.db back, or empty the data directory to restore a backup or start over"
+        " one, stop it and put its vard.db back. If that is lost, move the data directory away, and"
+        " restore a backup or start over with --initial-cluster-state=new"
     ),
     Cause.LEADER_SILENT: (
         "no leader with a quorum has responded; start the other members with --auto-rejoin, and"
@@ -162,8 +163,9 @@ def exit_error(outcome: Exit, local: Local, flags: Flags, reports: Reports) -> S
                 " in the cluster. Move this directory away, and start this member on its own"
                 " directory, or if that is lost on an empty one: it then repairs itself, or logs"
                 f" how to replace it. Only if {owner.name} has moved here and no longer runs"
-                f" elsewhere, give it --name={owner.name} and that peer URL, or change"
-                " the URL first with `vardctl member update`"
+                f" elsewhere, give it --name={owner.name} and that peer URL. To use another URL,"
+                " which needs a quorum, first remove the member that has it now, if any, and run"
+                f" `vardctl member update {owner.id} URL`"
             )
         case Cause.OTHER_HISTORY, _:
             return OtherHistory(flags.data_dir, ours, theirs)
