@@ -13,7 +13,8 @@ Its base class (http1_writer.py) writes the responses. A connection is in one of
 
 If the handler does not need a request's body, a short body is read and discarded. A long one is
 not waited for: the connection closes after the response. A duplex request is served from its head
-on, and its handler takes the body from the buffer during HANDLING and STREAM.
+on, and its handler takes the body from the buffer during HANDLING and STREAM. If the response
+ends first, the rest of the body is discarded in the state BODY, without a head.
 
 If the client leaves while a write or a pipelined request is waiting, the connection goes on as
 after a half-close. It discards the responses, and skips all further reads (_departure.py).
@@ -268,7 +269,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         if transport is None:
             return
         size = len(self._buffer) + self._request_bytes
-        if self._body is not None and self._head is not None:
+        if self._state is _BODY and self._body is not None and self._head is not None:
             size += self._head.memory_bytes + len(self._body.data)
         if self.write_paused:
             size += transport.get_write_buffer_size()
@@ -424,7 +425,12 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             if not (self._must_close or body.complete or body.error):
                 return body.has_more_chunks
         self._body = None
-        self._serve(bytes(body.data) if body.error is None else BrokenBody(body.error))
+        if self._head is not None:
+            self._serve(bytes(body.data) if body.error is None else BrokenBody(body.error))
+        elif self._must_close:
+            self._close_gracefully(b"")
+        else:
+            self._finish()
         return True
 
     def _feed(self, body: BodyReader) -> None:
@@ -438,9 +444,9 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._state = _HANDLING
         self._is_first_request = False
         self._after_post = head.method == b"POST"
-        self._must_close = True  # Until the body has ended, no further request can be found.
         if head.memory_bytes > LARGE_CALL_BYTES:
             if rejection := self._overload_response():
+                self._must_close = True
                 self.respond(rejection)
                 return
             self._request_bytes = head.memory_bytes
@@ -449,7 +455,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self._transport.write(CONTINUE)
         self._input_arrived = asyncio.Event()
         # The handler takes the data as soon as it is decoded, so the read-ahead limits it.
-        read_part = partial(self._read_part, BodyReader(None, sys.maxsize), self._input_arrived)
+        self._body = BodyReader(None, sys.maxsize)
+        read_part = partial(self._read_part, self._body, self._input_arrived)
         self._handler.serve_duplex(head, self._route, read_part, self)
 
     async def _read_part(self, body: BodyReader, input_arrived: asyncio.Event) -> bytes:
@@ -459,20 +466,31 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
                 raise BrokenBodyError(body.error)
             if body.has_more_chunks:
                 await asyncio.sleep(0)
+            if input_arrived is not self._input_arrived:
+                break  # The response has ended.
             input_arrived.clear()
             self._feed(body)
+            if body.error is not None:
+                self._must_close = True
             if not self.disconnected and len(self._buffer) <= MAX_READ_AHEAD_BYTES:
                 cast(asyncio.Transport, self._transport).resume_reading()
             self._update_reservation()
             if body.complete:
                 self._input_arrived = None
-                # A response that has begun has announced the close.
-                self._must_close = self._state is not _HANDLING
+                self._body = None
             elif not (body.data or body.has_more_chunks or body.error):
                 await input_arrived.wait()
         part = bytes(body.data)
         body.data.clear()
         return part
+
+    def _discard_rest(self, body: BodyReader) -> None:
+        """Starts to skip the body of a duplex request whose response has ended."""
+        self._input_arrived = None
+        body.data.clear()
+        body.limit = 0
+        self._state = _BODY
+        self._update_reservation()
 
     def _serve(self, body: bytes | BrokenBody) -> None:
         head = self._head
@@ -546,6 +564,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._route = None
         self.on_disconnect = None
         self._state = _HEAD
+        if self._body is not None:
+            self._discard_rest(self._body)
         transport = self._transport
         if transport is None:
             return

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import json
 
 import h2.connection
@@ -13,6 +14,7 @@ from tests.harness.waiting import until
 from tests.harness.wire import request_bytes
 from tests.unit.httpapi.serving import AIOHTTP, BUILTIN, MOUNTED, serving
 from vard_http.net import memory
+from vard_http.net.http1 import MAX_DISCARDED_BYTES
 from vard_http.net.render import LAST_CHUNK, chunk
 from vard_http.v3.rpc import _json_requests
 from vard_http.v3.rpc._json_requests import ValueScanner
@@ -177,6 +179,46 @@ async def test_invalid_requests_end_the_stream_as_in_a_whole_body(served):
         assert "too large" in str(await stream.line())
 
 
+@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
+async def test_the_connection_outlasts_a_stream(kind, aiohttp_client):
+    """An invalid request ends the response before the body, whose rest is then discarded."""
+    bodies = [RENEWAL, RENEWAL + b"nonsense\n", b"nonsense\n", RENEWAL]
+    async with serving(kind, aiohttp_client) as api:
+        reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
+        with contextlib.closing(writer):
+            for body, ends_at_once in itertools.product(bodies, (True, False)):
+                stream = Chunked(reader, writer)
+                await stream.start("/v3/lease/keepalive")
+                await stream.send(body)
+                if ends_at_once:
+                    stream.end()
+                head = await reader.readuntil(b"\r\n\r\n")
+                assert b"connection: close" not in head.lower()
+                stream.receive(head)
+                assert ("result" in await stream.line()) == body.startswith(RENEWAL)
+                if not ends_at_once:
+                    await stream.send(b" ")
+                    stream.end()
+                assert await stream.line() is None
+            await until(lambda: api.member.memory._reserved_bytes == 0)
+
+
+@pytest.mark.parametrize(
+    "rest", [b"no chunk size\r\n", chunk(b" " * 2 * MAX_DISCARDED_BYTES)], ids=["broken", "long"]
+)
+@pytest.mark.parametrize("first", [b"nonsense\n", RENEWAL + b"nonsense\n"])
+async def test_the_connection_closes_if_the_rest_cannot_be_discarded(first, rest, aiohttp_client):
+    async with serving(BUILTIN, aiohttp_client) as api:
+        stream = Chunked(*await asyncio.open_connection(api.origin.host, api.origin.port))
+        with contextlib.closing(stream.writer):
+            await stream.start("/v3/lease/keepalive")
+            await stream.send(first)
+            while await stream.line():
+                pass
+            stream.writer.write(rest + request_bytes("GET", "/version"))
+            assert await stream.reader.read() == b""
+
+
 async def test_a_client_may_be_silent_between_requests_but_not_within_one(
     aiohttp_client, monkeypatch
 ):
@@ -195,6 +237,7 @@ async def test_a_client_may_be_silent_between_requests_but_not_within_one(
         assert "result" in await idle.line()
         idle.writer.write(b"no chunk size\r\n")
         assert "invalid byte in chunk length" in str(await idle.line())
+        assert await idle.reader.read() == b""
         for stream in (idle, stalled):
             stream.writer.transport.abort()
 
