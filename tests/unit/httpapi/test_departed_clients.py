@@ -78,12 +78,15 @@ def as_http2(api, requests):
     return client.data_to_send()
 
 
+def unverified_context():
+    context = ssl.create_default_context()
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
 async def send(api, data):
-    context = None
-    if api.origin.scheme == "https":
-        context = ssl.create_default_context()
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
+    context = unverified_context() if api.origin.scheme == "https" else None
     _, writer = await asyncio.open_connection(api.origin.host, api.origin.port, ssl=context)
     writer.write(data)
     return writer
@@ -199,3 +202,19 @@ def test_nothing_that_may_wait_forever_counts_as_a_write(prefix):
 
 def test_the_name_of_a_key_does_not_make_a_write_a_read():
     assert is_write(b"POST", b"/v2/keys/v3/watch")
+
+
+@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
+async def test_a_tls_client_may_close_without_having_read_anything(kind, aiohttp_client):
+    """Any unread byte would make its kernel discard the part of the write that is not yet sent."""
+
+    def put_and_close(api):
+        plain = socket.create_connection((api.origin.host, api.origin.port))
+        with unverified_context().wrap_socket(plain) as secure:
+            secure.sendall(as_http1(api, [("PUT", "/v2/keys/k", b"value=" + b"v" * 300_000)]))
+
+    async with serving(kind, aiohttp_client, **TLS) as api:
+        await until(lambda: api.member.replica.cluster.version)
+        expected = count_writes(api) + 10
+        await asyncio.gather(*(asyncio.to_thread(put_and_close, api) for _ in range(10)))
+        await until(lambda: count_writes(api) == expected)

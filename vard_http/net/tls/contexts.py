@@ -95,12 +95,14 @@ def server_context(
     _load_certificate(context, settings.cert_file, settings.key_file)
     # A proxy offers both protocols, and can forward gRPC only if it gets HTTP/2.
     context.set_alpn_protocols(["h2", "http/1.1"])
+    # TLS 1.3 sends its session tickets after the handshake. If a client writes and closes without
+    # reading them, its kernel resets the connection and discards what it has yet to send.
+    context.num_tickets = 0
     if settings.requires_client_cert:
         context.verify_mode = ssl.CERT_REQUIRED
         _load_trusted_cas(context, settings, authorities, ssl.Purpose.CLIENT_AUTH)
         # Disable resumption, because a resumed session skips certificate verification.
         context.options |= ssl.OP_NO_TICKET
-        context.num_tickets = 0
         context.check = check
     return context
 
