@@ -13,5 +13,10 @@ def hand_back_fence(nonce: int) -> int:
     return _MARK << NONCE_BITS | nonce
 
 
+def notice_of_removal(fence: int) -> int:
+    """Returns the ID of the second fence that announces the removal of `fence` by hand."""
+    return fence ^ 1
+
+
 def is_hand_back_fence(member_id: int) -> bool:
     return member_id >> NONCE_BITS == _MARK

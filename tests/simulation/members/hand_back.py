@@ -41,7 +41,7 @@ async def hand_back(operator, site, rng):
             for host in etcd.hosts:
                 host.set_disk({})
         site.start()
-        await world.retry(lambda: site.disarm(AlarmType.CORRUPT))
+        await world.retry(lambda: hand_backs.disarm(site))
 
 
 class _HandBack:
@@ -88,9 +88,6 @@ class _HandBack:
             with contextlib.suppress(Failed):
                 await old.disarm(AlarmType.CORRUPT)
                 await self._world.ledger.write(old.any_host())
-            await asyncio.sleep(0.5)
-        if self._fence not in self._state(old).alarms and self._world.choices.is_disturbed:
-            raise Refused("a fence that is removed just before the stop is a documented limit")
         if self._mistake != "fails":
             for host in old.hosts[self._mistake == "spares a member" :]:
                 host.stop()

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
+from vard_http.pb._fences import notice_of_removal
 from vard_http.pb.messages import AlarmAction, AlarmType
 from vard_http.standby._hand_back.decision import (
     REMEDY_FOR_QUOTA,
@@ -190,7 +191,8 @@ class Move:
     async def _undo(self, url: str) -> None:
         async with self._members.connect(url, Side.OLD) as connection:
             self._rule_out_release()
-            await connection.set_fence(AlarmAction.DEACTIVATE, self.record.fence)
+            for fence in (notice_of_removal(self.record.fence), self.record.fence):
+                await connection.set_fence(AlarmAction.DEACTIVATE, fence)
         self._journal.discard()
 
     async def _release(self, members: Sequence[Endpoint]) -> None:

@@ -13,6 +13,7 @@ from typing import Final, NoReturn
 from vard_http.net.addresses import host_of
 from vard_http.net.fairness._shares import Budget, Slots
 from vard_http.pb import administration as pb
+from vard_http.pb._fences import is_hand_back_fence
 from vard_http.pb.messages import (
     AlarmAction,
     AlarmRequest,
@@ -54,6 +55,14 @@ MAX_CONCURRENT_SCANS: Final = 4
 
 _ALARM_NAMES: Final = {alarm.value: alarm.name for alarm in AlarmType}
 
+_OWN_USER_AGENT: Final = b"vard-http/"
+"""The user agent of vardctl's gRPC calls begins with this in every release."""
+
+_IS_FENCE: Final = Status(
+    errors.FAILED_PRECONDITION,
+    "this alarm is the fence of a hand-back: repeat that with its FILE; if its journal is lost and"
+    " etcd has accepted no write, stop etcd and run `vardctl alarm disarm` of 0.11 or later",
+)
 _TOO_SLOW: Final = Status(UNAVAILABLE, "the client read the snapshot too slowly")
 _BAD_TRANSFEREE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: bad leader transferee")
 _NO_DOWNGRADE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: no inflight downgrade job")
@@ -92,6 +101,7 @@ class MaintenanceService(RpcService):
     async def alarm(self, call: Call, request: AlarmRequest) -> AlarmResponse:
         """Lists, raises or disarms alarms."""
         self._authorizer.authorize_locally(call, request)
+        _protect_fence(call, request)
         response: AlarmResponse = await call_locally(call, self._execute_alarm, request)
         if self._claim.alarm_has_header:
             response.header = self._backend.header()
@@ -278,3 +288,15 @@ class MaintenanceService(RpcService):
                 stall_seconds = SNAPSHOT_STALL_FRACTION * self._replica.settings.download_timeout
                 await stream.send(response, stall_seconds)
         stream.call.send(pb.SnapshotResponse(blob=digest.digest(), version=version))
+
+
+def _protect_fence(call: Call, request: AlarmRequest) -> None:
+    """Raises StatusError if a client other than vardctl would remove the fence of a hand-back.
+
+    A hand-back cannot learn of a write that the cluster has accepted just before it stopped. This
+    guards against a habit or a job that disarms every alarm, and is no authorization.
+    """
+    is_fence = request.alarm == AlarmType.CORRUPT and is_hand_back_fence(request.memberID)
+    is_vardctl = call.metadata.get(b"user-agent", b"").startswith(_OWN_USER_AGENT)
+    if request.action == AlarmAction.DEACTIVATE and is_fence and not is_vardctl:
+        raise _IS_FENCE.error()

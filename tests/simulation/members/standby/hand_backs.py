@@ -11,7 +11,7 @@ from unittest import mock
 from msgspec.structs import replace
 
 from tests.simulation.durability import require
-from tests.simulation.members.api import PASSWORD
+from tests.simulation.members.api import PASSWORD, Failed
 from tests.simulation.members.commands import new_path
 from tests.simulation.members.script import suite
 from tests.simulation.members.site import Site
@@ -20,7 +20,7 @@ from tests.simulation.members.standby.drill import PATIENCE_SECONDS, Drill, alar
 from vard_http.dial.tls import Tls
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
-from vard_http.pb.messages import AlarmType
+from vard_http.pb.messages import AlarmAction, AlarmType
 from vard_http.standby._hand_back.journal import Journal, Step
 from vard_http.standby._hand_back.members import CALL_ERRORS
 from vard_http.standby._hand_back.move import Move
@@ -54,6 +54,17 @@ async def _require_refusal(job):
     with contextlib.suppress(Refused):
         await job
         require(False, "unsafe_actions_are_refused", job.__qualname__)
+
+
+async def disarm(site):
+    """Removes the CORRUPT alarms with vardctl's client, from which a fence is not protected."""
+    try:
+        async with source_of(site).connect(site.any_host().client_url) as connection:
+            for kind, member in sorted(await connection.alarms()):
+                if kind == AlarmType.CORRUPT:
+                    await connection.set_fence(AlarmAction.DEACTIVATE, member)
+    except ERRORS as error:
+        raise Failed(f"{error}") from None
 
 
 class _Command:
@@ -119,7 +130,8 @@ class _Command:
             require(state() == before, "hand_backs_are_exact", f"{state()}, not {before}")
 
     async def change_under_fence(self, site, request):
-        for each in (self.fence("DEACTIVATE"), request, self.fence("ACTIVATE")):
+        await disarm(site)
+        for each in (request, self.fence("ACTIVATE")):
             await call(site, each)
 
     async def undo(self):
@@ -138,7 +150,7 @@ class _Command:
     async def give_up_etcd(self):
         self.etcd.stop()
         await self.drill.start(self.old)
-        await call(self.old, self.fence("DEACTIVATE"))
+        await disarm(self.old)
 
     async def interrupt_removal(self, expected_step, *, prefers_undo):
         """`vardctl` is killed while its request may take effect, so the journal must know."""
@@ -191,7 +203,7 @@ async def start_wrong_etcd(drill):
     await call(etcd, alarm("ACTIVATE", *_OTHER_ALARM))
     await command.require_no_change(False)
     await call(etcd, alarm("DEACTIVATE", *_OTHER_ALARM))
-    await call(etcd, command.fence("DEACTIVATE"))
+    await disarm(etcd)
     await command.require_no_change()
     await command.undo()
 
@@ -227,7 +239,7 @@ async def disarm_old_cluster(drill):
     command = _Command(drill)
     await command.begin()
     await _require_refusal(_Command(drill).prepare())
-    await drill.send(command.fence("DEACTIVATE"))
+    await disarm(command.old)
     beside = _Command(drill)
     beside.journal = Journal(command.journal.snapshot.with_name("another"))
     await _require_refusal(beside.prepare())

@@ -72,7 +72,12 @@ def disarm(session: Session, yes: bool = False) -> None:
         echo_error(_FENCE_ADVICE)
         confirm("remove the fence, after which both sides may accept writes")
     for each in alarms:
-        session.v3.disarm(each)
+        if each.kind == "CORRUPT" and is_hand_back_fence(each.member):
+            from vard_http.ctl.commands.cluster import _hand_back  # gRPC is slow to import.
+
+            _hand_back.remove_fence(session, each.member)
+        else:
+            session.v3.disarm(each)
     _print_alarms(session, alarms, "disarmed for")
 
 
