@@ -4,17 +4,18 @@ import asyncio
 import json
 import sqlite3
 from contextlib import aclosing, closing
+from unittest import mock
 from urllib.request import urlopen
 
 import aiohttp
 import msgspec
 import pytest
-from vard_http.backup.directory import BackupDirectory, Draft
+from vard_http.backup.directory import BackupDirectory, BackupFile, Draft
 from vard_http.ctl.dump_format import read_document
 from vard_http.net.fairness.demand import DEMAND
 from vard_http.server.discovery.grpc_client import CallFailed, Channel, ChannelSettings
 from vard_http.v2.on_v3.changes import first_change, open_watch
-from vard_http.v3.mvcc import commands
+from vard_http.v3.mvcc import commands, permissions
 from vard_http.v3.mvcc.transactions import check_branch, choose_branch, compare_holds
 from vard_http.v3.services.member import MemberHost
 
@@ -204,3 +205,17 @@ async def test_the_peer_port_tells_a_member_of_0_9_its_demand():
         async with aiohttp.request("POST", url, data=b"null") as response:
             demand = msgspec.json.decode(await response.read(), type=DEMAND.reply_type)
     assert not demand.is_shared
+
+
+def test_a_backup_file_takes_the_fields_of_0_7_and_of_0_8(tmp_path):
+    old = BackupFile(1.5, tmp_path, 3)
+    assert BackupFile(time=old.time, path=old.path, size=old.size) == (1.5, tmp_path, 3)
+    new = BackupFile(1, "name", 3)
+    assert BackupFile(time_ns=new.time_ns, name=new.name, size=new.size) == (1, "name", 3)
+    assert all(isinstance(each, BackupFile) for each in (old, new))
+
+
+def test_the_access_to_a_lease_has_its_keys():
+    leases = {7: mock.Mock(keys={b"key"})}
+    (access,) = permissions.required_access(pb.LeaseRevokeRequest(7), leases)
+    assert access.keys == {b"key"}

@@ -58,7 +58,6 @@ ASSEMBLY_OF_0_7 = {
 """0.8.0 changed these. They connect the server's own parts, and a program has no use for them."""
 
 FIELDS_OF_0_7 = {
-    "backup.directory:BackupFile",
     "backup.etcd.messages:Header",
     "backup.etcd.messages:InternalRequest",
     "health.metrics:MemberMetrics",
@@ -176,9 +175,9 @@ def test_the_constants_exist_and_the_calls_are_accepted(version, tmp_path):
         for name in broken_names(pkgutil.resolve_name(f"{path}:"), file.read_bytes())
     }
     if version == "0.7.0":
-        # Its constructor returns another class for these calls, which test_legacy.py makes.
-        broken = {each for each in broken if ":BackupDirectory" not in each} - ASSEMBLY_OF_0_7
-        broken -= FIELDS_OF_0_7
+        # Their constructors return other classes for these calls, which test_legacy.py makes.
+        broken = {each for each in broken if not re.search(":Backup(Directory|File)", each)}
+        broken -= ASSEMBLY_OF_0_7 | FIELDS_OF_0_7
     if version == "0.10.0":
         broken -= FIELDS_OF_0_10
     assert not broken, "keep these working:\n" + "\n".join(sorted(broken))

@@ -1,6 +1,7 @@
-"""`backup.directory` as both 0.7.0 and 0.8.0 had it, with different arguments for one class."""
+"""`backup.directory` as both 0.7.0 and 0.8.0 had it, with different arguments for two classes."""
 
 import errno
+import inspect
 import shutil
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -8,7 +9,6 @@ from typing import Any, NamedTuple
 from vard_http.backup.archive import SUFFIX
 from vard_http.backup.background import directory
 from vard_http.backup.background._room import shares_space
-from vard_http.backup.background.directory import BackupFile as BackupFile
 from vard_http.backup.places.encryption import Recipients
 from vard_http.backup.places.local import SYNC_INTERVAL_BYTES as SYNC_INTERVAL_BYTES
 from vard_http.backup.places.local import LocalDirectory
@@ -33,6 +33,23 @@ class PathFile(NamedTuple):
     time: float
     path: Path
     size: int
+
+
+class _BackupFileType(type):
+    """Makes a class that creates and recognizes the files of both releases."""
+
+    def __call__(cls, *arguments: Any, **named: Any) -> Any:
+        has_path = "path" in named or any(isinstance(each, Path) for each in arguments)
+        return (PathFile if has_path else directory.BackupFile)(*arguments, **named)
+
+    def __instancecheck__(cls, instance: object) -> bool:
+        return isinstance(instance, PathFile | directory.BackupFile)
+
+
+class BackupFile(directory.BackupFile, metaclass=_BackupFileType):
+    """Yields a `PathFile` for the arguments of 0.7.0, which include a path."""
+
+    __signature__ = inspect.signature(directory.BackupFile)
 
 
 class PathDirectory:
