@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 from contextlib import closing, contextmanager, suppress
-from unittest import mock
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -19,6 +18,7 @@ from tests.cluster.transfers import run
 from tests.harness.processes import Endpoint, Server, etcd_release, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, to_base64
+from tests.harness.waiting import wait_until
 from tests.releases import unpack
 from tests.standby.support import (
     SOURCE_FLAGS,
@@ -33,7 +33,6 @@ from tests.standby.support import (
     vardctl,
 )
 from vard_http.client import ClientError
-from vard_http.standby._hand_back import abandoning
 from vard_http.standby._hand_back.journal import Journal, Step
 from vard_http.standby.source import SourceConnection
 
@@ -216,59 +215,63 @@ def test_an_etcd_without_the_snapshot_keeps_the_old_cluster_fenced(site):
 
 
 def test_a_fence_that_is_removed_by_hand_ends_the_switch(site):
-    disarm = f"{sys.executable} -m vard_http.ctl --endpoints {url_of(site.old)} alarm disarm --yes"
+    disarm = when_serving(site.old, "alarm disarm")
     error = fails(site.old, *site.command(disarm, "sleep 600", *site.switch))
     assert ("fence was removed" in error, "undone" in error) == (True, True)
     assert accepts_writes(site.old)
 
 
 @contextmanager
-def paused_before_the_stop(site):
-    """Yields a real vardctl that is paused while it waits for the old cluster to stop."""
+def waiting_for_the_stop(site):
+    """Yields a real vardctl that has started etcd, and waits for the old cluster to stop."""
     program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
     command = [*program, *site.command(site.restore, site.start)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         try:
             assert any("waiting:" in line for line in process.stderr)
-            process.send_signal(signal.SIGSTOP)
             yield process
         finally:
             process.kill()
 
 
+def alarms_of(server):
+    return post_v3(server, "maintenance/alarm").get("alarms", [])
+
+
 def test_a_disarm_just_before_the_stop_loses_no_write(site):
-    with paused_before_the_stop(site) as process:
-        disarm = when_serving(site.old, "alarm disarm")
-        refusal = subprocess.run(disarm, shell=True, capture_output=True, text=True).stderr
-        for alarm in post_v3(site.old, "maintenance/alarm").get("alarms", ()):
-            post_v3(site.old, "maintenance/alarm", action="DEACTIVATE", **alarm)
-        is_acknowledged = "error" not in post_v3(site.old, "kv/put", key=to_base64("late"))
+    with waiting_for_the_stop(site) as process:
+        (fence,) = alarms_of(site.old)
+        post_v3(site.old, "maintenance/alarm", action="DEACTIVATE", **fence)
+        assert accepts_writes(site.old)
         site.old.kill()
-        process.send_signal(signal.SIGCONT)
-        assert process.wait(TIMEOUT_SECONDS) == 0
-    assert bool(etcdctl(site.etcd, "get", "late")) == is_acknowledged
-    assert "fence of a hand-back" in refusal
-
-
-def test_vardctl_ends_a_running_hand_back_before_it_allows_a_write(site, monkeypatch):
-    def let_it_notice(_seconds):
-        assert not accepts_writes(site.old)
-        process.send_signal(signal.SIGCONT)
         assert process.wait(TIMEOUT_SECONDS) != 0
-
-    with paused_before_the_stop(site) as process:
-        monkeypatch.setattr(abandoning, "sleep", mock.AsyncMock(side_effect=let_it_notice))
-        result = vardctl(site.old, "alarm", "disarm", "--yes")
-        assert (result.status, "is now outdated" in result.err) == (0, True)
-        assert process.returncode
-    assert (accepts_writes(site.old), accepts_writes(site.etcd)) == (True, False)
+    assert not accepts_writes(site.etcd)
 
 
-def test_vardctl_of_the_release_before_undoes_a_hand_back(site, tmp_path_factory):
+@pytest.mark.parametrize("remedy", ["etcdctl", "vardctl", "undo"])
+def test_a_cancelled_disarm_can_be_completed(site, remedy):
+    interrupt(site, signal.SIGKILL)
+    with subprocess.Popen(["etcdctl", "--endpoints", url_of(site.old), "alarm", "disarm"]) as first:
+        wait_until(lambda: len(alarms_of(site.old)) == 2, "the notice")
+        first.kill()
+    assert not accepts_writes(site.old)
+    if remedy == "etcdctl":
+        etcdctl(site.old, "alarm", "disarm")
+    elif remedy == "vardctl":
+        assert "is now outdated" in vardctl(site.old, "alarm", "disarm", "--yes").err
+    else:
+        assert "undone" in fails(site.old, *site.command())
+    assert alarms_of(site.old) == []
+
+
+def test_vardctl_of_the_release_before_removes_a_fence(site, tmp_path_factory):
     program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
     release = unpack("0.10.0", tmp_path_factory.mktemp("release"))
     result = subprocess.run([*program, *site.command("false")], cwd=release, capture_output=True)
     assert b"undone" in result.stderr
+    assert accepts_writes(site.old)
+    interrupt(site, signal.SIGKILL)
+    subprocess.run([*program, "alarm", "disarm", "--yes"], cwd=release, check=True)
     assert accepts_writes(site.old)
 
 
@@ -341,9 +344,6 @@ def test_without_its_journal_a_fence_is_left_to_the_operator(site):
     interrupt(site, signal.SIGKILL)
     Journal(site.file).discard()
     assert "`vardctl alarm disarm`" in fails(site.old, *site.command())
-    (fence,) = post_v3(site.old, "maintenance/alarm")["alarms"]
-    refusal = post_v3(site.old, "maintenance/alarm", action="DEACTIVATE", **fence)
-    assert "`vardctl alarm disarm`" in refusal["error"]
     assert "both sides may accept writes" in fails(site.old, "alarm", "disarm")
     assert not accepts_writes(site.old)
     succeeds(site.old, "alarm", "disarm", "--yes")

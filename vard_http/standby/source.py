@@ -4,7 +4,7 @@ import base64
 import ipaddress
 import math
 import re
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
@@ -20,6 +20,7 @@ from vard_http.dial.http import HttpClient, Request, Timeouts
 from vard_http.dial.tls import Tls
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
+from vard_http.pb._fences import SKIP_NOTICE
 from vard_http.pb.protobuf import Message
 from vard_http.standby.errors import Interrupted
 from vard_http.standby.tasks import all_of, now
@@ -166,15 +167,22 @@ class SourceConnection:
         return {"token": self._token} if self._token else {}
 
     async def call(
-        self, method: str, request: Message, response: type[M], timeout: float | None = None
+        self,
+        method: str,
+        request: Message,
+        response: type[M],
+        timeout: float | None = None,
+        *,
+        metadata: Mapping[str, str] | None = None,
     ) -> M:
         """Logs in before the first call, and again if the token is rejected."""
 
         async def send() -> M:
             path = f"/etcdserverpb.{method}"
+            headers = {**self._credentials, **(metadata or {})}
             started = now()
             result = await self._channel.call(
-                path, request, response, metadata=self._credentials, timeout=timeout
+                path, request, response, metadata=headers, timeout=timeout
             )
             self.round_trip_seconds = min(self.round_trip_seconds, now() - started)
             return result
@@ -357,8 +365,9 @@ class SourceConnection:
         return {(each.alarm, each.memberID) for each in listed.alarms}
 
     async def set_fence(self, action: pb.AlarmAction, fence: int) -> None:
+        """Raises or removes the caller's own fence, which therefore needs no notice."""
         request = pb.AlarmRequest(action, fence, pb.AlarmType.CORRUPT)
-        await self.call("Maintenance/Alarm", request, pb.AlarmResponse)
+        await self.call("Maintenance/Alarm", request, pb.AlarmResponse, metadata={SKIP_NOTICE: "1"})
 
 
 def header_of(response: pb.Headed) -> pb.ResponseHeader:

@@ -41,7 +41,7 @@ async def hand_back(operator, site, rng):
             for host in etcd.hosts:
                 host.set_disk({})
         site.start()
-        await world.retry(lambda: hand_backs.disarm(site))
+        await world.retry(lambda: site.disarm(AlarmType.CORRUPT))
 
 
 class _HandBack:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from vard_http.pb._fences import is_hand_back_fence
+from vard_http.pb._fences import is_hand_back_fence, notice_of_removal
 from vard_http.pb.messages import AlarmType
 from vard_http.standby._hand_back.journal import Record, Step
 from vard_http.standby._liveness import NOT_RESPONDING, Evidence, Liveness, judge
@@ -45,9 +45,10 @@ class Endpoint(NamedTuple):
         return {member_id for _, member_id in self.alarms if is_hand_back_fence(member_id)}
 
     def was_disarmed(self, fence: int) -> bool:
-        """Returns whether this is the old cluster, and it is known to lack that fence."""
+        """Returns whether this is the old cluster, and it lacks that fence or is about to."""
         is_serving = self.side is Side.OLD and not self.error
-        return is_serving and (AlarmType.CORRUPT, fence) not in self.alarms
+        has_notice = notice_of_removal(fence) in self.fences
+        return is_serving and (has_notice or (AlarmType.CORRUPT, fence) not in self.alarms)
 
 
 class Undo(NamedTuple):
@@ -109,7 +110,7 @@ def decide(
     evidence = Evidence(responding_urls=[each.url for each in old], has_quorum=bool(serving))
     liveness = judge(evidence).liveness
     disarmed = [each for each in endpoints if each.was_disarmed(record.fence)]
-    if any(each.fences for each in disarmed):
+    if any(each.fences - {record.fence, notice_of_removal(record.fence)} for each in disarmed):
         return Conflict(
             "a later hand-back has superseded this one: delete this FILE and its journal"
         )

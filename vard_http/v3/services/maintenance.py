@@ -13,7 +13,7 @@ from typing import Final, NoReturn
 from vard_http.net.addresses import host_of
 from vard_http.net.fairness._shares import Budget, Slots
 from vard_http.pb import administration as pb
-from vard_http.pb._fences import is_hand_back_fence
+from vard_http.pb._fences import NOTICE_SECONDS, SKIP_NOTICE, is_hand_back_fence, notice_of_removal
 from vard_http.pb.messages import (
     AlarmAction,
     AlarmRequest,
@@ -26,6 +26,7 @@ from vard_http.pb.messages import (
 from vard_http.replica import ServerReplica
 from vard_http.replica.maintenance.free_space import shrink_file
 from vard_http.statemachine.mvcc import errors
+from vard_http.statemachine.mvcc.alarms import MAX_ALARMS
 from vard_http.statemachine.mvcc.errors import UNAVAILABLE, Status, StatusError
 from vard_http.statemachine.mvcc.keys.etcd_rows import hash_kv
 from vard_http.statemachine.mvcc.keys.readers import Pause
@@ -55,14 +56,6 @@ MAX_CONCURRENT_SCANS: Final = 4
 
 _ALARM_NAMES: Final = {alarm.value: alarm.name for alarm in AlarmType}
 
-_OWN_USER_AGENT: Final = b"vard-http/"
-"""The user agent of vardctl's gRPC calls begins with this in every release."""
-
-_IS_FENCE: Final = Status(
-    errors.FAILED_PRECONDITION,
-    "this alarm is the fence of a hand-back: repeat that with its FILE; if its journal is lost and"
-    " etcd has accepted no write, stop etcd and run `vardctl alarm disarm` of 0.11 or later",
-)
 _TOO_SLOW: Final = Status(UNAVAILABLE, "the client read the snapshot too slowly")
 _BAD_TRANSFEREE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: bad leader transferee")
 _NO_DOWNGRADE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: no inflight downgrade job")
@@ -101,10 +94,39 @@ class MaintenanceService(RpcService):
     async def alarm(self, call: Call, request: AlarmRequest) -> AlarmResponse:
         """Lists, raises or disarms alarms."""
         self._authorizer.authorize_locally(call, request)
-        _protect_fence(call, request)
-        response: AlarmResponse = await call_locally(call, self._execute_alarm, request)
+        if _needs_notice(call, request):
+            response = await self._remove_fence(call, request.memberID)
+        else:
+            response = await self._call_alarm(call, request)
         if self._claim.alarm_has_header:
             response.header = self._backend.header()
+        return response
+
+    async def _remove_fence(self, call: Call, fence: int) -> AlarmResponse:
+        """Announces the removal of a hand-back's fence with a second alarm, and then removes both.
+
+        A hand-back cannot learn of a write just before the cluster stops, but it gives up its
+        snapshot at any further alarm. A repeated call clears what a cancelled one has left.
+        """
+
+        async def change(action: AlarmAction, member_id: int) -> AlarmResponse:
+            return await self._call_alarm(call, AlarmRequest(action, member_id, AlarmType.CORRUPT))
+
+        raised = (await self._call_alarm(call, AlarmRequest())).alarms
+        if not any((each.alarm, each.memberID) == (AlarmType.CORRUPT, fence) for each in raised):
+            return await change(AlarmAction.DEACTIVATE, fence)
+        notice = notice_of_removal(fence)
+        if len(raised) < MAX_ALARMS:
+            await change(AlarmAction.ACTIVATE, notice)
+        await asyncio.sleep(NOTICE_SECONDS)
+        # They are proposed together, because the fence alone would look untouched.
+        response, _ = await asyncio.gather(
+            change(AlarmAction.DEACTIVATE, fence), change(AlarmAction.DEACTIVATE, notice)
+        )
+        return response
+
+    async def _call_alarm(self, call: Call, request: AlarmRequest) -> AlarmResponse:
+        response: AlarmResponse = await call_locally(call, self._execute_alarm, request)
         return response
 
     def _execute_alarm(self, call: Call, request: AlarmRequest) -> None:
@@ -290,13 +312,11 @@ class MaintenanceService(RpcService):
         stream.call.send(pb.SnapshotResponse(blob=digest.digest(), version=version))
 
 
-def _protect_fence(call: Call, request: AlarmRequest) -> None:
-    """Raises StatusError if a client other than vardctl would remove the fence of a hand-back.
-
-    A hand-back cannot learn of a write that the cluster has accepted just before it stopped. This
-    guards against a habit or a job that disarms every alarm, and is no authorization.
-    """
-    is_fence = request.alarm == AlarmType.CORRUPT and is_hand_back_fence(request.memberID)
-    is_vardctl = call.metadata.get(b"user-agent", b"").startswith(_OWN_USER_AGENT)
-    if request.action == AlarmAction.DEACTIVATE and is_fence and not is_vardctl:
-        raise _IS_FENCE.error()
+def _needs_notice(call: Call, request: AlarmRequest) -> bool:
+    """Returns whether the request removes the fence of a hand-back that may not know of it."""
+    return (
+        request.action == AlarmAction.DEACTIVATE
+        and request.alarm == AlarmType.CORRUPT
+        and is_hand_back_fence(request.memberID)
+        and SKIP_NOTICE.encode() not in call.metadata
+    )

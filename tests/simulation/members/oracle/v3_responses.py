@@ -13,7 +13,6 @@ from tests.simulation.model import accounts, keys, permissions, v3
 from tests.simulation.model.state import Rejected, kind_of, response, without
 from tests.simulation.system.clock import SECOND
 from vard_http.pb._fences import is_hand_back_fence
-from vard_http.pb.messages import AlarmAction
 from vard_http.pb.protobuf import encode
 from vard_http.raft import NOBODY
 
@@ -114,8 +113,6 @@ class V3Call:
             return not (self._is_token_fresh and all(self._token in each.tokens for each in states))
         if self._kind == "Authenticate":
             return text in self._login_rejections()
-        if "if its journal is lost" in text:
-            return request.action == AlarmAction.DEACTIVATE and is_hand_back_fence(request.memberID)
         if text == v3.CORRUPT and self._kind.startswith("Auth"):
             steps = self._interval.steps(stale=True)
             return any(is_hand_back_fence(each) for step in steps for _, each in step.state.alarms)

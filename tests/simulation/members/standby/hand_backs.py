@@ -11,7 +11,7 @@ from unittest import mock
 from msgspec.structs import replace
 
 from tests.simulation.durability import require
-from tests.simulation.members.api import PASSWORD, Failed
+from tests.simulation.members.api import PASSWORD
 from tests.simulation.members.commands import new_path
 from tests.simulation.members.script import suite
 from tests.simulation.members.site import Site
@@ -20,7 +20,8 @@ from tests.simulation.members.standby.drill import PATIENCE_SECONDS, Drill, alar
 from vard_http.dial.tls import Tls
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
-from vard_http.pb.messages import AlarmAction, AlarmType
+from vard_http.pb._fences import NOTICE_SECONDS, notice_of_removal
+from vard_http.pb.messages import AlarmType
 from vard_http.standby._hand_back.journal import Journal, Step
 from vard_http.standby._hand_back.members import CALL_ERRORS
 from vard_http.standby._hand_back.move import Move
@@ -54,17 +55,6 @@ async def _require_refusal(job):
     with contextlib.suppress(Refused):
         await job
         require(False, "unsafe_actions_are_refused", job.__qualname__)
-
-
-async def disarm(site):
-    """Removes the CORRUPT alarms with vardctl's client, from which a fence is not protected."""
-    try:
-        async with source_of(site).connect(site.any_host().client_url) as connection:
-            for kind, member in sorted(await connection.alarms()):
-                if kind == AlarmType.CORRUPT:
-                    await connection.set_fence(AlarmAction.DEACTIVATE, member)
-    except ERRORS as error:
-        raise Failed(f"{error}") from None
 
 
 class _Command:
@@ -130,8 +120,7 @@ class _Command:
             require(state() == before, "hand_backs_are_exact", f"{state()}, not {before}")
 
     async def change_under_fence(self, site, request):
-        await disarm(site)
-        for each in (request, self.fence("ACTIVATE")):
+        for each in (self.fence("DEACTIVATE"), request, self.fence("ACTIVATE")):
             await call(site, each)
 
     async def undo(self):
@@ -150,7 +139,7 @@ class _Command:
     async def give_up_etcd(self):
         self.etcd.stop()
         await self.drill.start(self.old)
-        await disarm(self.old)
+        await call(self.old, self.fence("DEACTIVATE"))
 
     async def interrupt_removal(self, expected_step, *, prefers_undo):
         """`vardctl` is killed while its request may take effect, so the journal must know."""
@@ -203,7 +192,7 @@ async def start_wrong_etcd(drill):
     await call(etcd, alarm("ACTIVATE", *_OTHER_ALARM))
     await command.require_no_change(False)
     await call(etcd, alarm("DEACTIVATE", *_OTHER_ALARM))
-    await disarm(etcd)
+    await call(etcd, command.fence("DEACTIVATE"))
     await command.require_no_change()
     await command.undo()
 
@@ -239,7 +228,7 @@ async def disarm_old_cluster(drill):
     command = _Command(drill)
     await command.begin()
     await _require_refusal(_Command(drill).prepare())
-    await disarm(command.old)
+    await drill.send(command.fence("DEACTIVATE"))
     beside = _Command(drill)
     beside.journal = Journal(command.journal.snapshot.with_name("another"))
     await _require_refusal(beside.prepare())
@@ -262,6 +251,22 @@ async def disarm_old_cluster(drill):
     await command.require_no_change()
     command.etcd.stop()
     await later.undo()
+
+
+async def interrupt_disarm(drill):
+    """An undo clears whichever alarms that has left, and does not wait for a notice."""
+    for has_fence in (True, False):
+        command = _Command(drill)
+        await command.begin()
+        fence = command.move.record.fence
+        async with source_of(command.old).connect(_urls(command.old)[0]) as connection:
+            await connection.set_fence(pb.AlarmAction.ACTIVATE, notice_of_removal(fence))
+            if not has_fence:
+                await connection.set_fence(pb.AlarmAction.DEACTIVATE, fence)
+        started = drill.world.seconds
+        await command.repeat(prefers_undo=False)
+        require(not (command.step or drill.state.alarms), "hand_backs_end", drill.state.alarms)
+        require(drill.world.seconds - started < NOTICE_SECONDS, "hand_backs_end", "a slow undo")
 
 
 async def interrupt_undo(drill):
@@ -370,6 +375,7 @@ CASES = suite(
         change_old_cluster,
         change_while_saving,
         disarm_old_cluster,
+        interrupt_disarm,
         interrupt_undo,
         interrupt_release,
         move_three_members,

@@ -17,7 +17,6 @@ from vard_http.ctl.commands.coordination.processes import TERMINATING_SIGNALS
 from vard_http.ctl.output.console import ExitCode, command_error, confirm, echo, echo_error
 from vard_http.ctl.session import Session
 from vard_http.dial.tls import Tls
-from vard_http.standby._hand_back.abandoning import abandon
 from vard_http.standby._hand_back.journal import Journal, Record, Step
 from vard_http.standby._hand_back.members import CALL_ERRORS
 from vard_http.standby._hand_back.move import POLL_SECONDS, Conflicting, Move
@@ -60,7 +59,9 @@ class Arguments:
 
 def hand_back(session: Session, arguments: Arguments) -> None:
     """Raises CommandError unless etcd serves afterwards, or this is a dry run."""
-    source = _source_of(session)
+    user, password = session.credentials or ("", "")
+    # The client reports invalid URLs and unreadable certificates as in other commands.
+    source = Source(session.v3.endpoints, session.tls or Tls(), user, password)
     journal = Journal(arguments.file)
     try:
         with journal.locked():
@@ -71,24 +72,6 @@ def hand_back(session: Session, arguments: Arguments) -> None:
     except _ERRORS as error:
         hint = "; give a --user with the root role" if is_denial(error) else ""
         raise command_error(ExitCode.SERVER_ERROR, f"{error}{hint}") from error
-
-
-def remove_fence(session: Session, fence: int) -> None:
-    """Removes the fence of a hand-back without its journal. Raises CommandError."""
-    try:
-        asyncio.run(abandon(_source_of(session), fence))
-    except _ERRORS as error:
-        raise command_error(ExitCode.SERVER_ERROR, str(error)) from error
-    echo_error(
-        "warning: the hand-back's snapshot is now outdated, and finishing it would lose all writes"
-        " from here on. Kill any hand-back that is suspended or cannot reach this cluster."
-    )
-
-
-def _source_of(session: Session) -> Source:
-    user, password = session.credentials or ("", "")
-    # The client reports invalid URLs and unreadable certificates as in other commands.
-    return Source(session.v3.endpoints, session.tls or Tls(), user, password)
 
 
 def _begin(source: Source, journal: Journal, arguments: Arguments) -> None:

@@ -68,16 +68,17 @@ def disarm(session: Session, yes: bool = False) -> None:
     It asks for confirmation only before it removes the fence of a hand-back.
     """
     alarms = session.v3.alarms()
-    if not yes and any(is_hand_back_fence(each.member) for each in alarms):
+    has_fence = any(is_hand_back_fence(each.member) for each in alarms)
+    if has_fence and not yes:
         echo_error(_FENCE_ADVICE)
         confirm("remove the fence, after which both sides may accept writes")
     for each in alarms:
-        if each.kind == "CORRUPT" and is_hand_back_fence(each.member):
-            from vard_http.ctl.commands.cluster import _hand_back  # gRPC is slow to import.
-
-            _hand_back.remove_fence(session, each.member)
-        else:
-            session.v3.disarm(each)
+        session.v3.disarm(each)
+    if has_fence:
+        echo_error(
+            "warning: the hand-back's snapshot is now outdated, and finishing it would lose all"
+            " writes from here on. Kill any hand-back that cannot reach this cluster."
+        )
     _print_alarms(session, alarms, "disarmed for")
 
 
