@@ -23,6 +23,7 @@ from vard_http.net.fairness import queues
 from vard_http.net.fairness._lanes import QUORUM_READ, WRITE
 from vard_http.net.fairness.scheduler import FairScheduler
 from vard_http.server.proxy.forwarding import ProxyHandler
+from vard_http.util import system
 from vard_http.v3.services.catalog import WAITING_PATHS
 
 TLS = {"auto_tls": True, "listen_client_urls": "https://127.0.0.1:0"}
@@ -218,3 +219,13 @@ async def test_a_tls_client_may_close_without_having_read_anything(kind, aiohttp
         expected = count_writes(api) + 10
         await asyncio.gather(*(asyncio.to_thread(put_and_close, api) for _ in range(10)))
         await until(lambda: count_writes(api) == expected)
+
+
+@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
+async def test_a_tls_handshake_is_acknowledged_without_a_ticket(kind, aiohttp_client):
+    """A client without TCP_NODELAY sends its first request only after that ACK."""
+    async with serving(kind, aiohttp_client, **TLS) as api:
+        with mock.patch.object(system, "acknowledge_now", wraps=system.acknowledge_now) as ack:
+            writer = await send(api, b"")
+            await until(lambda: ack.called)
+            writer.transport.abort()

@@ -14,6 +14,7 @@ from vard_http.net.addresses import ip_and_port, join_host_port
 from vard_http.net.tls.contexts import HandshakeFailed
 from vard_http.net.tls.names import certificate_matches_address
 from vard_http.net.tls.security import TlsContexts
+from vard_http.util import system
 from vard_http.util.logger import Logger
 
 log = Logger("tls")
@@ -145,6 +146,9 @@ class TlsServer:
         transport, _ = await loop.connect_accepted_socket(
             _PausedProtocol, connection, ssl=self._security.server_context()
         )
+        # Without a session ticket, nothing carries the ACK of the client's last handshake message.
+        # Nagle's algorithm would hold back its first request for the 40 ms of a delayed ACK.
+        system.acknowledge_now(duplicate)
         certificate = transport.get_extra_info("peercert")
         must_check = certificate and self._security.settings.check_address
         if must_check and not await certificate_matches_address(certificate, host):
