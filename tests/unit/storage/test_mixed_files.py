@@ -7,29 +7,38 @@ not. MIXED_FILES_SEEDS sets the number of damaged mixes.
 import itertools
 import os
 import random
+import ssl
 from typing import NamedTuple
 
+import msgspec
 import pytest
 
 from tests.faults.file_operations.member import TERM, SteppedMember
 from tests.harness.waiting import wait_until
 from tests.unit.backup.support import files
 from vard_http.cli import main
+from vard_http.raft.history import History
+from vard_http.rejoin.detection import LossDetector
+from vard_http.replica.errors import DataLost
 from vard_http.replica.start import StartError
 from vard_http.storage import StorageError, set_aside
 from vard_http.storage._commit_record import COMMIT_RECORD, read_record
+from vard_http.storage.notes import NOTES, Notes, Verdict
 
 MAIN = "vard.db"
 WAL = "vard.db-wal"
 NAMES = (MAIN, WAL, COMMIT_RECORD)
 NO_LOSS = "no loss was found"
 FOREIGN = "another program's SQLite database"
+OUTDATED = "a peer has seen a longer log"
 SEEDS = int(os.environ.get("MIXED_FILES_SEEDS", "40"))
 
 
 class Moment(NamedTuple):
     contents: dict[str, bytes]
     keys: list[bytes]
+    verdict: Verdict | None = None
+    """What a member with an earlier log would note, once a peer had told it of this moment."""
 
 
 class Run:
@@ -39,6 +48,7 @@ class Run:
         self.directory = directory
         self.keys = []
         self.moments = {}
+        self.verdict = None
 
     def write(self, member, count):
         for _ in range(count):
@@ -55,11 +65,13 @@ class Run:
             return first == second and record.position.entry_index == member.index
 
         wait_until(fills_both_slots, "the commit record")
+        replica = member.replica
+        self.verdict = Verdict(replica.cluster_id, replica.me, member.index, OUTDATED)
 
     def copy(self, name):
         paths = filter(os.path.exists, (self.directory / each for each in NAMES))
         contents = {path.name: path.read_bytes() for path in paths}
-        self.moments[name] = Moment(contents, list(self.keys))
+        self.moments[name] = Moment(contents, list(self.keys), self.verdict)
 
 
 @pytest.fixture(scope="module")
@@ -117,12 +129,19 @@ def build(directory, sources, damages=(whole,) * 3, rng=None):
     return directory
 
 
+def add_notes(directory, notes, damage=whole, rng=None):
+    (directory / NOTES).write_bytes(damage(msgspec.json.encode(notes), rng))
+
+
 def data_files(directory):
     return {name: content for name, content in files(directory).items() if "LOCK" not in str(name)}
 
 
 def started_keys(directory):
     with SteppedMember(directory) as member:
+        replica = member.replica
+        if (directory / NOTES).exists():
+            LossDetector(replica, replica.raft, (), (), ssl.create_default_context).check_verdict()
         return member.intact_keys()
 
 
@@ -150,6 +169,8 @@ def check_readers(directory, required, capsys):
     assert data_files(directory) == before
     try:
         assert started_keys(directory) >= set(required)
+    except DataLost:
+        assert (directory / NOTES).exists()
     except (StorageError, StartError) as error:
         message = str(error)
         assert "vard-http salvage" in message or "delete that file" in message or FOREIGN in message
@@ -272,6 +293,18 @@ def test_every_whole_mix_has_the_recorded_writes_or_is_rejected(moments, tmp_pat
             break
 
 
+def test_a_noted_loss_stops_exactly_the_files_of_earlier_moments(moments, tmp_path):
+    for names in itertools.product(moments, repeat=2):
+        data, noted = (moments[name] for name in names)
+        directory = build(tmp_path / "-".join(names), [data] * 3)
+        add_notes(directory, Notes(verdict=noted.verdict))
+        if len(data.keys) < len(noted.keys):
+            with pytest.raises(DataLost, match=OUTDATED):
+                started_keys(directory)
+        else:
+            assert started_keys(directory) == set(data.keys)
+
+
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_no_reader_of_a_damaged_mix_loses_a_write_in_silence(moments, seed, tmp_path, capsys):
     rng = random.Random(seed)
@@ -279,4 +312,8 @@ def test_no_reader_of_a_damaged_mix_loses_a_write_in_silence(moments, seed, tmp_
     usual = rng.choice(choices)
     sources = [rng.choice((usual, usual, rng.choice(choices))) for _ in NAMES]
     damages = rng.choices((whole, cut, zeroed, flipped), (5, 1, 1, 1), k=len(NAMES))
-    check_readers(build(tmp_path / "data", sources, damages, rng), sources[-1].keys, capsys)
+    directory = build(tmp_path / "data", sources, damages, rng)
+    ordinary = Notes(History(1, 1, "created"), force_flag=False)
+    if notes := rng.choice((None, ordinary, Notes(verdict=rng.choice(choices).verdict))):
+        add_notes(directory, notes, rng.choice((whole, whole, cut, zeroed, flipped)), rng)
+    check_readers(directory, sources[-1].keys, capsys)
