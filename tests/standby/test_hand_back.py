@@ -238,14 +238,29 @@ def alarms_of(server):
     return post_v3(server, "maintenance/alarm").get("alarms", [])
 
 
-def test_a_disarm_just_before_the_stop_loses_no_write(site):
+@pytest.mark.parametrize("is_suspended", [False, True])
+def test_a_disarm_just_before_the_stop_loses_no_write(site, is_suspended):
     with waiting_for_the_stop(site) as process:
+        if is_suspended:
+            process.send_signal(signal.SIGSTOP)
         (fence,) = alarms_of(site.old)
         post_v3(site.old, "maintenance/alarm", action="DEACTIVATE", **fence)
         assert accepts_writes(site.old)
         site.old.kill()
+        process.send_signal(signal.SIGCONT)
         assert process.wait(TIMEOUT_SECONDS) != 0
+        assert (ACCEPT in process.stderr.read()) == is_suspended
     assert not accepts_writes(site.etcd)
+
+
+def test_a_suspension_is_harmless_once_the_fence_is_seen_again(site):
+    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
+    pid = site.etcd.directory / "vardctl.pid"
+    suspend = f"kill -STOP $(cat {pid}); sleep 2; kill -CONT $(cat {pid})"
+    switch = (suspend, site.restore, site.start, when_serving(site.etcd, "alarm list"), site.stop)
+    with subprocess.Popen([*program, *site.command(*switch)]) as process:
+        pid.write_text(str(process.pid))
+    assert accepts_writes(site.etcd)
 
 
 @pytest.mark.parametrize("remedy", ["etcdctl", "vardctl", "undo"])

@@ -33,6 +33,7 @@ from vard_http.standby._hand_back.members import (
     read_fingerprint,
     save_with_fingerprint,
 )
+from vard_http.standby._hand_back.suspension import SuspensionDetector
 from vard_http.standby.errors import Refused
 from vard_http.standby.source import Source, SourceConnection
 from vard_http.standby.tasks import all_of, now
@@ -66,10 +67,14 @@ class Move:
     ) -> None:
         """`trusts_snapshot` is the operator's word that the old cluster was never disarmed.
 
-        The run that saves the snapshot needs none, because it watches the fence itself.
+        The run that saves the snapshot needs none, unless it is suspended while it watches.
         """
         self.record = record
         self._trusts_snapshot = trusts_snapshot
+        self.suspensions = SuspensionDetector()
+        """The caller runs it beside all steps of the run that saves the snapshot."""
+        self._harmless_suspensions: int | None = None
+        """Their count when this run last found the old cluster unchanged."""
         self.has_switched = False
         """Whether this run has seen the operator's command succeed."""
         self._journal = journal
@@ -100,7 +105,6 @@ class Move:
                 if change := await self._find_change(connection, saved):
                     raise Refused(change)
         self._write(replace(self.record, step=Step.SWITCHING, saved=saved))
-        self._trusts_snapshot = True
 
     async def watch_fence(self) -> None:
         """Runs until cancelled, or until the old cluster has something that the snapshot lacks."""
@@ -114,12 +118,14 @@ class Move:
             await asyncio.sleep(POLL_SECONDS)
 
     async def _find_change(self, old: SourceConnection, saved: Fingerprint) -> str:
+        suspensions = self.suspensions.count
         if await old.alarms() != {(AlarmType.CORRUPT, self.record.fence)}:
             return "the fence was removed, or the cluster has raised another alarm"
         if (await old.header()).revision != saved.revision:
             return "the cluster accepted a write in spite of the fence"
         if await read_auth(old, self._scratch) != saved.auth:
             return "users or roles were changed after the snapshot"
+        self._harmless_suspensions = suspensions
         return ""
 
     def _rule_out_release(self) -> None:
@@ -155,9 +161,8 @@ class Move:
         found = await self._members.survey()
         if any(each.was_disarmed(self.record.fence) for each in found):
             self._rule_out_release()
-        match decide(
-            self.record, found, prefers_undo=prefers_undo, trusts_snapshot=self._trusts_snapshot
-        ):
+        trusts = self._trusts_snapshot or self._harmless_suspensions == self.suspensions.count
+        match decide(self.record, found, prefers_undo=prefers_undo, trusts_snapshot=trusts):
             case Wait(reason):
                 return reason
             case Conflict(reason):

@@ -104,7 +104,7 @@ def _begin(source: Source, journal: Journal, arguments: Arguments) -> None:
         confirm("stop writes and hand the cluster back to etcd")
     move = Move(source, journal, record, _tell)
     with StopCommand(arguments.switch) as command:
-        asyncio.run(_move_or_recover(move, command, arguments))
+        asyncio.run(first_of(move.suspensions.run(), _move_or_recover(move, command, arguments)))
     _report_outcome(move)
 
 
