@@ -273,7 +273,9 @@ def test_a_cancelled_disarm_can_be_completed(site, remedy):
     if remedy == "etcdctl":
         etcdctl(site.old, "alarm", "disarm")
     elif remedy == "vardctl":
-        assert "is now outdated" in vardctl(site.old, "alarm", "disarm", "--yes").err
+        # Each of five endpoints gets this timeout.
+        result = vardctl(site.old, "--timeout=1s", "alarm", "disarm", "--yes")
+        assert "is now outdated" in result.err
     else:
         assert "undone" in fails(site.old, *site.command())
     assert alarms_of(site.old) == []

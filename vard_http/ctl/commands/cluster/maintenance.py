@@ -72,8 +72,10 @@ def disarm(session: Session, yes: bool = False) -> None:
     if has_fence and not yes:
         echo_error(_FENCE_ADVICE)
         confirm("remove the fence, after which both sides may accept writes")
+    # A member announces the removal of a fence for longer than one of many endpoints may take.
+    timeout = session.options.total_timeout if has_fence else None
     for each in alarms:
-        session.v3.disarm(each)
+        session.v3.call(maintenance.disarm(each), timeout)
     if has_fence:
         echo_error(
             "warning: the hand-back's snapshot is now outdated, and finishing it would lose all"
