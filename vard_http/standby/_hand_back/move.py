@@ -5,7 +5,6 @@ import dataclasses
 import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from itertools import cycle
 from typing import Final
 
 from msgspec.structs import asdict, replace
@@ -36,7 +35,7 @@ from vard_http.standby._hand_back.members import (
 from vard_http.standby._hand_back.suspension import SuspensionDetector
 from vard_http.standby.errors import Refused
 from vard_http.standby.source import Source, SourceConnection
-from vard_http.standby.tasks import all_of, now
+from vard_http.standby.tasks import all_of, first_of, now
 
 POLL_SECONDS: Final = 0.1
 _QUIET_SECONDS: Final = 2.0
@@ -108,7 +107,11 @@ class Move:
 
     async def watch_fence(self) -> None:
         """Runs until cancelled, or until the old cluster has something that the snapshot lacks."""
-        for url in cycle(self.record.old_urls):
+        # A member that hangs would hide the notice of a disarm if they were polled in turn.
+        await first_of(*map(self._watch_fence_at, self.record.old_urls))
+
+    async def _watch_fence_at(self, url: str) -> None:
+        while True:
             with suppress(*CALL_ERRORS):
                 async with self._members.connect(url, Side.OLD) as connection:
                     while not (change := await self._find_change(connection, self.saved)):  # noqa: ASYNC110

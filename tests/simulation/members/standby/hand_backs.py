@@ -269,6 +269,22 @@ async def interrupt_disarm(drill):
         require(drill.world.seconds - started < NOTICE_SECONDS, "hand_backs_end", "a slow undo")
 
 
+async def disarm_beside_silent_member(drill):
+    """A poll that hangs for longer than the notice must not hide that."""
+    old = new_etcd(drill.world, 3, subnet="127.0.6")
+    await drill.start(old)
+    command = _Command(drill, old)
+    await command.begin()
+    with link.delaying(pb.AlarmRequest) as poll:
+        refusal = drill.world.spawn(_require_refusal(command.move.watch_fence()))
+        await poll.begun()
+        await call(old, command.fence("DEACTIVATE"))
+        require(command.step is Step.UNDOING, "hand_backs_are_exact", "the notice was missed")
+    await refusal
+    await command.undo()
+    old.stop()
+
+
 async def interrupt_undo(drill):
     command = _Command(drill)
     await command.begin()
@@ -376,6 +392,7 @@ CASES = suite(
         change_while_saving,
         disarm_old_cluster,
         interrupt_disarm,
+        disarm_beside_silent_member,
         interrupt_undo,
         interrupt_release,
         move_three_members,
