@@ -35,6 +35,7 @@ _SAMPLED_SEEDS = range(6)
 RUNS = [
     *((f"{NAME}:{name}", _SEED) for name in (*KNOWN_OUTAGES, *HARD_SITUATIONS)),
     (NAME, 1032),  # A transfer between two slow disks takes longer than an election timeout.
+    (NAME, 9149),  # For three seconds, only the writes of a flood succeed.
     (ENUMERATED, 166),  # A follower has just restarted, and has not reported its links yet.
     *((ENUMERATED, seed) for seed in (463, 485)),  # The leader pauses, and followers seem silent.
     *((ENUMERATED, seed) for seed in _ENUMERATED_SEEDS),

@@ -47,6 +47,9 @@ class Observer:
 
     def __init__(self, world, hosts):
         self.writes = []
+        """The small writes, with either outcome."""
+        self.acknowledged = []
+        """When each write has succeeded, including those of a flood."""
         self.failures = []
         self.transfers = []
         self.elections = []
@@ -115,6 +118,7 @@ class Observer:
             await self._world.api.call(host, "KV/Put", request)
         except Failed:
             return False
+        self.acknowledged.append(self.now)
         self._world.count("write acknowledged")
         return True
 

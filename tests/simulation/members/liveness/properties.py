@@ -41,8 +41,11 @@ class Properties:
             self._check_no_client_starves()
 
     def _check_majority_serves(self):
-        """Each gap between two successful writes is short, and has a cause."""
-        ends = sorted(write.ended for write in self._successes if write.ended < self._end)
+        """Each gap between two successful writes is short, and has a cause.
+
+        A flood's writes count too. Whether small ones get their turn is `no_client_starves`.
+        """
+        ends = [time for time in self._observer.acknowledged if time < self._end]
         usual = ELECTION_TIMEOUT + _SYNCS_PER_PAUSE * max(self._sync_seconds.values())
         for start, end in pairwise([0, *ends, self._end]):
             if end - start <= usual or end <= RECOVERY_SECONDS:
