@@ -21,8 +21,8 @@ SLOWER_FACTOR: Final = 5
 HANG_FACTOR: Final = 10
 """A step of a checkpoint takes several syncs, so a slow disk pauses for longer than one write."""
 
-MAX_BLOCKED_ELECTION_TIMEOUTS: Final = 4
-"""A leader that cannot commit waits for a backoff only this long, as clients wait meanwhile."""
+MAX_STUCK_ELECTION_TIMEOUTS: Final = 5
+"""A leader that cannot commit or store waits for a backoff only this long, as others wait too."""
 
 SETTLE_SECONDS: Final = 5.0
 """Priority waits this long after an election or a restart: that member may be about to stop."""
@@ -88,13 +88,14 @@ def _rank(follower: Follower) -> tuple[bool, int, int]:
 
 
 def _find_cause(leader: Leader, follower: Follower) -> Cause | None:
-    is_steady = follower.steady_seconds >= follower.backoff_seconds
+    stuck_seconds = max(leader.blocked_seconds, leader.stalled_seconds)
+    can_wait = stuck_seconds < MAX_STUCK_ELECTION_TIMEOUTS * leader.election_timeout
+    if can_wait and follower.steady_seconds < follower.backoff_seconds:
+        return None
     if _cannot_commit(leader):
-        waited = leader.blocked_seconds
-        is_due = is_steady or waited >= MAX_BLOCKED_ELECTION_TIMEOUTS * leader.election_timeout
-        return Cause.BLOCKED if is_due and _would_commit(leader, follower, waited) else None
+        return Cause.BLOCKED if _would_commit(leader, follower, leader.blocked_seconds) else None
     reaches_all = all(member in follower.reached for member in leader.followers)
-    if not (reaches_all and is_steady and follower.is_caught_up):
+    if not (reaches_all and follower.is_caught_up):
         return None
     if leader.is_behind and _would_commit(leader, follower, leader.stalled_seconds):
         return Cause.HANGS

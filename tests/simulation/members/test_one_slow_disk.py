@@ -181,6 +181,7 @@ def test_leadership_does_not_circulate_if_the_disk_of_every_leader_lags(disturb,
 
         latencies, _ = await asyncio.gather(load(world, 9, rate=10), hang(leader, 8))
         assert not latencies.errors
+        assert leader_of(world) is not leader
 
     simulate(scenario, PROFILE.replace("size=3", f"size={size}"))
 

@@ -94,9 +94,9 @@ def test_a_leader_stays_for_its_reads_if_the_disks_of_a_majority_hang():
 
 @pytest.mark.parametrize(
     ("own_disk", "preferred", "cause"),
-    [(HUNG, (), Cause.HANGS), (SLOW, (), Cause.SLOW), (FAST, (2, 3), Cause.PRIORITY)],
+    [(SLOW, (), Cause.SLOW), (FAST, (2, 3), Cause.PRIORITY)],
 )
-def test_each_cause_waits_for_the_backoff(own_disk, preferred, cause):
+def test_a_working_leader_waits_for_the_backoff(own_disk, preferred, cause):
     def transfer_after(seconds):
         disks = {1: own_disk, 2: FAST, 3: FAST}
         return choose_transfer(
@@ -107,11 +107,17 @@ def test_each_cause_waits_for_the_backoff(own_disk, preferred, cause):
     assert transfer_after(20).cause is cause
 
 
-def test_a_leader_that_cannot_commit_waits_only_briefly_for_the_backoff():
+@pytest.mark.parametrize(("cut", "cause"), [({(1, 3)}, Cause.BLOCKED), ((), Cause.HANGS)])
+def test_a_leader_that_cannot_commit_or_store_waits_only_briefly_for_the_backoff(cut, cause):
     disks = {1: HUNG, 2: FAST, 3: FAST}
-    leader = leader_of(disks, {(1, 3)}, steady_seconds=0, backoff_seconds=300)
-    assert choose_transfer(leader._replace(blocked_seconds=3)) is None
-    assert choose_transfer(leader._replace(blocked_seconds=4)) == (2, Cause.BLOCKED)
+    leader = leader_of(disks, cut, steady_seconds=0, backoff_seconds=300)
+
+    def transfer_after(seconds):
+        blocked = min(seconds, leader.blocked_seconds)
+        return choose_transfer(leader._replace(blocked_seconds=blocked, stalled_seconds=seconds))
+
+    assert transfer_after(4.9) is None
+    assert transfer_after(5).cause is cause
 
 
 def test_the_backoff_grows_with_each_transfer_that_does_not_last_and_ends_with_one_that_does():
