@@ -11,6 +11,7 @@ from tests.ctl.in_process import run_with_environment
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from vard_http.client import v3
 
 
@@ -55,9 +56,22 @@ def test_a_compacted_deletion_can_be_undone_only_with_a_key_history(kind, restor
             assert restored or "compacted" in result.err
 
 
-@pytest.mark.parametrize("kind", ["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
-def test_a_partial_partition_stops_only_the_follower_that_has_lost_the_leader(kind):
-    with proxied_cluster(kind, 3, ["--election-timeout=2000"]) as cluster:
+def test_in_a_partial_partition_the_member_that_reaches_all_takes_over_and_all_serve():
+    with proxied_cluster("vard", 3, ["--election-timeout=2000"]) as cluster:
+        leader, connected, cut_off = leader_first(cluster)
+        with repeated_puts(leader) as at_leader, repeated_puts(connected) as at_connected:
+            cluster.links.cut(leader, cut_off)
+            with repeated_puts(cut_off) as at_cut_off:
+                wait_until(lambda: at_cut_off.acknowledged, "the third member takes a write")
+            at_leader.wait_for_more()
+            at_connected.wait_for_more()
+        assert at_leader.errors == at_connected.errors == []
+        assert cluster.leader() is connected
+
+
+@pytest.mark.etcd
+def test_on_etcd_a_partial_partition_stops_the_follower_that_has_lost_the_leader():
+    with proxied_cluster("etcd", 3, ["--election-timeout=2000"]) as cluster:
         leader, connected, cut_off = leader_first(cluster)
         with repeated_puts(leader) as at_leader, repeated_puts(connected) as at_connected:
             cluster.links.cut(leader, cut_off)

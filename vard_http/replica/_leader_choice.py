@@ -1,9 +1,8 @@
 """Decides whether a leader should transfer its leadership, and to whom. It is pure.
 
-A leader that cannot commit gives way to any follower that could. A leader that serves has three
-causes for a transfer: its disk hangs, its disk is far slower, or its priority is lower. One rule
-covers them all: the successor must reach every member that the leader reaches, and must have
-followed it without a break for the time of its backoff (`_transfer_backoff`).
+A leader that cannot commit gives way to any follower that could. One rule covers every other
+`Cause`: the successor must reach every member that the leader reaches, and must have followed it
+without a break for the time of its backoff (`_transfer_backoff`).
 
 If the disks of a majority are slow or hang, the leader stays, and still serves reads and leases.
 """
@@ -25,7 +24,7 @@ MAX_STUCK_ELECTION_TIMEOUTS: Final = 5
 """A leader that cannot commit or store waits for a backoff only this long, as others wait too."""
 
 SETTLE_SECONDS: Final = 5.0
-"""Priority waits this long after an election or a restart: that member may be about to stop."""
+"""A higher priority or a wider reach must last this long: a member may be starting or stopping."""
 
 
 class Cause(Enum):
@@ -33,6 +32,7 @@ class Cause(Enum):
     HANGS = "its disk hangs"
     SLOW = "its disk is far slower than another member's"
     PRIORITY = "another member has a higher priority"
+    REACH = "another member reaches more members"
 
 
 class Follower(NamedTuple):
@@ -49,6 +49,8 @@ class Follower(NamedTuple):
     steady_seconds: float
     """It has responded to this leader without a break for this long."""
     backoff_seconds: float = 0.0
+    wider_reach_seconds: float = 0.0
+    """For this long it has heard everyone whom the leader hears, and a further member."""
 
 
 class Leader(NamedTuple):
@@ -103,10 +105,13 @@ def _find_cause(leader: Leader, follower: Follower) -> Cause | None:
     may_replace = leader.gives_way_if_slow and follower.priority > 0
     if may_replace and _is_far_slower(leader.sustained_write_seconds, follower.write_seconds):
         return Cause.SLOW
+    if _is_far_slower(follower.write_seconds, leader.sustained_write_seconds):
+        return None
+    if follower.priority == leader.priority and follower.wider_reach_seconds >= SETTLE_SECONDS:
+        return Cause.REACH
     is_settled = follower.steady_seconds >= SETTLE_SECONDS
     is_due = is_settled or not (leader.priority or leader.was_transferred)
-    is_fit = not _is_far_slower(follower.write_seconds, leader.sustained_write_seconds)
-    return Cause.PRIORITY if follower.priority > leader.priority and is_due and is_fit else None
+    return Cause.PRIORITY if follower.priority > leader.priority and is_due else None
 
 
 def _cannot_commit(leader: Leader) -> bool:

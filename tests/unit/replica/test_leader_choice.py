@@ -120,6 +120,22 @@ def test_a_leader_that_cannot_commit_or_store_waits_only_briefly_for_the_backoff
     assert transfer_after(5).cause is cause
 
 
+@pytest.mark.parametrize(
+    ("change", "moves"),
+    [
+        ({}, True),
+        ({"wider_reach_seconds": 4}, False),
+        ({"priority": 0}, False),
+        ({"write_seconds": SLOW}, False),
+        ({"backoff_seconds": 80}, False),
+    ],
+)
+def test_a_lasting_wider_reach_decides_between_members_that_are_otherwise_equal(change, moves):
+    leader = leader_of({1: FAST, 2: FAST, 3: FAST}, {(1, 3)}, wider_reach_seconds=5)
+    leader.followers[2] = leader.followers[2]._replace(**change)
+    assert choose_transfer(leader) == ((2, Cause.REACH) if moves else None)
+
+
 def test_the_backoff_grows_with_each_transfer_that_does_not_last_and_ends_with_one_that_does():
     backoff = TransferBackoff()
     seen = []

@@ -10,7 +10,7 @@ from vard_http.raft import NOBODY, FollowerStatus
 from vard_http.replica._leader_choice import Cause, Follower, Leader, Transfer, choose_transfer
 from vard_http.replica._transfer_backoff import TransferBackoff
 from vard_http.replica.context import ReplicaContext
-from vard_http.replica.cycle._peer_links import PeerLinks, are_linked, unheard_by
+from vard_http.replica.cycle._peer_links import PeerLinks, are_linked, has_wider_reach, unheard_by
 from vard_http.replica.disk.writer import StorageWriter
 from vard_http.replica.metrics import RECENT_APPENDS
 from vard_http.replica.settings import DEFAULT_LEADER_PRIORITY
@@ -50,6 +50,7 @@ class LeaderPlacement:
         self._commit_indexes: deque[int] = deque(maxlen=_CATCH_UP_CHECKS)
         self._steady_since: dict[int, float] = {}
         """The followers that respond to this leader, and since when they have without a break."""
+        self._wider_reach_since: dict[int, float] = {}
         self._attempt: tuple[int, Transfer] | None = None
         """The latest transfer that this member has started, with the term in which it did."""
         self._has_reported_hang = False
@@ -87,7 +88,7 @@ class LeaderPlacement:
         self._leadership.cannot_commit = now - self._committed_at > self._settings.request_timeout
 
     def _watch_followers(self, now: float) -> None:
-        """Notes which followers are connected, and have responded within an election timeout."""
+        """Notes which followers are connected and respond, and which of them reach more members."""
         state = self._raft.state
         earlier = self._steady_since
         self._steady_since = {}
@@ -96,6 +97,11 @@ class LeaderPlacement:
             is_silent = state.now - progress.last_contact >= state.settings.election_timeout
             if connected_since is not None and not is_silent:
                 self._steady_since[member] = max(earlier.get(member, now), connected_since)
+        self._wider_reach_since = {
+            member: self._wider_reach_since.get(member, now)
+            for member in self._steady_since
+            if has_wider_reach(state, member)
+        }
 
     def _report_hang(self) -> None:
         """Logs a hang. The member goes on serving, so nothing else in its log would show it."""
@@ -157,6 +163,7 @@ class LeaderPlacement:
                 is_caught_up=match_index >= max(1, self._commit_indexes[0]),
                 steady_seconds=now - max(self._steady_since[member], self._leadership.elected_at),
                 backoff_seconds=self._backoff.seconds(member),
+                wider_reach_seconds=now - self._wider_reach_since.get(member, now),
             )
 
     def _start(self, transfer: Transfer) -> None:

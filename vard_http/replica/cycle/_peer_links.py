@@ -57,6 +57,13 @@ def unheard_by(leader: State, follower: int, is_new: bool) -> Collection[int] | 
     return leader.progress.keys() - {follower} if is_new else None
 
 
+def has_wider_reach(leader: State, follower: int) -> bool:
+    """Returns whether a follower reports that it hears whom the leader hears, and someone else."""
+    ours = None if leader.status is None else leader.status.unheard
+    theirs = unheard_by(leader, follower, is_new=False)
+    return ours is not None and theirs is not None and set(theirs) < set(ours)
+
+
 def are_linked(one: int, other: int, unheard: Mapping[int, Collection[int] | None]) -> bool:
     """Returns whether two members hear each other, as far as the followers' reports tell.
 
