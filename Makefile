@@ -83,10 +83,13 @@ ON_PORT = --listen-client-urls $(URL) --advertise-client-urls $(URL) \
     --initial-cluster default=$(PEER_URL)
 # A setting must not have both a variable and a flag.
 QUOTA_MODE = $(if $(VARD_QUOTA_MODE)$(ETCD_QUOTA_MODE),,--quota-mode=recover)
+COMPACTION = $(if $(VARD_AUTO_COMPACTION_RETENTION)$(ETCD_AUTO_COMPACTION_RETENTION),,\
+    --auto-compaction-retention=1h)
 BIND := import socket, sys; [socket.create_server(("127.0.0.1", int(port))) for port in sys.argv[1:]]
 
 run: $(VENV)/.run
-	@$(BIN)/vard-http $(QUOTA_MODE) $(if $(filter-out 2379,$(PORT)),$(ON_PORT)) $(FLAGS); status=$$?; \
+	@$(BIN)/vard-http $(QUOTA_MODE) $(COMPACTION) \
+	    $(if $(filter-out 2379,$(PORT)),$(ON_PORT)) $(FLAGS); status=$$?; \
 	test $$status -ne 1 || $(BIN)/python -c '$(BIND)' $(PORT) $$(($(PORT) + 1)) 2>/dev/null \
 	|| echo "Another program has port $(PORT) or the next; take others with" \
 	    "'make run PORT=$$(($(PORT) + 10000))'" >&2; \
@@ -94,7 +97,7 @@ run: $(VENV)/.run
 
 cluster: $(VENV)/.run
 	@$(BIN)/vard-http dev --logs none --data-dir cluster.vard \
-	    --base-port 12379 --port-step 10000 -- $(QUOTA_MODE)
+	    --base-port 12379 --port-step 10000 -- $(QUOTA_MODE) $(COMPACTION)
 
 dev-cluster: $(VENV)/.run
 	@$(BIN)/vard-http dev $(FLAGS)

@@ -132,7 +132,7 @@ quota-mode: recover
 
 # Old v3 revisions to retain, such as 1h with "periodic" or 1000 with "revision". 0 is all.
 # auto-compaction-mode: periodic
-# auto-compaction-retention: 0
+auto-compaction-retention: 1h  # Omit this under Kubernetes, which compacts by itself.
 
 # Clustering
 

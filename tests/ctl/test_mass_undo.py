@@ -13,6 +13,7 @@ from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
 from tests.monitoring.support import enable_v3_auth, report, v2_client, v3_client
 from tests.releases import unpack
+from vard_http.backup.background import _room
 from vard_http.client import ClientError
 from vard_http.client.v3.keys import commit, put_operation
 from vard_http.ctl.apis._recent_writes import history_query
@@ -67,7 +68,7 @@ def test_a_store_that_recovers_is_restored_at_once():
         assert state(server) == keys
 
 
-def test_a_batch_that_is_too_large_for_several_members_is_split():
+def test_a_cluster_that_recovers_is_restored_at_once():
     with Cluster(3, quota_backend_bytes=QUOTA_BYTES, quota_mode="recover") as cluster:
         server = cluster.members[0]
         keys, revision = fill_and_delete(server)
@@ -75,19 +76,16 @@ def test_a_batch_that_is_too_large_for_several_members_is_split():
         assert state(server) == keys
 
 
-def test_the_advised_quota_suffices_for_a_value_that_must_fit_once_for_each_member():
-    def restore(quota):
-        with Cluster(3, quota_backend_bytes=quota, quota_mode="recover") as cluster:
-            with v3_client(cluster.members[0]) as client:
-                revision = client.put("/app/large", "v" * 250_000)
-                client.delete("/app/large")
-                client.compact(client.put("/other", "v" * 200_000), physical=True)
-            return vardctl(cluster.members[0], f"restore --v3 --yes /app/@{revision}")
-
-    refusal = restore(QUOTA_BYTES)
-    quota = re.search(r"nothing was written.* --quota-backend-bytes=(\d+)", refusal.err)[1]
-    assert int(quota) > QUOTA_BYTES
-    assert restore(int(quota)).status == 0
+@pytest.mark.parametrize(("prefix", "status"), [("/app/", 0), ("/runaway/", 4)])
+def test_in_a_full_store_only_another_prefix_is_restored_into_the_reserve(prefix, status):
+    with Server(quota_backend_bytes=QUOTA_BYTES, quota_mode="recover") as server:
+        with v3_client(server) as client:
+            revision = client.put(f"{prefix}key", "v" * 30_000)
+            client.delete(f"{prefix}key")
+            for number in range(10):
+                client.put(f"/runaway/{number}", "v" * 99_000)
+        result = vardctl(server, f"restore --v3 --yes {prefix}key@{revision}")
+        assert (result.status, "nothing was written" in result.err) == (status, bool(status))
 
 
 def test_a_compaction_is_advised_if_the_history_keeps_the_keys():
@@ -120,7 +118,7 @@ def test_a_larger_quota_is_advised_if_a_compaction_would_destroy_keys(mode, sett
 
 @pytest.mark.parametrize("history_bytes", [20_000, 1 << 30])
 def test_under_a_memory_limit_a_large_history_suffices_or_that_limit_is_named(history_bytes):
-    limits = {"memory_limit_bytes": 2_500_000, "history_bytes": history_bytes}
+    limits = {"memory_limit_bytes": 340_000, "history_bytes": history_bytes}
     with Server(quota_mode="recover", **limits) as server:
         keys, revision = fill_and_delete(server)
         result = vardctl(server, f"restore --v3 --yes @{revision}")
@@ -190,7 +188,9 @@ def test_deleted_keys_give_way(cause, monkeypatch, tmp_path):
         elif cause == "disk":
             free_bytes.return_value = 45 << 20
         elif cause == "backups":
-            free_bytes.return_value = 70 << 20
+            # The store's room is 128 MiB, and each of 24 backups would have the deleted keys.
+            usage = mock.Mock(free=128 << 20)
+            monkeypatch.setattr(_room, "shutil", mock.Mock(disk_usage=lambda _: usage))
         wait_until(lambda: report(server, "usage")["root"].get("history_bytes", 0) <= 20_000)
         assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 4
         restored = state(server).keys() - {b"/churn"}

@@ -96,7 +96,7 @@ def test_a_prefix_fills_a_store_that_recovers(tmp_path):
         assert all(write(server, "v3", f"/big/{number}", size) for number in range(77))
         drill.finds("space.filling")
         drill.expect(firing=[filling], silent=[rejected])
-        assert not all(write(server, "v3", f"/big/{number}", size) for number in range(90))
+        assert not all(write(server, "v3", f"/big/{number}", size) for number in range(105))
         drill.finds("space.rejecting", "health.ok")
         assert "space.v3-quota" not in drill.findings()
         drill.expect(firing=[rejected], silent=[filling, "VardQuotaLow", "VardNoSpace"])

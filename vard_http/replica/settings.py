@@ -38,10 +38,13 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     starts_as_standby: bool = False
     recovers_from_quota: bool = False
     memory_limit_bytes: int = 0
-    """0 if the process has none."""
+    """The limit at the start, or 0 if the process has none."""
     has_local_backups: bool = False
+    """Is ignored. Only programs written for 0.10 pass it."""
     leader_priority: int = DEFAULT_LEADER_PRIORITY
     replaces_slow_leader: bool = True
+    follows_cgroup: bool = False
+    """True if the operator has given no memory limit, so that the cgroup's applies."""
 
     @property
     def claim(self) -> Claim:

@@ -225,9 +225,8 @@ def _load_opened(
     storage.history.set_limits(
         min(config.history_bytes, max_history_bytes), config.history_retention
     )
-    memory_limit = memory_limit_bytes(config.memory_limit_bytes)
-    storage.history.deletion_limits = deletion_limits(config, memory_limit)
-    storage.history.max_rows = max_history_rows(config, memory_limit)
+    storage.history.deletion_limits = deletion_limits(config)
+    storage.history.max_rows = max_history_rows(config)
     storage.history.set_excluded(map(os.fsencode, config.history_exclude))
     identity = storage.identity
     return _load_state(
@@ -247,10 +246,10 @@ def _load_opened(
             claimed_version=config.claim_version,
             starts_as_standby=bool(config.standby_of),
             recovers_from_quota=config.quota_mode == "recover",
-            memory_limit_bytes=memory_limit,
+            memory_limit_bytes=memory_limit_bytes(config.memory_limit_bytes),
             leader_priority=config.leader_priority,
             replaces_slow_leader=config.slow_leader_transfer,
-            has_local_backups=bool(config.backup_dir) and "://" not in config.backup_dir,
+            follows_cgroup=not config.memory_limit_bytes,
         ),
         raft.Settings(
             heartbeat_interval=config.heartbeat_interval,

@@ -1,6 +1,8 @@
 """Finds the memory limit that a container or systemd has set for this process, and divides it."""
 
 import contextlib
+import os
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -8,35 +10,71 @@ from typing import Final
 _NO_LIMIT_BYTES: Final = 1 << 60
 """cgroup v1 reports a number above this if there is no limit, and v2 the word `max`."""
 
-_PROCESS_BYTES: Final = 128 << 20
-_MIN_INDEX_DIVISOR: Final = 16
+_LIMIT: Final = re.compile(r"^(?:hierarchical_memory_limit )?(\d+)$", re.MULTILINE)
 
-_SHARES: Final = 6
-DELETED_SHARES: Final = 2
-"""Live keys get one share. They take three while they are being deleted, and two in the history.
+_REFRESH_SECONDS: Final = 5.0
 
-Both can happen at once, which leaves one share for the rest of the history and for requests.
-"""
+# What the index takes for a key besides its name, and for a lease.
+KEY_MEMORY_BYTES: Final = 250
+_LEASE_MEMORY_BYTES: Final = 500
+
+# docs/internals/quota.md has the measurements behind these.
+_PROCESS_BYTES: Final = 112 << 20
+_KEYS_SHARE: Final = 0.85
+_MIN_INDEX_DIVISOR: Final = 3
+
+_DELETED_DIVISOR: Final = 4
 
 
-def index_capacity(limit_bytes: int) -> int:
-    """Returns how much of a memory limit the v3 keys and their readable revisions may take."""
-    return max(1, (limit_bytes - _PROCESS_BYTES) // _SHARES, limit_bytes // _MIN_INDEX_DIVISOR)
+def index_bytes(keys: int, key_bytes: int, leases: int) -> int:
+    """Estimates the memory of live v3 keys, whose names have `key_bytes` in all, and of leases."""
+    return keys * KEY_MEMORY_BYTES + key_bytes + leases * _LEASE_MEMORY_BYTES
+
+
+class MemoryLimit:
+    """Holds the current limit, or 0. Container runtimes change a cgroup's without a restart."""
+
+    def __init__(self, limit_bytes: int, follows_cgroup: bool = False) -> None:
+        self.limit_bytes = limit_bytes
+        self._follows_cgroup = follows_cgroup
+        self._next_refresh = 0.0
+
+    def refresh(self, now: float) -> None:
+        """Reads the cgroup's limit again, at most every few seconds."""
+        if self._follows_cgroup and now >= self._next_refresh:
+            self._next_refresh = now + _REFRESH_SECONDS
+            self.limit_bytes = memory_limit_bytes(0)
+
+    def for_keys(self) -> int:
+        """Returns how much v3's keys and their readable revisions may take."""
+        limit = self._available_bytes
+        return max(1, int((limit - _PROCESS_BYTES) * _KEYS_SHARE), limit // _MIN_INDEX_DIVISOR)
+
+    def for_deleted_keys(self, live_bytes: int) -> int:
+        """Returns how much the history's deleted keys may take, beside the live ones."""
+        return max(0, min(self._available_bytes // _DELETED_DIVISOR, self.for_keys() - live_bytes))
+
+    @property
+    def _available_bytes(self) -> int:
+        return self.limit_bytes or os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
 
 def memory_limit_bytes(setting: int, root: Path = Path("/")) -> int:
     """Interprets --memory-limit-bytes. Returns 0 if there is no limit."""
     if setting:
         return max(0, setting)
-    limits = []
+    limits: list[int] = []
     for file in _limit_files(root):
         with contextlib.suppress(OSError, ValueError):
-            limits.append(int(file.read_text()))
+            limits += map(int, _LIMIT.findall(file.read_text()))
     return min((limit for limit in limits if limit < _NO_LIMIT_BYTES), default=0)
 
 
 def _limit_files(root: Path) -> Iterator[Path]:
-    """The limits of all parents hold too, and a container may see its own group as the root."""
+    """Yields the files of the process's group and its parents, whose limits hold too.
+
+    A container sees its own group as the root. Under v1, only memory.stat then shows the parents'.
+    """
     try:
         lines = (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines()
     except OSError:
@@ -49,3 +87,5 @@ def _limit_files(root: Path) -> Iterator[Path]:
                 yield root / "sys/fs/cgroup" / each / "memory.max"
             elif "memory" in controllers.split(","):
                 yield root / "sys/fs/cgroup/memory" / each / "memory.limit_in_bytes"
+        if "memory" in controllers.split(","):
+            yield root / "sys/fs/cgroup/memory/memory.stat"

@@ -11,80 +11,31 @@ from msgspec.structs import replace
 
 from tests.simulation.members.api import Failed
 from tests.simulation.members.drills import restore_drill
-from tests.simulation.members.run import simulated_world
+from tests.simulation.members.full_store import (
+    QUOTA_BYTES,
+    delete,
+    fill,
+    level,
+    lock,
+    put,
+    restart,
+    simulate,
+)
 from tests.simulation.members.standby import check_standby
-from tests.simulation.members.takeover import take_over
 from tests.simulation.run import play
-from tests.simulation.schedule import Schedule
 from tests.simulation.system.clock import SECOND
 from vard_http.pb import administration as admin
 from vard_http.pb import messages as pb
 from vard_http.raft import Raft
 from vard_http.raft.messages import AppendEntries
 from vard_http.statemachine.mvcc.keys.obsolete import ObsoleteRows
-
-QUOTA_BYTES = 1_000_000
-CALM = (
-    "budget_percent=0,append_bytes=1000000,skew_percent=0,election_ms=1000,snapshot_count=9999,"
-    f"counts_as_large=0,quota_bytes={QUOTA_BYTES},slow_disk"
-)
-
-
-def simulate(scenario, choices="size=3", **flags):
-    async def main(world):
-        if world.choices.backup_minutes:
-            world.start_oracle()
-        for host in world.hosts:
-            host.flags["auto-compaction-retention"] = "0"
-            host.flags |= {name.replace("_", "-"): value for name, value in flags.items()}
-            host.start()
-        await world.site.until_serving(world.hosts)
-        await scenario(world)
-        assert not any(host.replica.mvcc.alarms.raised for host in world.hosts)
-
-    with simulated_world(f"members:{CALM},{choices}", 0, Schedule()) as (world, run):
-        run(main(world))
-
-
-async def put(world, key, size, lease=0):
-    """Returns False if there is no space."""
-    try:
-        await world.site.call("KV/Put", pb.PutRequest(key, bytes(size), lease))
-    except Failed as error:
-        if "database space exceeded" not in str(error):
-            raise
-        return False
-    return True
-
-
-async def fill(world, pattern, size, clients=1):
-    numbers = itertools.count()
-
-    async def client():
-        while await put(world, pattern % next(numbers), size):
-            pass
-
-    await asyncio.gather(*(client() for _ in range(clients)))
-
-
-async def level(world, limit="quota"):
-    await asyncio.sleep(0.5)
-    metrics = (await world.api.request(world.site.any_host(), "GET", "/metrics")).decode()
-    return float(re.search(rf'vard_live_data_ratio{{limit="{limit}"}} (.*)', metrics)[1])
-
-
-async def restart(world, **flags):
-    world.site.stop()
-    for host in world.site.hosts:
-        host.flags |= flags
-    world.site.start()
-    await world.site.until_serving()
+from vard_http.util import _memory_limit
 
 
 def test_rewrites_wait_while_others_and_watchers_and_copies_notice_nothing():
     async def scenario(world):
         clock = asyncio.get_running_loop().time
-        writes = 40
+        writes = 56
 
         async def watch(host):
             async with world.api.stream(host, "Watch/Watch", pb.WatchResponse) as stream:
@@ -106,7 +57,7 @@ def test_rewrites_wait_while_others_and_watchers_and_copies_notice_nothing():
             started = clock()
             await world.ledger.write(world.site.any_host())
             assert clock() - started < 0.5
-            assert all(host.replica.mvcc.size <= QUOTA_BYTES for host in world.site.hosts)
+            assert all(host.replica.mvcc.size < 2.6 * QUOTA_BYTES for host in world.site.hosts)
             await asyncio.sleep(0.1)
         await clients
         await asyncio.sleep(5)
@@ -128,7 +79,7 @@ def test_only_the_oldest_revisions_are_compacted_also_with_authentication():
         store = world.site.any_host().replica.mvcc
         for number in range(150):
             assert await put(world, b"hot", 10_000)
-            assert min(number * 10_000, 0.7 * QUOTA_BYTES) < store.size < 0.95 * QUOTA_BYTES
+            assert min(number * 10_000, 0.88 * QUOTA_BYTES) < store.size < 1.05 * QUOTA_BYTES
             await asyncio.sleep(0.2)
 
     simulate(scenario, "size=1")
@@ -140,40 +91,113 @@ def test_only_the_prefix_that_has_grown_is_stopped_until_it_is_deleted(clients):
         for number in range(30):
             assert await put(world, b"/app/largest/%d" % number, 20_000)
         await fill(world, b"/app/jobs/%d/log", 4000, clients)
-        assert 0.84 < await level(world) < 0.87
+        assert 0.99 < await level(world) < 1.02
         for lease in (1, 2):
             assert not await put(world, b"/app/jobs/new/log", 4000)
             assert not await put(world, b"/app/jobs/0/log", 20_000)
             assert await put(world, b"/app/jobs/0/log", 4000 + 200 * lease)
             assert await put(world, b"/app/largest/new%d" % lease, 8000)
             await world.site.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=600))
-            assert await put(world, b"/locks/%d" % lease, 0, lease)
+            assert await put(world, b"/app/jobs/pg/leader%d" % lease, 0, lease)
             await restart(world)
 
         await fill(world, b"/second/%d", 4000, clients)
-        assert await put(world, b"/third/key", 4000)
+        assert 1.09 < await level(world) < 1.12
+        for prefix in (b"/app/jobs/", b"/second/", b"/third/"):
+            assert await lock(world, prefix + b"lock")
+        assert await put(world, b"/app/jobs/1/log", 4200)
         await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/app/jobs/", b"/app/jobs0"))
         assert await put(world, b"/app/jobs/new/log", 50_000)
 
     simulate(scenario)
 
 
-def test_a_small_write_does_not_queue_behind_a_prefix_that_is_held_at_its_level():
+def test_all_members_stop_a_client_that_enlarges_old_keys_also_after_a_restart():
     async def scenario(world):
-        (host,) = world.site.hosts
-        assert await put(world, b"/other/lease", 1)
-        await fill(world, b"/run/%04d", 3000, clients=4)
-        host.write_times = (50_000,)
-        request = pb.DeleteRangeRequest(b"/run/0000", b"/run/0003")
-        await world.site.call("KV/DeleteRange", request)
-        creates = asyncio.gather(*(put(world, b"/run/new%d" % each, 200) for each in range(60)))
-        await asyncio.sleep(0.01)
-        before = host.replica.mvcc.revisions.revision
-        assert await put(world, b"/other/lease", 1)
-        waited_for = host.replica.mvcc.revisions.revision - before
-        assert waited_for < 0.7 * sum(await creates)
+        for number in range(20):
+            assert await put(world, b"/runaway/%d" % number, 1)
+        for number in range(50):
+            assert await put(world, b"/innocent/%d" % number, 10_000)
+        for number in itertools.count():
+            if not await put(world, b"/runaway/%d" % (number % 20), 8000 * (1 + number // 20)):
+                break
+        for restarted in world.site.hosts:
+            restarted.kill()
+            await world.site.until_serving()
+            for host in world.site.hosts:
+                assert not await put(world, b"/runaway/0", 45_000, host=host)
+                key = f"/innocent/{restarted.name}{host.name}".encode()
+                assert await put(world, key, 3000, host=host)
+
+    simulate(scenario)
+
+
+def test_an_application_that_rewrites_its_keys_is_not_taken_for_the_runaway():
+    async def scenario(world):
+        for _ in range(3):
+            for number in range(60):
+                assert await put(world, b"/app/%d" % number, 10_000)
+            await asyncio.sleep(3)
+            await fill(world, b"/runaway/%d", 4000)
+        assert await level(world) <= 1.05
+        assert await put(world, b"/app/new", 10_000)
+        metrics = await world.api.request(world.site.any_host(), "GET", "/metrics")
+        assert re.findall(rb'seconds_left{.*prefix="(.*?)"', metrics) == [b"/runaway/"]
 
     simulate(scenario, "size=1")
+
+
+def test_a_runaway_whose_keys_look_like_locks_leaves_the_reserve():
+    async def scenario(world):
+        await world.site.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=1, TTL=600))
+        for number in itertools.count():
+            if not await put(world, b"/events/%d" % number, 900, lease=1):
+                break
+        assert await level(world) < 1.05
+        assert await lock(world, b"/locks/a")
+
+    simulate(scenario, "size=1", quota_backend_bytes=200_000)
+
+
+@pytest.mark.parametrize(
+    "flags", [{"quota_backend_bytes": 30_000}, {"memory_limit_bytes": 190_000}]
+)
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_deletion_causes_no_compaction(flags, is_full):
+    async def scenario(world):
+        for number in range(400 if is_full else 150):
+            await put(world, b"/keys/%0120d" % number, 1)
+        assert await put(world, b"/registry/secrets/a", 500)
+        await asyncio.sleep(1)
+        await delete(world, b"/")
+        for _ in range(10):
+            await asyncio.sleep(2)
+            assert await put(world, b"lease", 1)
+        assert world.site.any_host().replica.mvcc.revisions.compacted < 0
+
+    simulate(scenario, **flags)
+
+
+@pytest.mark.parametrize("live_keys", [0, 8, 10])
+def test_compactions_are_large_and_leave_each_revision_for_five_seconds(live_keys):
+    async def scenario(world):
+        async def read_later(revision):
+            await asyncio.sleep(4.9)
+            await world.site.call("KV/Range", pb.RangeRequest(b"none", revision=revision))
+
+        for number in range(live_keys):
+            assert await put(world, b"/app/%d" % number, 98_000)
+        revisions = world.site.any_host().replica.mvcc.revisions
+        compactions = set()
+        async with asyncio.TaskGroup() as reads:
+            for _ in range(200):
+                assert await put(world, b"hot", 10_000)
+                reads.create_task(read_later(revisions.revision))
+                compactions.add(revisions.compacted)
+                await asyncio.sleep(0.1)
+        assert 2 < len(compactions) <= 20
+
+    simulate(scenario)
 
 
 def test_a_large_update_is_not_starved_by_small_ones():
@@ -193,16 +217,37 @@ def test_a_large_update_is_not_starved_by_small_ones():
 def test_small_keys_are_stopped_by_the_memory_limit():
     async def scenario(world):
         await fill(world, b"/small/%d", 1)
-        assert 0.84 < await level(world, "memory") <= 0.85
+        assert 0.99 < await level(world, "memory") <= 1
         assert await level(world) < 0.1
         assert await put(world, b"/other/key", 10_000)
         for _ in range(200):
             assert await put(world, b"/small/0", 1)
+        await asyncio.sleep(7)
         assert world.site.any_host().replica.mvcc.revisions.compacted > 0
         await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/small/", b"/small0"))
         assert await put(world, b"/small/0", 1)
 
-    simulate(scenario, "size=1", memory_limit_bytes=3_000_000)
+    simulate(scenario, "size=1", memory_limit_bytes=560_000)
+
+
+def test_the_limit_of_a_cgroup_only_warns_and_is_followed(monkeypatch, tmp_path):
+    limit = tmp_path / "memory.max"
+    limit.write_text("90000\n")
+    monkeypatch.setattr(_memory_limit, "_limit_files", lambda _: [limit])
+
+    async def scenario(world):
+        for number in range(600):
+            assert await put(world, b"/small/%d" % (number % 200), 1)
+        await asyncio.sleep(10)
+        assert await level(world, "memory") > 1.5
+        assert world.site.any_host().replica.mvcc.revisions.compacted < 0
+        assert any("live data is filling" in line for line in world.system.lines)
+        assert not any("rejecting the growth" in line for line in world.system.lines)
+        limit.write_text("900000\n")
+        await asyncio.sleep(6)
+        assert await level(world, "memory") < 0.2
+
+    simulate(scenario, "size=1", memory_limit_bytes=0)
 
 
 @contextlib.contextmanager
@@ -224,75 +269,52 @@ def lagging(hosts):
 
 
 class Runaway:
-    """Creates keys in Txns, each of which takes `share` of the quota or of the memory for keys."""
+    """Creates keys, each of which takes `share` of the quota."""
 
-    MEMORY_LIMIT_BYTES = 4_200_000  # For 1,000 keys
-
-    def __init__(self, world, limit, share, first_number=0):
+    def __init__(self, world, share):
         self._world = world
-        self._numbers = itertools.count(first_number)
-        self._puts = round(share * 1000) if limit == "memory" else 1
-        self._value = b"" if limit == "memory" else bytes(round(share * QUOTA_BYTES))
+        self._numbers = itertools.count()
+        self._value = bytes(round(share * QUOTA_BYTES))
 
     async def create(self, host):
-        keys = (b"/run/%07d" % next(self._numbers) for _ in range(self._puts))
-        puts = [pb.RequestOp(request_put=pb.PutRequest(key, self._value)) for key in keys]
-        await self._world.api.call(host, "KV/Txn", pb.TxnRequest(success=puts))
+        key = b"/run/%07d" % next(self._numbers)
+        await self._world.api.call(host, "KV/Put", pb.PutRequest(key, self._value))
 
     async def burst(self, hosts, count):
         calls = (self.create(host) for _ in range(count) for host in hosts)
         for outcome in await asyncio.gather(*calls, return_exceptions=True):
             assert outcome is None or isinstance(outcome, Failed)
 
-    async def fill(self, host):
-        with pytest.raises(Failed, match="space exceeded"):
-            await self._create_forever(host)
 
-    async def _create_forever(self, host):
-        while True:
-            await self.create(host)
-
-
-async def check_the_reserve(world, limit):
+async def check_the_reserve(world):
     await asyncio.sleep(3)
-    assert 0.5 < await level(world, limit) <= 0.9
+    assert await level(world) > 0.95
     for host in world.site.hosts:
-        await world.api.call(host, "KV/Put", pb.PutRequest(f"/{host.name}/key".encode()))
-        await world.api.call(host, "Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600))
+        assert await put(world, f"/{host.name}/key".encode(), 1000, host=host)
 
 
-def simulate_runaway(scenario, limit, size):
-    memory = Runaway.MEMORY_LIMIT_BYTES if limit == "memory" else -1
-    # A quota that is far away must not be what holds back the Txns.
-    flags = {"quota_backend_bytes": 1 << 30} if limit == "memory" else {}
-    simulate(scenario, f"size={size}", memory_limit_bytes=memory, **flags)
-
-
-@pytest.mark.parametrize("limit", ["memory", "quota"])
-@pytest.mark.parametrize(("size", "share"), [(3, 0.004), (3, 0.12), (5, 0.003), (5, 0.05)])
-def test_members_that_lag_give_a_runaway_nothing_of_the_reserve(limit, size, share):
+@pytest.mark.parametrize("size", [3, 5])
+def test_members_that_lag_leave_a_reserve(size):
     async def scenario(world):
         (leader,) = world.site.leaders
+        runaway = Runaway(world, 0.004)
+        await runaway.burst([leader], 200)
         followers = [host for host in world.site.hosts if host is not leader][: size // 2]
         with lagging(followers):
-            await Runaway(world, limit, 0.01).fill(leader)
-            runaway = Runaway(world, limit, share, first_number=10_000)
-            # Each burst ends with timeouts, which must not make room for the next.
-            for _ in range(4):
-                await runaway.burst(followers, 16)
-        await check_the_reserve(world, limit)
+            await runaway.burst([leader], 100)
+            await runaway.burst(followers, 64)
+        await check_the_reserve(world)
 
-    simulate_runaway(scenario, limit, size)
+    simulate(scenario, f"size={size}")
 
 
-@pytest.mark.parametrize("limit", ["memory", "quota"])
-@pytest.mark.parametrize(("size", "share"), [(1, 0.095), (3, 0.02), (3, 0.12), (5, 0.08)])
-def test_writes_through_all_members_at_once_take_nothing_of_the_reserve(limit, size, share):
+@pytest.mark.parametrize(("size", "share"), [(1, 0.099), (3, 0.004), (3, 0.04), (5, 0.02)])
+def test_writes_through_all_members_at_once_leave_a_reserve(size, share):
     async def scenario(world):
-        await Runaway(world, limit, share).burst(world.site.hosts, round(2 / share / size))
-        await check_the_reserve(world, limit)
+        await Runaway(world, share).burst(world.site.hosts, round(2 / share / size))
+        await check_the_reserve(world)
 
-    simulate_runaway(scenario, limit, size)
+    simulate(scenario, f"size={size}")
 
 
 @pytest.mark.parametrize("share", [0.025, 0.003])
@@ -301,7 +323,7 @@ def test_a_small_write_does_not_wait_for_all_larger_ones_before_it(share):
         (host,) = world.site.hosts
         host.write_times = (20_000,)
         revisions = host.replica.mvcc.revisions
-        burst = asyncio.create_task(Runaway(world, "quota", share).burst([host], int(0.5 / share)))
+        burst = asyncio.create_task(Runaway(world, share).burst([host], int(0.5 / share)))
         await asyncio.sleep(0.1)
         before = revisions.revision
         assert await put(world, b"small", 1)
@@ -314,7 +336,7 @@ def test_a_small_write_does_not_wait_for_all_larger_ones_before_it(share):
 
 @pytest.mark.parametrize(
     ("flags", "size"),
-    [({}, 10_000), ({"memory_limit_bytes": 250_000}, 1), ({"quota_mode": "alarm"}, 10_000)],
+    [({}, 10_000), ({"memory_limit_bytes": 47_000}, 1), ({"quota_mode": "alarm"}, 10_000)],
     ids=["quota", "memory", "alarm"],
 )
 def test_compactions_make_room_on_a_member_whose_disk_hangs(flags, size):
@@ -343,30 +365,13 @@ def test_a_large_write_that_is_lost_does_not_hold_up_the_next_until_its_timeout(
     async def scenario(world):
         follower = next(host for host in world.site.hosts if host not in world.site.leaders)
         with mock.patch.object(Raft, "propose", return_value=True):
-            lost = asyncio.create_task(Runaway(world, "quota", 0.1).burst([follower], 1))
+            lost = asyncio.create_task(Runaway(world, 0.1).burst([follower], 1))
             await asyncio.sleep(1)
         await world.api.call(follower, "KV/Put", pb.PutRequest(b"next"))
         assert not lost.done()
         await lost
 
     simulate(scenario)
-
-
-def test_new_keys_wait_for_a_sweep_that_lags():
-    async def scenario(world):
-        for number in range(100):
-            assert await put(world, b"/a/%d" % number, 1)
-        assert await level(world, "memory") > 0.8
-        with mock.patch.object(ObsoleteRows, "take_droppable", return_value=([], False)):
-            await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/a/", b"/a0"))
-            await asyncio.sleep(2)
-            refill = asyncio.create_task(fill(world, b"/b/%d", 1, clients=10))
-            await asyncio.sleep(3)
-            assert 0.1 < await level(world, "memory") < 0.6
-        await refill
-        assert await level(world, "memory") > 0.84
-
-    simulate(scenario, "size=1", memory_limit_bytes=500_000)
 
 
 def test_a_small_write_outlasts_a_sweep_that_other_members_writes_outrun():
@@ -386,7 +391,7 @@ def test_a_small_write_outlasts_a_sweep_that_other_members_writes_outrun():
             await world.api.call(slow, "KV/Put", pb.PutRequest(b"lease", b"v"))
             await world.api.call(slow, "Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600))
 
-    simulate(scenario, memory_limit_bytes=500_000)
+    simulate(scenario, memory_limit_bytes=94_000)
 
 
 def test_a_snapshot_that_pauses_the_sweep_stops_no_other_prefix():
@@ -400,34 +405,7 @@ def test_a_snapshot_that_pauses_the_sweep_stops_no_other_prefix():
             assert await put(world, b"/other/key", 1)
             await world.site.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600))
 
-    simulate(scenario, "size=1", memory_limit_bytes=500_000)
-
-
-def test_small_writes_do_not_wait_for_the_rows_that_a_snapshot_has_held():
-    async def scenario(world):
-        for number in range(100):
-            assert await put(world, b"/a/%d" % number, 1)
-        with world.site.any_host().replica.v3.pause_sweeping():
-            for _ in range(200):
-                assert await put(world, b"/a/0", 1)
-            await asyncio.sleep(2)
-        with mock.patch.object(ObsoleteRows, "take_droppable", return_value=([], False)):
-            await asyncio.sleep(1)
-            assert await put(world, b"/a/0", 1)
-            assert await put(world, b"/other/key", 1)
-            await world.site.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600))
-        await asyncio.sleep(2)
-
-        # Once those rows are gone, a smaller backlog counts again.
-        with mock.patch.object(ObsoleteRows, "take_droppable", return_value=([], False)):
-            await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/a/", b"/a0"))
-            await asyncio.sleep(2)
-            refill = asyncio.create_task(fill(world, b"/b/%d", 1, clients=10))
-            await asyncio.sleep(3)
-            assert await level(world, "memory") < 0.5
-        await refill
-
-    simulate(scenario, "size=1", memory_limit_bytes=500_000)
+    simulate(scenario, "size=1", memory_limit_bytes=94_000)
 
 
 def test_a_stalled_read_is_aborted_before_it_holds_all_memory():
@@ -436,66 +414,23 @@ def test_a_stalled_read_is_aborted_before_it_holds_all_memory():
         for number in range(400):
             await asyncio.sleep(0.02)
             assert await put(world, b"hot", 1)
-            assert reader.is_open or number > 200
+            assert reader.is_open or number > 40
+        await asyncio.sleep(7)
         assert not reader.is_open
 
-    simulate(scenario, "size=1", memory_limit_bytes=250_000)
+    simulate(scenario, "size=1", memory_limit_bytes=47_000)
 
 
-def test_keys_from_before_the_memory_limit_stop_nobody():
+def test_a_store_far_beyond_its_quota_serves_updates_and_recovers_by_a_deletion():
     async def scenario(world):
-        for number in range(200):
-            assert await put(world, b"/small/%d" % number, 1)
-        await restart(world, **{"memory-limit-bytes": 500_000})
-        assert await level(world, "memory") == pytest.approx(0.75, abs=0.01)
-        assert await put(world, b"/small/new", 1)
-        await fill(world, b"/small/more%d", 1)
-        assert await put(world, b"/other/key", 1)
+        await fill(world, b"/app/%d", 10_000)
+        await restart(world, **{"quota-backend-bytes": QUOTA_BYTES // 4})
+        assert await put(world, b"/app/0", 10_000)
+        assert not await put(world, b"/other/key", 10_000)
+        await delete(world, b"/app/")
+        assert await put(world, b"/other/key", 10_000)
 
     simulate(scenario, "size=1")
-
-
-@pytest.mark.parametrize("restart_level", [0.87, 0.905, 0.925])
-def test_a_restart_gives_a_runaway_nothing_of_the_other_members_reserve(restart_level):
-    async def scenario(world):
-        await fill(world, b"/runaway/%d", 1)
-        for number in itertools.count():
-            assert await put(world, b"/other%d/key" % number, 1)
-            if await level(world, "memory") > restart_level:
-                break
-        restarted = world.site.hosts[0]
-        restarted.kill()
-        await world.site.until_serving()
-        for _ in range(2):
-            await asyncio.sleep(3)
-            assert len({await level(world, "memory") for _ in range(10)}) == 1
-            with contextlib.suppress(Failed):
-                for number in itertools.count():
-                    await world.api.call(
-                        restarted, "KV/Put", pb.PutRequest(b"/runaway/x%d" % number)
-                    )
-            for host in world.site.hosts:
-                await world.api.call(host, "KV/Put", pb.PutRequest(f"/{host.name}/key".encode()))
-            await world.site.call("KV/DeleteRange", pb.DeleteRangeRequest(b"/", b"0"))
-        await fill(world, b"/runaway/%d", 1)
-        for _ in range(6):
-            assert 0.84 < await level(world, "memory") < 0.86  # A follower may lag by a key.
-
-    simulate(scenario, memory_limit_bytes=1_000_000)
-
-
-@pytest.mark.parametrize("keys", [280, 300])
-def test_a_standby_that_has_outgrown_its_memory_limit_stops_nobody_after_a_takeover(keys):
-    async def scenario(world):
-        await restart(world, **{"memory-limit-bytes": -1})
-        for number in range(keys):
-            assert await put(world, b"/data/%d" % number, 1)
-            await asyncio.sleep(0.02)
-        await take_over(world, world.system.stream("takeover"), is_careful=True)
-        assert await level(world, "memory") == pytest.approx(0.75, abs=0.02)
-        assert await put(world, b"/data/new", 1)
-
-    simulate(scenario, "size=1,standby_size=1", memory_limit_bytes=850_000)
 
 
 def test_the_flag_that_the_alarm_names_ends_the_outage():

@@ -71,6 +71,8 @@ class Quota:
         self._in_flight = in_flight
         self.disk_room_bytes = 0
         """Writes could add this many bytes to the disk when that was last calculated."""
+        self.max_size_for_backups: int | None = None
+        """With a larger state, not all of its backups fit onto this disk. None if that is far."""
         self._disk_credit_bytes = 0
         """Later writes may add this many bytes without a new calculation of the free space."""
         self._limit_credit_bytes = 0

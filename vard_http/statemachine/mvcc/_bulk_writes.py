@@ -15,8 +15,6 @@ class BulkWrite(msgspec.Struct, frozen=True):
     growth: _Count = 0
     new_keys: _Count = 0
     new_key_bytes: _Count = 0
-    largest: _Count = 0
-    """The most that a single key adds to the live data."""
 
 
 class Fit(Enum):

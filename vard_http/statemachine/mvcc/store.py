@@ -23,7 +23,7 @@ from vard_http.pb.protobuf import Message
 from vard_http.statemachine.mvcc.alarms import AlarmStore
 from vard_http.statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http.statemachine.mvcc.errors import KEY_NOT_FOUND
-from vard_http.statemachine.mvcc.keys._deletions import DeletionGaps
+from vard_http.statemachine.mvcc.keys._deletion_gaps import DeletionGaps
 from vard_http.statemachine.mvcc.keys.key_index import Item
 from vard_http.statemachine.mvcc.keys.keyvalue import fields_of
 from vard_http.statemachine.mvcc.keys.revisions import (

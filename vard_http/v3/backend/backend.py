@@ -21,6 +21,7 @@ from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http.util import clocks
+from vard_http.util._memory_limit import MemoryLimit
 from vard_http.v3.backend._recovery.monitor import ResourceMonitor
 from vard_http.v3.backend._recovery.quota import RecoveringQuota
 from vard_http.v3.backend.compaction import Compactor
@@ -70,14 +71,18 @@ class V3Backend:
 
         request_limit = max_request_bytes - ETCD_PROPOSAL_OVERHEAD_BYTES
         proposer = Proposer(replica, request_limit, memory)
+        settings = replica.settings
+        self._memory_limit = MemoryLimit(settings.memory_limit_bytes, settings.follows_cgroup)
         self._quota: SpaceQuota
         self.space_monitors: Sequence[ResourceMonitor] = ()
-        if replica.settings.recovers_from_quota:
-            self._quota = RecoveringQuota(replica, proposer, quota_bytes, request_limit)
+        if settings.recovers_from_quota:
+            self._quota = RecoveringQuota(
+                replica, proposer, quota_bytes, request_limit, self._memory_limit
+            )
             self.space_monitors = self._quota.monitors
         else:
             self._quota = SpaceQuota(replica, proposer, quota_bytes, request_limit)
-        self._compactor = Compactor(replica, self.applier)
+        self._compactor = Compactor(replica, self.applier, self._memory_limit)
         self.compaction_hasher = CompactionHasher(replica, self._compactor.wake)
 
         # These are bound methods rather than wrappers, which saves a call for each request.
@@ -191,5 +196,6 @@ class V3Backend:
 
     def _tick(self) -> None:
         self._timer = self._loop.call_later(TICK_INTERVAL_SECONDS, self._tick)
+        self._memory_limit.refresh(self._replica.clock.monotonic())
         self._compactor.tick()
         self._quota.tick()

@@ -17,10 +17,11 @@ from functools import partial
 from typing import Final
 
 from vard_http.replica import ServerReplica
-from vard_http.replica.maintenance._history_limits import spare_disk_bytes
+from vard_http.replica.maintenance._history_limits import limit_deleted_keys
 from vard_http.replica.maintenance.free_space import start_cleanup
 from vard_http.statemachine.mvcc.log.apply import SWEEP_SLICE_ROWS, V3Applier
 from vard_http.storage import StorageError
+from vard_http.util._memory_limit import MemoryLimit
 from vard_http.util.logger import Logger
 
 log = Logger("compaction")
@@ -33,10 +34,11 @@ REST_SECONDS: Final = 0.001
 
 _WARNING_INTERVAL_SECONDS: Final = 600
 
-# Once unswept rows take these shares of a memory limit, slices have their full size, and the reads
-# that hold the rows are aborted. No single deletion reaches the second.
 _URGENT_SHARE: Final = 1 / 32
+"""Once unswept rows take this share of a memory limit, slices have their full size."""
+
 _MAX_HELD_SHARE: Final = 1 / 2
+"""Reads are aborted once the rows that they hold take this share of an enforced memory limit."""
 
 MIN_SLICE_ROWS: Final = 200
 SWEPT_ROWS_PER_NEW_ROW: Final = 8
@@ -46,7 +48,10 @@ SWEPT_ROWS_PER_NEW_ROW: Final = 8
 class Compactor:
     """Finds and drops compacted rows (a sweep) in slices, between which the event loop runs."""
 
-    def __init__(self, replica: ServerReplica, applier: V3Applier) -> None:
+    def __init__(
+        self, replica: ServerReplica, applier: V3Applier, memory_limit: MemoryLimit | None = None
+    ) -> None:
+        self._memory_limit = memory_limit or MemoryLimit(replica.settings.memory_limit_bytes)
         self._replica = replica
         self._applier = applier
         self._loop = asyncio.get_running_loop()
@@ -69,13 +74,11 @@ class Compactor:
 
     def tick(self) -> None:
         """Fits the history to the disk. A read that was blocking a sweep may have finished, too."""
-        history = self._replica.key_history
-        kept = self._applier.store.revisions.obsolete.protected_bytes
-        spare = spare_disk_bytes(self._replica)
-        if spare < 0 and kept and self._replica.clock.monotonic() >= self._next_warning_at:
-            self._next_warning_at = self._replica.clock.monotonic() + _WARNING_INTERVAL_SECONDS
-            log.warning("the disk is nearly full: dropping deleted keys from the history early")
-        history.deleted_bytes_that_fit = max(0, kept + spare) if spare < 0 else None
+        now = self._replica.clock.monotonic()
+        is_short = limit_deleted_keys(self._replica, self._applier.store, self._memory_limit)
+        if is_short and now >= self._next_warning_at:
+            self._next_warning_at = now + _WARNING_INTERVAL_SECONDS
+            log.warning("the disk is short of space: dropping deleted keys from the history early")
         self.wake()
         if self._replica.is_writing and not self._is_subtracting:
             self._subtract()
@@ -130,7 +133,7 @@ class Compactor:
 
     @property
     def _unswept_share(self) -> float:
-        limit = self._replica.settings.memory_limit_bytes
+        limit = self._memory_limit.limit_bytes
         return self._applier.store.revisions.obsolete.unswept_memory_bytes / limit if limit else 0
 
     def _on_cleaned_up(self, outcome: object) -> None:
@@ -156,7 +159,8 @@ class Compactor:
         revisions = self._applier.store.revisions
         now = self._replica.clock.monotonic()
         settings = self._replica.settings
-        is_short = settings.recovers_from_quota and self._unswept_share > _MAX_HELD_SHARE
+        is_enforced = settings.recovers_from_quota and not settings.follows_cgroup
+        is_short = is_enforced and self._unswept_share > _MAX_HELD_SHARE
         revision, since = self._held_back or (revisions.compacted, now)
         if revisions.readers.oldest(revision) == revision:  # No reader needs an older revision.
             self._held_back = None

@@ -66,6 +66,9 @@ class _WaitingWrite(NamedTuple):
 class SpaceQuota:
     """Delays or rejects writes that could exceed the quota, and raises the NOSPACE alarm."""
 
+    _UNPACED_BYTES = 0
+    """A write up to this size does not count as in flight, and waits for none that does."""
+
     def __init__(
         self, replica: ServerReplica, proposer: Proposer, quota_bytes: int, max_value_bytes: int
     ) -> None:
@@ -108,10 +111,13 @@ class SpaceQuota:
         size = added_bytes(request)
         if not size:
             return True
+        if not self._allows(request, size):
+            return False
         copies = len(copied_keys(request))
         disk = self._replica.quota
-        must_wait = self._has_waiting or not self._fits_in_flight(
-            size + copies * self._max_value_bytes
+        max_size = size + copies * self._max_value_bytes
+        must_wait = max_size > self._UNPACED_BYTES and (
+            self._has_waiting or not self._fits_in_flight(max_size)
         )
         if must_wait and request is not self._admitted and not disk.disk_full:
             return False
@@ -138,8 +144,11 @@ class SpaceQuota:
         if type(request) in ACCOUNT_ADDITIONS:
             self._check_account(request)
         size = self._max_growth(request)
-        self._proposer.propose(request, peer, partial(self._end_write, size, done), user)
-        self._in_flight_bytes += size
+        if size > self._UNPACED_BYTES:
+            self._proposer.propose(request, peer, partial(self._end_write, size, done), user)
+            self._in_flight_bytes += size
+        else:
+            self._proposer.propose(request, peer, done, user)
 
     async def fit(self, prefix: bytes, writes: BulkWrite) -> Fit:
         """Predicts whether many writes below `prefix` would all be accepted."""
@@ -173,9 +182,15 @@ class SpaceQuota:
     def _current_growth(self, request: Message) -> int:
         return added_bytes(request) + copied_bytes(self._replica.mvcc.revisions, request)
 
+    def _allows(self, request: Message, size: int) -> bool:
+        """Returns False if the mode objects to a write, however little is in flight."""
+        return True
+
+    def _remaining_bytes(self) -> int:
+        return self._quota_bytes - self._replica.mvcc.size
+
     def _fits_in_flight(self, size: int) -> bool:
-        replica = self._replica
-        remaining = min(self._quota_bytes - replica.mvcc.size, replica.quota.disk_room_bytes)
+        remaining = min(self._remaining_bytes(), self._replica.quota.disk_room_bytes)
         return (self._in_flight_bytes + size) * IN_FLIGHT_DIVISOR <= remaining
 
     def _decide_waiting(self) -> None:

@@ -31,7 +31,7 @@ _QUOTA_FACTOR: Final = 2
 """The advised quota leaves room for etcd's partly filled pages, and for a reserve."""
 
 _MAX_VOTERS: Final = 7
-"""With --quota-mode=recover, the largest value must fit once for each. Few clusters have more."""
+"""On members of 0.10, the largest value must fit once for each. Few clusters have more."""
 
 DO_NOT_COMPACT: Final = "Do not compact, which may destroy the old values."
 

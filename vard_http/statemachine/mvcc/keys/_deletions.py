@@ -1,49 +1,33 @@
-"""Decides which deleted keys leave the key history first, and remembers where some are missing.
+"""Decides which deleted keys stay for a day, in addition to the rest of the key history.
 
-Both go by directory, so that a queue affects no other keys. Directories are hashed into a fixed
-number of *buckets*, which bounds the memory and stores no name that a purge would have to erase.
+They may take twice as much as they ever took together while they were live. So a mass deletion
+fits, while a queue keeps about two backlogs. This depends only on the rows, and survives a restart.
 """
 
 import copy
-import re
-import struct
+import math
+from array import array
+from bisect import bisect_right, insort
+from collections import deque
 from collections.abc import Iterator
-from functools import lru_cache
-from heapq import heappop, heappush, heapreplace
+from heapq import heappop, heappush
 from itertools import chain
 from typing import Final, Self
-from zlib import crc32
 
 import msgspec
 
 from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits
 from vard_http.statemachine.mvcc.keys.key_index import Item
-from vard_http.statemachine.mvcc.keys.stamps import DELETION, revision_of, size_of
+from vard_http.statemachine.mvcc.keys.stamps import DELETION, number_of, revision_of, size_of
 
 DELETED_KEY_MEMORY_BYTES: Final = 500
 """The index takes this much for a deleted key with its two rows, besides the key's name."""
 
-_BUCKETS: Final = 4096
-_MAX_DIRECTORY_BYTES: Final = 128
+_PEAK_FACTOR: Final = 2
+"""Keys that were restored can be deleted again, beside their first deletion."""
 
-_IDENTIFIER: Final = re.compile(rb"[0-9a-fA-F-]{8,}|[0-9]+")
-"""Matches UUIDs, hashes and numbers. A queue may have a directory for each of its jobs."""
-
-_GAP_FORMAT: Final = struct.Struct(">Hq")
-"""A bucket and a revision. The hash and the two limits above are part of this format."""
-
-
-def _buckets_of(key: bytes) -> tuple[int, ...]:
-    """Returns the bucket of all keys, and then that of each directory down to the key's own."""
-    return _buckets_of_directory(key[: key.rfind(b"/", 0, _MAX_DIRECTORY_BYTES) + 1])
-
-
-@lru_cache(maxsize=256)
-def _buckets_of_directory(directory: bytes) -> tuple[int, ...]:
-    checksums = [0]
-    for name in _IDENTIFIER.sub(b"0", directory).split(b"/")[:-1]:
-        checksums.append(crc32(name + b"/", checksums[-1]))
-    return tuple(checksum % _BUCKETS for checksum in checksums)
+_TOP_RANK: Final = 1000
+"""No lifetime has this many bits."""
 
 
 class DeletedRow(msgspec.Struct, order=True, gc=False):
@@ -60,19 +44,72 @@ class DeletedRow(msgspec.Struct, order=True, gc=False):
         return self.deleted_at + (self.stamp & DELETION)
 
 
-class ProtectedRows:
-    """Holds the rows of recently deleted keys. Beyond the limits, *replaced* keys go first.
+class _Peak:
+    """Finds the most bytes that the deleted values took at one time.
 
-    Each deleted key replaces its own size of the oldest in its directory, among those that were
-    gone before it was written. So nearly all keys of a queue are replaced. Those of an accident
-    existed together, and do not replace each other, whether one request has deleted them or many.
+    Each value reuses the space that the latest deletions before its write have freed. The space
+    that all of them need in this way is their peak, as in the partitioning of intervals.
     """
 
     def __init__(self) -> None:
-        self._replaced: list[DeletedRow] = []
-        self._by_bucket: dict[int, list[DeletedRow]] = {}
-        self._buckets: list[tuple[int, int]] = []
-        """Has each bucket, after a lower bound of its `deleted_at`. All these lists are heaps."""
+        self.size = 0
+        self._freed_at = array("q")
+        self._freed_bytes = array("q")
+
+    def add(self, written_at: int, deleted_at: int, size: int) -> None:
+        """Counts a value. They must come in the order of their deletion."""
+        freed_at, freed_bytes = self._freed_at, self._freed_bytes
+        missing = size
+        start = end = bisect_right(freed_at, written_at)
+        while start and freed_bytes[start - 1] <= missing:
+            start -= 1
+            missing -= freed_bytes[start]
+        del freed_at[start:end], freed_bytes[start:end]
+        if start:
+            freed_bytes[start - 1] -= missing
+        else:
+            self.size += missing
+        if freed_at and freed_at[-1] == deleted_at:
+            freed_bytes[-1] += size
+        else:
+            freed_at.append(deleted_at)
+            freed_bytes.append(size)
+
+    def forget(self, revision: int) -> None:
+        """Stops counting the values that were deleted up to `revision`."""
+        if end := bisect_right(self._freed_at, revision):
+            self.size -= sum(self._freed_bytes[:end])
+            del self._freed_at[:end], self._freed_bytes[:end]
+
+
+class _OpenDeletion(msgspec.Struct):
+    """A deletion that may get further rows, with the total size and lifetime of its values.
+
+    A lifetime is the number of changes that the store saw between a write and its deletion.
+    """
+
+    rows: list[DeletedRow] = msgspec.field(default_factory=list)
+    size: int = 0
+    lifetime: int = 0
+
+
+class ProtectedRows:
+    """Holds the rows of recently deleted keys, those of each revision in one heap.
+
+    Beyond the budget, the deletions with the shortest total lifetime go first. Those of a queue
+    have few and short-lived values, so they do not push out an accident. The latest deletion of
+    at least half the peak goes last, so earlier accidents do not push it out either.
+    """
+
+    def __init__(self) -> None:
+        self._open: dict[int, _OpenDeletion] = {}
+        self._by_rank: dict[int, deque[list[DeletedRow]]] = {}
+        """The complete deletions in their order, by the bit length of their lifetime."""
+        self._rank_of_top = 0
+        """The deletion with _TOP_RANK gets this rank when another takes its place."""
+        self._oldest: float = math.inf
+        """No deletion here has an earlier revision."""
+        self._peak = _Peak()
         self._count = 0
         self._memory_bytes = 0
         self.value_bytes = 0
@@ -82,66 +119,82 @@ class ProtectedRows:
         return self._count
 
     def __iter__(self) -> Iterator[DeletedRow]:
-        return chain(self._replaced, *self._by_bucket.values())
+        open_rows = (deletion.rows for deletion in self._open.values())
+        return chain.from_iterable(chain(*self._by_rank.values(), open_rows))
 
     def copy(self) -> Self:
         other = copy.copy(self)
-        other._replaced = self._replaced.copy()
-        other._by_bucket = {bucket: rows.copy() for bucket, rows in self._by_bucket.items()}
-        other._buckets = self._buckets.copy()
+        other._open = {
+            revision: msgspec.structs.replace(deletion, rows=deletion.rows.copy())
+            for revision, deletion in self._open.items()
+        }
+        other._by_rank = {rank: deque(map(list, heaps)) for rank, heaps in self._by_rank.items()}
+        other._peak = copy.deepcopy(self._peak)
         return other
 
     def add(self, row: DeletedRow) -> None:
-        """Rows must be added in the order in which compactions free them."""
+        """Adds a row. They must come in the order in which compactions free them."""
+        if row.deleted_at not in self._open:
+            self.complete(row.revision)
+            self._open[row.deleted_at] = _OpenDeletion()
+        self._oldest = min(self._oldest, row.deleted_at)
+        deletion = self._open[row.deleted_at]
+        heappush(deletion.rows, row)
         self._account(row, 1)
-        bucket = _buckets_of(row.key)[-1]
-        if bucket not in self._by_bucket:
-            self._by_bucket[bucket] = []
-            heappush(self._buckets, (row.deleted_at, bucket))
-        rows = self._by_bucket[bucket]
-        heappush(rows, row)
-        self._move_lone_deletion(rows)
-        size = 0 if row.stamp & DELETION else size_of(row.stamp)
-        while size > 0 and rows and rows[0].deleted_at <= revision_of(row.stamp):
-            size -= size_of(rows[0].stamp)
-            heappush(self._replaced, heappop(rows))
-            self._move_lone_deletion(rows)
+        if not row.stamp & DELETION:
+            removal = row.item.after(row.stamp) or row.stamp
+            deletion.lifetime += number_of(removal) - number_of(row.stamp)
+            deletion.size += size_of(row.stamp)
+            self._peak.add(revision_of(row.stamp), row.deleted_at, size_of(row.stamp))
+
+    def complete(self, next_revision: float) -> None:
+        """Ranks the deletions that are whole, given the `revision` of the next row to come."""
+        while self._open and (revision := min(self._open)) + 1 < next_revision:
+            deletion = self._open.pop(revision)
+            if deletion.rows:
+                self._rank(deletion)
+
+    def _rank(self, deletion: _OpenDeletion) -> None:
+        rank = deletion.lifetime.bit_length()
+        if 2 * deletion.size >= self._peak.size:
+            for rows in self._by_rank.pop(_TOP_RANK, ()):
+                insort(self._by_rank.setdefault(self._rank_of_top, deque()), rows)
+            self._rank_of_top = rank
+            rank = _TOP_RANK
+        self._by_rank.setdefault(rank, deque()).append(deletion.rows)
 
     def take_excess(self, limits: DeletionLimits, unprotected: int) -> DeletedRow | None:
         """Removes a row beyond the limits, or one deleted up to the revision `unprotected`."""
-        fits = limits.max_bytes and limits.holds(self.value_bytes, self._memory_bytes)
-        replaced = self._replaced
-        oldest = self._oldest_bucket()
-        if oldest and oldest[0].deleted_at <= unprotected:
-            rows = oldest
-        elif replaced and (replaced[0].deleted_at <= unprotected or replaced[0].stamp & DELETION):
-            rows = replaced
-        elif self._count and not fits:
-            rows = replaced or oldest
-        else:
+        if self._oldest <= unprotected:
+            for rank, rows in self._candidates():
+                if rows[0].deleted_at <= unprotected:
+                    return self._take(rank, rows)
+            self._oldest = unprotected + 1
+            self._peak.forget(unprotected)
+        if not self._count:
             return None
+        rank, rows = next(self._candidates())
+        ranked_bytes = self.value_bytes - sum(deletion.size for deletion in self._open.values())
+        fits = limits.max_bytes and limits.holds(self.value_bytes, self._memory_bytes)
+        # The row of a deletion follows its value, because it keeps the key in memory.
+        if rows[0].stamp & DELETION or not fits or ranked_bytes > _PEAK_FACTOR * self._peak.size:
+            return self._take(rank, rows)
+        return None
+
+    def _candidates(self) -> Iterator[tuple[int | None, list[DeletedRow]]]:
+        """Yields the oldest deletion of each rank, from the lowest, and then the open ones."""
+        for rank in sorted(self._by_rank):
+            yield rank, self._by_rank[rank][0]
+        yield from ((None, deletion.rows) for deletion in self._open.values() if deletion.rows)
+
+    def _take(self, rank: int | None, rows: list[DeletedRow]) -> DeletedRow:
         row = heappop(rows)
         self._account(row, -1)
-        self._move_lone_deletion(oldest)
+        if rank is not None and not rows:
+            self._by_rank[rank].popleft()
+            if not self._by_rank[rank]:
+                del self._by_rank[rank]
         return row
-
-    def _move_lone_deletion(self, rows: list[DeletedRow]) -> None:
-        """A deletion follows its value out of the bucket, because it keeps the key in memory."""
-        if rows and rows[0].stamp & DELETION:
-            heappush(self._replaced, heappop(rows))
-
-    def _oldest_bucket(self) -> list[DeletedRow]:
-        while self._buckets:
-            bound, bucket = self._buckets[0]
-            rows = self._by_bucket[bucket]
-            if not rows:
-                heappop(self._buckets)
-                del self._by_bucket[bucket]
-            elif rows[0].deleted_at > bound:
-                heapreplace(self._buckets, (rows[0].deleted_at, bucket))
-            else:
-                return rows
-        return []
 
     def _account(self, row: DeletedRow, sign: int) -> None:
         """The value counts for both rows, since those of a large deletion come after all values."""
@@ -151,31 +204,3 @@ class ProtectedRows:
         if not row.stamp & DELETION:
             self.value_bytes += size
             self._memory_bytes += sign * (DELETED_KEY_MEMORY_BYTES + len(row.key))
-
-
-class DeletionGaps:
-    """Knows up to which revision deleted keys may be missing. It errs only toward a later one."""
-
-    def __init__(self, everywhere: int = 0) -> None:
-        self._everywhere = everywhere
-        self._by_bucket: dict[int, int] = {}
-
-    def add(self, row: DeletedRow) -> None:
-        for bucket in _buckets_of(row.key):
-            if row.deleted_at > self._by_bucket.get(bucket, 0):
-                self._by_bucket[bucket] = row.deleted_at
-
-    def last_below(self, prefix: bytes) -> int:
-        last = min(self._by_bucket.get(bucket, 0) for bucket in _buckets_of(prefix))
-        return max(self._everywhere, last)
-
-    def encode(self) -> bytes:
-        gaps = {_BUCKETS: self._everywhere, **self._by_bucket}
-        return b"".join(map(_GAP_FORMAT.pack, gaps, gaps.values()))
-
-    @classmethod
-    def decode(cls, data: bytes) -> Self:
-        (_, everywhere), *by_bucket = _GAP_FORMAT.iter_unpack(data)
-        gaps = cls(everywhere)
-        gaps._by_bucket = dict(by_bucket)
-        return gaps

@@ -20,6 +20,7 @@ has no gaps, and a deletion is never dropped first, which would bring the key ba
 A row is the stored form of one change of one v3 key (rows.py).
 """
 
+import math
 from collections import deque
 from collections.abc import Iterator, Sequence
 from heapq import heappop, heappush
@@ -29,10 +30,10 @@ from typing import Final
 
 import msgspec
 
+from vard_http.statemachine.mvcc.keys._deletion_gaps import DeletionGaps
 from vard_http.statemachine.mvcc.keys._deletions import (
     DELETED_KEY_MEMORY_BYTES,
     DeletedRow,
-    DeletionGaps,
     ProtectedRows,
 )
 from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits, HistoryRules, Purge
@@ -91,6 +92,9 @@ class ObsoleteRows:
         """These rows of the write in progress are needed by a watch that starts at its revision."""
         self.readable_bytes = 0
         """The size of the rows in those two queues."""
+        # The part of those rows that are deletions, not values.
+        self.deletion_bytes = 0
+        self.deletion_count = 0
         self._unchecked: deque[ObsoleteRow] = deque()
         """These are retained, but may turn out to be excluded or purged."""
         self._unchecked_bytes = 0
@@ -164,6 +168,9 @@ class ObsoleteRows:
                 yield row
             while excess := protected.take_excess(rules.deletions, unprotected):
                 yield _as_obsolete(excess)
+        protected.complete(math.inf)
+        while excess := protected.take_excess(rules.deletions, unprotected):
+            yield _as_obsolete(excess)
 
     def bytes_after(self, compacted: int) -> int:
         """Returns what a compaction at this revision would leave of `readable_bytes`."""
@@ -174,6 +181,9 @@ class ObsoleteRows:
         """Appends the rows of completed writes, which must be in order."""
         self._readable += rows
         self.readable_bytes += total_size([row.stamp for row in rows])
+        deletions = [row.stamp for row in rows if row.stamp & DELETION]
+        self.deletion_bytes += total_size(deletions)
+        self.deletion_count += len(deletions)
 
     def forget(self, limit: int) -> bool:
         """Frees up to `limit` rows of a discarded store, and returns whether it found any."""
@@ -196,7 +206,10 @@ class ObsoleteRows:
 
     def add_deletion(self, item: Item, next_revision: int) -> None:
         """Records that the last row of `item` is a deletion of the write in progress."""
-        self.readable_bytes += size_of(item.last)
+        size = size_of(item.last)
+        self.readable_bytes += size
+        self.deletion_bytes += size
+        self.deletion_count += 1
         self._next_revision.append(ObsoleteRow(next_revision, item, item.last))
 
     def end_write(self) -> None:
@@ -216,6 +229,9 @@ class ObsoleteRows:
         while limit and readable and readable[0].revision <= compacted:
             row = readable.popleft()
             size += size_of(row.stamp)
+            if row.stamp & DELETION:
+                self.deletion_bytes -= size_of(row.stamp)
+                self.deletion_count -= 1
             self._unchecked.append(row)
             self.unswept_memory_bytes += _memory_of(row)
             limit -= 1
@@ -242,10 +258,11 @@ class ObsoleteRows:
             self._check_again()
         unchecked = self._unchecked
         droppable: list[ObsoleteRow] = []
+        may_have_excess = True
         for _ in range(limit):
-            if excess := self._protected.take_excess(rules.deletions, unprotected):
-                heappush(self._deleted, excess)
+            if may_have_excess and self._unprotect_one(rules, unprotected):
                 continue
+            may_have_excess = False
             if row := self._take_expired(rules, boundary, expired):
                 self._history_start = max(self._history_start, row.changed_at)
                 self.has_expired = True
@@ -255,13 +272,21 @@ class ObsoleteRows:
                 # The rows that are checked again, after a load or a purge, were not counted.
                 self.unswept_memory_bytes = max(0, self.unswept_memory_bytes - _memory_of(row))
                 if not rules.hides(row.item.key, row.changed_at):
-                    self._keep(row, rules)
+                    may_have_excess = self._keep(row, rules)
                     continue
             else:
                 return droppable, False
             self._retained_bytes -= size_of(row.stamp)
             droppable.append(row)
         return droppable, True
+
+    def _unprotect_one(self, rules: HistoryRules, unprotected: int) -> bool:
+        """Makes a row beyond the limits of deleted keys ordinary history, if there is one."""
+        upcoming = self._unchecked or self._readable
+        self._protected.complete(upcoming[0].revision if upcoming else math.inf)
+        if excess := self._protected.take_excess(rules.deletions, unprotected):
+            heappush(self._deleted, excess)
+        return excess is not None
 
     def _check_again(self) -> None:
         deleted = map(_as_obsolete, chain(self._deleted, self._protected))
@@ -272,13 +297,16 @@ class ObsoleteRows:
         self._deleted.clear()
         self._protected = ProtectedRows()
 
-    def _keep(self, row: ObsoleteRow, rules: HistoryRules) -> None:
+    def _keep(self, row: ObsoleteRow, rules: HistoryRules) -> bool:
+        """Adds a row to the history, and returns whether it is protected."""
         if not row.belongs_to_deletion:
             self._overwritten.append(row)
         elif rules.deletions.max_bytes:
             self._protected.add(row.as_deleted())
+            return True
         else:
             heappush(self._deleted, row.as_deleted())
+        return False
 
     def _take_expired(self, rules: HistoryRules, boundary: int, expired: int) -> ObsoleteRow | None:
         """Removes the oldest unprotected row, if that is beyond a limit of the history."""
@@ -295,5 +323,5 @@ class ObsoleteRows:
             return None
         if not is_deleted:
             return overwritten.popleft()
-        self.deletion_gaps.add(deleted[0])
+        self.deletion_gaps.add(deleted[0].key, deleted[0].deleted_at)
         return _as_obsolete(heappop(deleted))

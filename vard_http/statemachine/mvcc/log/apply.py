@@ -248,7 +248,10 @@ class V3Applier:
 
     @property
     def is_sweep_blocked(self) -> bool:
-        """Returns whether a snapshot, a hash or a long read still needs compacted rows."""
+        """Returns whether a snapshot, a hash or a long read still needs compacted rows.
+
+        Only programs written for 0.10 ask.
+        """
         revisions = self.store.revisions
         compacted = revisions.compacted
         return bool(self._sweep_holds) or revisions.readers.oldest(compacted) < compacted

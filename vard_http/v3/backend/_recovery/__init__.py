@@ -1,5 +1,5 @@
-"""--quota-mode=recover, which docs/internals/quota.md explains.
+"""Implements --quota-mode=recover, whose rules are in docs/quota.md.
 
 `policy` and `attribution` are pure. `measuring` reads their input from the store, `monitor` follows
-it over time, and `quota` acts on their decisions.
+it over time, and `quota` and `reclaiming` act on their decisions.
 """

@@ -1,45 +1,97 @@
-"""Finds the prefixes that fill the store, by comparing samples of its live keys.
+"""Finds the prefixes at fault, from the live keys alone, so that all members find the same ones.
 
-It goes by growth and not by size: the largest prefix is often the one that the store is there for.
-A sample has one key for each thousandth of the capacity, so its length says how full the store was.
+They are those of the data that filled the last tenth of the capacity. The size of a prefix does not
+matter, because the largest is often the one that the store is there for.
 """
 
-from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence, Set
+from operator import attrgetter
 from typing import Final, NamedTuple
 
+from vard_http.v3.backend._recovery import policy
+from vard_http.v3.backend._recovery.policy import RESERVE, SMALL_BYTES, Put, Usage
 from vard_http.web.accounting.prefixes import parent_of, prefix_of
 
-KEYS_PER_CAPACITY: Final = 1000
-
-# These are in sampled keys. A prefix fills the store if it has added MIN_GROWTH since the store
-# held _WINDOW less. A sample is worth taking, and keeping, for each STEP.
-MIN_GROWTH: Final = 30
-_WINDOW: Final = 100
-STEP: Final = 10
-
-_MAX_FILLING_SIBLINGS: Final = 3
-"""Beyond this their parent fills the store, or a client could go on with ever new directories."""
-
-_MAX_KINDS: Final = 10
+MIN_SHARE: Final = RESERVE / 5
+"""A prefix has to hold this share of the capacity to be at fault."""
 
 NO_DIRECTORY: Final = b""
 """Stands for all keys outside any directory, not for all keys."""
 
 
 class SampledKey(NamedTuple):
-    created: int
+    """A live key with its revisions. It stands for `size` bytes of itself and its neighbours."""
+
     key: bytes
+    created: int
+    modified: int
+    size: int
+    is_lock: bool
 
 
-Sample = Sequence[SampledKey]
+class Fault(NamedTuple):
+    """The prefixes of the newest keys, those of the newest values, and those with many locks.
+
+    The first two differ if one client rewrites old keys while another creates new ones. The keys do
+    not show which of them has filled the store, so each is limited only in what it does.
+    """
+
+    creating: Set[bytes] = frozenset()
+    writing: Set[bytes] = frozenset()
+    leasing: Set[bytes] = frozenset()
+
+    def max_level(self, put: Put) -> float:
+        """Returns the level up to which `put` may add live data."""
+        prefixes = set(prefixes_of(put.key))
+        is_writing = bool(prefixes & self.writing)
+        if put.old_size:
+            is_small = put.new_size - put.old_size <= SMALL_BYTES
+            return policy.max_level(is_small=is_small, is_at_fault=is_writing)
+        is_small = policy.is_lock(put.new_size, put.lease) and not prefixes & self.leasing
+        is_creating = bool(prefixes & self.creating)
+        level = policy.max_level(is_small=is_small, is_at_fault=is_creating)
+        return level + RESERVE / 2 if is_creating and not is_writing else level
 
 
-def prefixes_of(key: bytes) -> Iterator[bytes]:
-    """Yields the prefixes that a key counts toward, deepest first."""
+def find_fault(sample: Sequence[SampledKey], usage: Usage) -> Fault:
+    """Returns the prefixes that fill the resource, or would if it were full now."""
+    min_bytes = MIN_SHARE * usage.capacity
+    return Fault(
+        creating=_deepest(_last_to_fit(sample, "created", usage), min_bytes),
+        writing=_deepest(_last_to_fit(sample, "modified", usage), min_bytes),
+        leasing=_deepest((key for key in sample if key.is_lock), min_bytes),
+    )
+
+
+def _last_to_fit(sample: Sequence[SampledKey], order: str, usage: Usage) -> Iterator[SampledKey]:
+    """Yields the newest data within the capacity. Whoever uses the reserve is not at fault."""
+    top = min(usage.live, usage.capacity)
+    bottom = top - round(RESERVE * usage.capacity)
+    end = usage.live
+    for key in sorted(sample, key=attrgetter(order), reverse=True):
+        start = end - key.size
+        if start < top:
+            yield key._replace(size=min(end, top) - max(start, bottom))
+        if start <= bottom:
+            return
+        end = start
+
+
+def _deepest(keys: Iterable[SampledKey], min_bytes: float) -> Set[bytes]:
+    """Returns the prefixes that hold `min_bytes` of the keys, unless a deeper one does too."""
+    sizes: Counter[bytes] = Counter()
+    for key in keys:
+        for prefix in prefixes_of(key.key):
+            sizes[prefix] += key.size
+    large = {prefix for prefix, size in sizes.items() if size >= min_bytes}
+    return large.difference(*map(_ancestors, large))
+
+
+def prefixes_of(key: bytes) -> list[bytes]:
+    """Returns the prefixes that a key counts toward, deepest first."""
     prefix = prefix_of(key)
-    yield prefix
-    yield from _ancestors(prefix)
+    return [prefix, *_ancestors(prefix)]
 
 
 def _ancestors(prefix: bytes) -> Iterator[bytes]:
@@ -48,48 +100,3 @@ def _ancestors(prefix: bytes) -> Iterator[bytes]:
     while parent := parent_of(prefix):
         yield parent
         prefix = parent
-
-
-def remember(earlier: Sequence[Sample], sample: Sample) -> list[Sample]:
-    """Returns samples of increasing length, each from when the store last grew to that size."""
-    kept = [each for each in earlier if len(each) <= len(sample)]
-    return kept if kept and len(sample) < len(kept[-1]) + STEP else [*kept, sample]
-
-
-def filling_prefixes(earlier: Sequence[Sample], sample: Sample, limit: float) -> list[bytes]:
-    """Returns the deepest prefixes that have grown much, the fastest first.
-
-    The baseline stops moving at the level `limit`. Otherwise a prefix that was stopped there would
-    be forgotten as others use the reserve.
-    """
-    length = max(0, min(len(sample), round(limit * KEYS_PER_CAPACITY)) - _WINDOW)
-    # Without a sample of that size, as after a start, the newest keys count as the growth.
-    baseline = sorted(next(each for each in (*earlier, sample) if len(each) >= length))[:length]
-    growth = _count(sample) - _count(baseline)
-    grown = [prefix for prefix, count in growth.most_common() if count >= MIN_GROWTH]
-    children = Counter(next(_ancestors(prefix), None) for prefix in grown)
-    widespread = {prefix for prefix in grown if children[prefix] > _MAX_FILLING_SIBLINGS}
-    grown = [prefix for prefix in grown if widespread.isdisjoint(_ancestors(prefix))]
-    explained = {ancestor for prefix in grown for ancestor in _ancestors(prefix)}
-    deepest = [prefix for prefix in grown if prefix not in explained]
-    return [each for prefix in deepest for each in _namespace_within(prefix, growth) or [prefix]]
-
-
-def _namespace_within(prefix: bytes, growth: Counter[bytes]) -> list[bytes]:
-    """Returns a few directories of one name that have most of the growth of `prefix`, if any.
-
-    Kubernetes stores a namespace as /registry/KIND/NAME/, and no single kind may stand out.
-    """
-    by_name: defaultdict[bytes, list[bytes]] = defaultdict(list)
-    for each, _ in growth.most_common():
-        if prefix in _ancestors(each) and (parent := parent_of(each)):
-            by_name[each.removeprefix(parent)].append(each)
-    for directories in by_name.values():
-        has_most = 2 * sum(growth[each] for each in directories) > growth[prefix]
-        if has_most and 1 < len(directories) <= _MAX_KINDS:
-            return directories
-    return []
-
-
-def _count(sample: Sample) -> Counter[bytes]:
-    return Counter(prefix for each in sample for prefix in prefixes_of(each.key))

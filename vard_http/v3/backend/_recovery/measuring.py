@@ -4,88 +4,70 @@ Memory is calculated from the number of keys. The process's size would not do: i
 keys are deleted, so the rejections would outlast their cause.
 """
 
+import asyncio
+from bisect import bisect_left
 from collections.abc import Iterator
+from itertools import accumulate
+from typing import Final
 
 from vard_http.pb import messages as pb
-from vard_http.statemachine.mvcc._bulk_writes import BulkWrite
-from vard_http.statemachine.mvcc.keys.key_index import Item
+from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.keys.keyvalue import encode_kv
+from vard_http.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
 from vard_http.statemachine.mvcc.keys.revisions import Revisions
 from vard_http.statemachine.mvcc.keys.stamps import revision_of, size_of, sizes_of
-from vard_http.statemachine.mvcc.lease.leases import LEASE_BYTES
 from vard_http.statemachine.mvcc.store import MvccStore
-from vard_http.statemachine.mvcc.validation import PUT_OVERHEAD_BYTES
-from vard_http.v3.backend._recovery.policy import (
-    KEY_MEMORY_BYTES,
-    LEASE_MEMORY_BYTES,
-    ROW_MEMORY_BYTES,
-    Demand,
-    Put,
-    Resource,
-    Usage,
-)
+from vard_http.util._memory_limit import KEY_MEMORY_BYTES, index_bytes
+from vard_http.v3.backend._recovery.attribution import SampledKey
+from vard_http.v3.backend._recovery.policy import Put, Resource, Usage, is_lock
+from vard_http.v3.backend.compaction import REST_SECONDS
+
+_SAMPLED_KEYS: Final = 4000
+_SLICE_KEYS: Final = 2048
 
 
-def usage_of(
-    store: MvccStore, resource: Resource, capacity: int, deferred: int, members: int
-) -> Usage:
+def usage_of(store: MvccStore, resource: Resource, capacity: int) -> Usage:
+    """Returns how much of a resource the store takes."""
     obsolete = store.revisions.obsolete
     if resource is Resource.QUOTA:
         old = obsolete.readable_bytes
-        return Usage(capacity, store.size - old, old, members=members)
-    keys, key_bytes = store.revisions.live_keys
-    live = keys * KEY_MEMORY_BYTES + key_bytes + len(store.leases) * LEASE_MEMORY_BYTES
-    old = obsolete.readable_count * ROW_MEMORY_BYTES
-    return Usage(capacity, live, old, obsolete.unswept_memory_bytes, deferred, members)
+        return Usage(capacity, store.size - old, old - obsolete.deletion_bytes)
+    live = index_bytes(*store.revisions.live_keys, len(store.leases))
+    old_values = obsolete.readable_count - obsolete.deletion_count
+    return Usage(capacity, live, old_values * ROW_OVERHEAD_BYTES)
 
 
-def live_sizes(items: list[Item], resource: Resource) -> list[int]:
+def growth_of(put: Put, resource: Resource) -> int:
+    """Returns what a put adds to the live data. Its branch may not run, so it never subtracts."""
     if resource is Resource.QUOTA:
-        return sizes_of([item.last for item in items])
-    return [KEY_MEMORY_BYTES + len(item.key) for item in items]
+        return max(0, put.new_size - put.old_size)
+    return 0 if put.old_size else KEY_MEMORY_BYTES + len(put.key)
 
 
-def old_rows(revisions: Revisions, resource: Resource) -> Iterator[tuple[int, int]]:
-    """Yields the input of `revision_to_compact`."""
-    for row in revisions.obsolete.readable():
-        yield row.revision, size_of(row.stamp) if resource is Resource.QUOTA else ROW_MEMORY_BYTES
-
-
-def lease_demand(resource: Resource) -> Demand:
-    size = LEASE_BYTES if resource is Resource.QUOTA else LEASE_MEMORY_BYTES
-    return Demand(size, size)
-
-
-def largest_write(writes: BulkWrite, resource: Resource) -> int:
-    return writes.largest if resource is Resource.QUOTA else KEY_MEMORY_BYTES
-
-
-def bulk_demand(writes: BulkWrite, resource: Resource) -> Demand:
-    if resource is Resource.QUOTA:
-        return Demand(writes.added, writes.growth)
-    size = writes.new_keys * KEY_MEMORY_BYTES + writes.new_key_bytes
-    return Demand(size, size)
-
-
-def max_added(request: object, max_value_bytes: int) -> tuple[int, int]:
-    """Returns the most that a request can add to the quota and to the memory, in any state.
-
-    Every write passes here, so one walk finds both.
-    """
-    if type(request) is pb.PutRequest:
-        key_bytes = len(request.key)
-        value_bytes = max_value_bytes if request.ignore_value else len(request.value)
-        return PUT_OVERHEAD_BYTES + key_bytes + value_bytes, KEY_MEMORY_BYTES + key_bytes
-    if type(request) is pb.LeaseGrantRequest:
-        return LEASE_BYTES, LEASE_MEMORY_BYTES
-    size = memory = 0
-    if type(request) is pb.TxnRequest:
-        for operation in (*request.success, *request.failure):
-            if (part := operation.request_put or operation.request_txn) is not None:
-                part_size, part_memory = max_added(part, max_value_bytes)
-                size += part_size
-                memory += part_memory
-    return size, memory
+async def sample_keys(replica: ServerReplica, resource: Resource, live: int) -> list[SampledKey]:
+    """Picks keys at equal distances in the `live` bytes that they take of a resource."""
+    distance = live // _SAMPLED_KEYS + 1
+    position = distance
+    sample = []
+    next_key: bytes | None = b""
+    while next_key is not None:
+        revisions = replica.mvcc.revisions
+        items, next_key = revisions.visit(next_key, None, revisions.end, _SLICE_KEYS)
+        if resource is Resource.QUOTA:
+            sizes = sizes_of([item.last for item in items])
+        else:
+            sizes = [KEY_MEMORY_BYTES + len(item.key) for item in items]
+        ends = [0, *accumulate(sizes)]
+        while position <= ends[-1]:
+            index = bisect_left(ends, position)
+            item = items[index - 1]
+            size = ((ends[index] - position) // distance + 1) * distance
+            lock = is_lock(size_of(item.last), item.lease)
+            sample.append(SampledKey(item.key, item.created, revision_of(item.last), size, lock))
+            position += size
+        position -= ends[-1]
+        await asyncio.sleep(REST_SECONDS)
+    return sample
 
 
 def puts_of(revisions: Revisions, request: object) -> list[Put]:
@@ -106,7 +88,7 @@ def _measure(revisions: Revisions, put: pb.PutRequest) -> Put:
     item = revisions.get_live(put.key)
     if item is None:
         kv = encode_kv(put.key, revisions.revision, revisions.revision, 1, put.value, put.lease)
-        return Put(put.key, 0, len(kv), bool(put.lease))
+        return Put(put.key, 0, len(kv), put.lease)
     # With the key's present numbers, a value of the same length is no growth at all.
     modified = revision_of(item.last)
     kv = encode_kv(put.key, item.created, modified, item.version, put.value, item.lease)

@@ -2,44 +2,34 @@
 
 import asyncio
 import math
-from bisect import bisect_left
 from collections import deque
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from itertools import accumulate
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Final, NamedTuple
 
 from vard_http.replica import ServerReplica
 from vard_http.statemachine.mvcc.keys.stamps import number_of
-from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.storage import StorageError
 from vard_http.util.formatting import format_age, printable_path
 from vard_http.util.logger import Logger
-from vard_http.v3.backend._recovery import attribution
-from vard_http.v3.backend._recovery.attribution import KEYS_PER_CAPACITY, Sample, SampledKey
-from vard_http.v3.backend._recovery.measuring import live_sizes, usage_of
-from vard_http.v3.backend._recovery.policy import (
-    FILLING_LEVEL,
-    FULL_LEVEL,
-    STEP_LEVEL,
-    WARNING_LEVEL,
-    Resource,
-    Usage,
-    capacity_for_inherited,
-)
+from vard_http.v3.backend._recovery.attribution import MIN_SHARE, Fault, SampledKey, find_fault
+from vard_http.v3.backend._recovery.measuring import sample_keys, usage_of
+from vard_http.v3.backend._recovery.policy import Resource, Usage
 
 log = Logger("quota")
 
-# From this level on, keys are sampled and fast growth is reported. From WARNING_LEVEL on, any is.
+# From the first level on, fast growth is reported. From the second on, any state is.
 _WATCHED_LEVEL: Final = 0.5
+_WARNING_LEVEL: Final = 0.75
 _WARNING_SECONDS: Final = 3600
 
-_RATE_SECONDS: Final = 60
-_RESAMPLE_SECONDS: Final = 60
-_LOG_INTERVAL_SECONDS: Final = 60
+_REPORT_SECONDS: Final = 60
+"""A report describes this much time, and the log repeats it no more often."""
 
-_SLICE_KEYS: Final = 2048
-_REST_SECONDS: Final = 0.001
+# A sample is kept so long that taking it costs about 1% of a core.
+_RESAMPLE_SECONDS: Final = 2
+_RESAMPLED_KEYS_PER_SECOND: Final = 20_000
 
 
 class Forecast(NamedTuple):
@@ -50,26 +40,23 @@ class Forecast(NamedTuple):
     seconds_left: float
 
 
-def is_sweep_blocked(replica: ServerReplica) -> bool:
-    """The sweep runs between the jobs of the storage thread, so a hung disk blocks it too."""
-    return replica.v3.is_sweep_blocked or replica.is_disk_stalled()
-
-
 class ResourceMonitor:
     """Is the one source of what the policy, the log and the metrics know about a resource."""
 
-    def __init__(self, replica: ServerReplica, resource: Resource, capacity: int) -> None:
+    def __init__(
+        self, replica: ServerReplica, resource: Resource, capacity: Callable[[], int]
+    ) -> None:
         self.resource = resource
+        self.fault = Fault()
         self._replica = replica
-        self._capacity = self._configured_capacity = capacity
-        self._deferred = 0
-        self._adopted: MvccStore | None = None
-        self.filling: dict[bytes, str] = {}
-        """Maps each prefix that fills the resource to the client of its newest sampled key."""
-        self._samples: list[Sample] = []
+        self._capacity = capacity
+        self._clients: dict[bytes, str] = {}
+        """Maps each reported prefix to the client of its newest sampled value."""
+        self._baseline: Sequence[SampledKey] = ()
+        """The sample from when the store last began to grow. It affects only the reports."""
         self._sampled_level = -math.inf
-        self._sampled_at = -math.inf
         self._sampled_revision = 0
+        self._resample_at = -math.inf
         self._sampling: asyncio.Task[None] | None = None
         self._levels: deque[tuple[float, float]] = deque()
         self._rejection = (-math.inf, 0.0)
@@ -81,109 +68,86 @@ class ResourceMonitor:
             self._sampling.cancel()
 
     def usage(self) -> Usage:
-        members = len(self._replica.voters) or 1  # One that has just joined knows none.
-        return usage_of(self._replica.mvcc, self.resource, self._capacity, self._deferred, members)
+        return usage_of(self._replica.mvcc, self.resource, self._capacity())
+
+    @property
+    def is_enforced(self) -> bool:
+        """Returns False for a cgroup's limit, against which an estimate may only warn."""
+        return self.resource is Resource.QUOTA or not self._replica.settings.follows_cgroup
 
     @property
     def is_current(self) -> bool:
-        """Returns whether `filling` is recent enough to decide by it."""
-        level = self.usage().level
-        return level < _WATCHED_LEVEL or abs(level - self._sampled_level) < 2 * STEP_LEVEL
+        """Returns whether `fault` is recent enough to decide by it."""
+        return abs(self.usage().level - self._sampled_level) < MIN_SHARE / 2
 
     def note_rejection(self) -> None:
         self._rejection = (self._replica.clock.monotonic(), self.usage().level)
 
-    def _adopt_keys(self) -> None:
-        """The keys of a start, a snapshot or a standby's source have passed no check here."""
-        replica = self._replica
-        if replica.mvcc is not self._adopted or replica.is_standby:
-            needed = capacity_for_inherited(self.usage().live, self._configured_capacity)
-            self._capacity = max(self._capacity, needed)
-            # Until the member has published itself, it may still be replaying its log.
-            self._adopted = replica.mvcc if replica.published.done() else None
-        if self.usage().live <= WARNING_LEVEL * self._configured_capacity:
-            self._capacity = self._configured_capacity
-
-    def _update_deferred(self) -> None:
-        """It only falls while the sweep runs, so that writes which outrun the sweep still wait."""
-        unswept = self.usage().unswept
-        if is_sweep_blocked(self._replica) or unswept < self._deferred:
-            self._deferred = unswept
-
     def tick(self) -> None:
-        if self.resource is Resource.MEMORY:
-            self._adopt_keys()
-            self._update_deferred()
+        """Records the level, starts a sample if one is due, and logs the forecasts."""
         now = self._replica.clock.monotonic()
         level = self.usage().level
         self._levels.append((now, level))
-        while self._levels[0][0] < now - _RATE_SECONDS:
+        while self._levels[0][0] < now - _REPORT_SECONDS:
             self._levels.popleft()
-        self._sample_if_due(level)
-        if self._sampling is None:
-            self._log()
+        if not self.is_current:
+            self._sampled_level = -math.inf  # Other keys may bring the level back.
+        if level < _WATCHED_LEVEL:
+            self._baseline = ()
+            self._resample_at = -math.inf
+        elif now >= self._resample_at and self._revision != self._sampled_revision:
+            self.start_sampling()
+        elif self._sampling is None:
+            self._log(now)
 
     # Sampling.
 
+    @property
+    def _revision(self) -> int:
+        return self._replica.mvcc.revisions.revision
+
     async def refresh(self) -> None:
         """Waits for a sample, unless the last one is current."""
-        self._sample_if_due(self.usage().level)
-        if self._sampling is not None and not self.is_current:
-            await asyncio.shield(self._sampling)
+        if not self.is_current:
+            await asyncio.shield(self.start_sampling())
 
-    def _sample_if_due(self, level: float) -> None:
-        if self._sampling is not None:
-            return
-        if level < _WATCHED_LEVEL:
-            self._samples = []
-            self.filling = {}
-            self._sampled_level = -math.inf
-            return
-        is_old = self._replica.clock.monotonic() > self._sampled_at + _RESAMPLE_SECONDS
-        has_changed = self._replica.mvcc.revisions.revision != self._sampled_revision
-        if abs(level - self._sampled_level) >= STEP_LEVEL or (is_old and has_changed):
-            self._sampling = asyncio.create_task(self._attribute(level))
+    def start_sampling(self) -> asyncio.Task[None]:
+        """Updates `fault` in the background, unless that is under way."""
+        self._sampling = self._sampling or asyncio.create_task(self._attribute())
+        return self._sampling
 
-    async def _attribute(self, level: float) -> None:
+    async def _attribute(self) -> None:
+        usage = self.usage()
+        self._sampled_revision = self._revision
         try:
-            sample = await self._take_sample()
+            sample = await sample_keys(self._replica, self.resource, usage.live)
         finally:
             self._sampling = None
-        self._samples = attribution.remember(self._samples, sample)
-        # Leases count toward the level, but are in no sample.
-        limit = FILLING_LEVEL - max(0, level - len(sample) / KEYS_PER_CAPACITY)
-        prefixes = attribution.filling_prefixes(self._samples, sample, limit)
-        self.filling = {prefix: self._client_of(prefix, sample) for prefix in prefixes}
-        self._sampled_level = level
-        self._sampled_at = self._replica.clock.monotonic()
-        self._sampled_revision = self._replica.mvcc.revisions.revision
-        self._log()
+        self.fault = find_fault(sample, usage)
+        self._sampled_level = usage.level
+        keys, _ = self._replica.mvcc.revisions.live_keys
+        seconds = _RESAMPLE_SECONDS + keys / _RESAMPLED_KEYS_PER_SECOND
+        self._resample_at = self._replica.clock.monotonic() + seconds
+        self._choose_reported(sample, MIN_SHARE * usage.capacity)
 
-    async def _take_sample(self) -> Sample:
-        """Picks keys at equal distances in bytes, so each prefix's count is off by at most one."""
-        # A store far beyond its capacity must not make a huge sample.
-        distance = max(self._capacity, self.usage().live / 2) / KEYS_PER_CAPACITY
-        position = distance
-        sample = []
-        next_key: bytes | None = b""
-        while next_key is not None:
-            revisions = self._replica.mvcc.revisions
-            items, next_key = revisions.visit(next_key, None, revisions.end, _SLICE_KEYS)
-            ends = [0, *accumulate(live_sizes(items, self.resource))]
-            while position <= ends[-1]:
-                item = items[bisect_left(ends, position) - 1]
-                sample.append(SampledKey(item.created, item.key))
-                position += distance
-            position -= ends[-1]
-            await asyncio.sleep(_REST_SECONDS)
-        return sample
+    def _choose_reported(self, sample: Sequence[SampledKey], min_bytes: float) -> None:
+        """Names the prefixes at fault. Those that this member has seen grow stand for all."""
 
-    def _client_of(self, prefix: bytes, sample: Sample) -> str:
+        def growth(prefix: bytes) -> int:
+            return _size_below(prefix, sample) - _size_below(prefix, self._baseline)
+
+        if not self._baseline or growth(b"") < -min_bytes:
+            self._baseline = sample
+        prefixes = sorted(self.fault.creating | self.fault.writing)
+        grown = [prefix for prefix in prefixes if growth(prefix) >= min_bytes]
+        self._clients = {prefix: self._client_of(prefix, sample) for prefix in grown or prefixes}
+
+    def _client_of(self, prefix: bytes, sample: Sequence[SampledKey]) -> str:
         revisions = self._replica.mvcc.revisions
-        for _, key in sorted(sample, reverse=True):
-            if prefix in attribution.prefixes_of(key) and (item := revisions.get_live(key)):
-                with suppress(StorageError):  # Writes wait for this, and need no client.
-                    return revisions.rows.row(number_of(item.last)).by
+        keys = (sampled for sampled in sample if sampled.key.startswith(prefix))
+        if item := revisions.get_live(max(keys, key=attrgetter("modified")).key):
+            with suppress(StorageError):  # Writes wait for this, and need no client.
+                return revisions.rows.row(number_of(item.last)).by
         return ""
 
     # Reporting.
@@ -191,10 +155,10 @@ class ResourceMonitor:
     def forecasts(self) -> list[Forecast]:
         """Returns nothing unless the operator should act."""
         level = self.usage().level
-        if level < _WATCHED_LEVEL or not self._samples:
+        if level < _WATCHED_LEVEL or self._resample_at == -math.inf:
             return []
         seconds = self._seconds_left(level)
-        if level < WARNING_LEVEL and seconds > _WARNING_SECONDS:
+        if level < _WARNING_LEVEL and seconds > _WARNING_SECONDS:
             return []
         return [
             Forecast(
@@ -202,32 +166,29 @@ class ResourceMonitor:
                 printable_path(client.encode()) or "unknown",
                 seconds,
             )
-            for prefix, client in self.filling.items()
+            for prefix, client in self._clients.items()
         ] or [Forecast("many prefixes", "unknown", seconds)]
 
     def _seconds_left(self, level: float) -> float:
         now = self._replica.clock.monotonic()
-        limit = FILLING_LEVEL if self.filling else FULL_LEVEL
-        # Large writes are rejected before the level reaches the limit.
+        # The write that would pass the capacity is rejected, so the level may stay just below it.
         rejected_at, rejected_level = self._rejection
-        if now < rejected_at + _RATE_SECONDS and level > rejected_level - STEP_LEVEL:
-            return 0
-        if level >= limit:
+        is_rejecting = now < rejected_at + _REPORT_SECONDS and level > rejected_level - MIN_SHARE
+        if is_rejecting or (level >= 1 and self.is_enforced):
             return 0
         # The growth may have begun within the period, so it counts from the last lowest level.
         then, lowest = min(reversed(self._levels), key=itemgetter(1), default=(now, level))
         if level <= lowest:
             return math.inf
-        return max(1, (limit - level) * (now - then) / (level - lowest))
+        return max(1, (1 - level) * (now - then) / (level - lowest))
 
-    def _log(self) -> None:
+    def _log(self, now: float) -> None:
         forecasts = self.forecasts()
-        now = self._replica.clock.monotonic()
         if not forecasts:
             return
         seconds = forecasts[0].seconds_left
         event = "live data is filling the store" if seconds else "rejecting the growth of a prefix"
-        if now < self._logged_at.get(event, -math.inf) + _LOG_INTERVAL_SECONDS:
+        if now < self._logged_at.get(event, -math.inf) + _REPORT_SECONDS:
             return
         self._logged_at[event] = now
         for forecast in forecasts:
@@ -239,3 +200,7 @@ class ResourceMonitor:
                 used=f"{self.usage().level:.0%}",
                 time_left=format_age(seconds) if math.isfinite(seconds) else "not growing",
             )
+
+
+def _size_below(prefix: bytes, sample: Sequence[SampledKey]) -> int:
+    return sum(sampled.size for sampled in sample if sampled.key.startswith(prefix))

@@ -17,7 +17,7 @@ from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits, History
 from vard_http.statemachine.mvcc.keys.key_index import Item
 from vard_http.statemachine.mvcc.keys.keyvalue import encode_kv, fields_of, key_of
 from vard_http.statemachine.mvcc.keys.revisions import Revisions
-from vard_http.statemachine.mvcc.keys.stamps import ABSENT, stamp_of
+from vard_http.statemachine.mvcc.keys.stamps import ABSENT, is_deletion, stamp_of, total_size
 from vard_http.statemachine.mvcc.reads.pending import PendingResponse
 
 State = dict[bytes, tuple[int, int, int, bytes]]
@@ -215,7 +215,7 @@ def test_a_queue_pushes_out_only_its_own_keys(job, backlog, keys_per_deletion):
         run_queue(1)
     run_queue(100)
     assert all(len(list(revisions.changes(key, revisions.revision))) == 2 for key in keys)
-    assert len(revisions.rows) <= 2 * 70 + backlog + 1
+    assert len(revisions.rows) <= 2 * (70 + len(small_jobs)) + backlog + 1
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -266,6 +266,10 @@ def test_the_sums_of_live_and_old_data_are_exact_also_after_a_load(seed):
             revisions.load(lambda *_: None)
         assert revisions.live_keys == (len(live), sum(map(len, live)))
         assert revisions.size - revisions.obsolete.readable_bytes == sum(map(len, live.values()))
+        obsolete = revisions.obsolete
+        deletions = [row.stamp for row in obsolete.readable() if is_deletion(row.stamp)]
+        assert obsolete.deletion_count == len(deletions)
+        assert obsolete.deletion_bytes == total_size(deletions)
 
 
 def test_a_purge_drops_rows_that_were_history_already():

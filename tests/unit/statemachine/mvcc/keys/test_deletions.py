@@ -1,0 +1,95 @@
+"""Checks the budget of deleted keys against generated queues and accidents."""
+
+import random
+import string
+
+import pytest
+
+from tests.unit.statemachine.mvcc.rows import MemoryRows
+from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits, HistoryRules
+from vard_http.statemachine.mvcc.keys.revisions import Revisions
+
+VALUE_BYTES = 1000
+ROW_BYTES = 1050
+
+
+class Store:
+    """Has no history but the deleted keys, and compacts and restarts at random."""
+
+    def __init__(self, seed, max_bytes=10**9):
+        self.rng = random.Random(seed)
+        self.revisions = Revisions(MemoryRows())
+        self._rules = HistoryRules(1, 10**18, deletions=DeletionLimits(max_bytes, 10**9))
+        self._jobs = []
+
+    def write(self, puts=(), deletes=()):
+        revisions = self.revisions
+        for key in puts:
+            revisions.put(key, bytes(VALUE_BYTES), 0)
+        revisions.delete([revisions.get_live(key) for key in sorted(deletes)])
+        revisions.commit()
+        if self.rng.random() < 0.01:
+            state = revisions.state()
+            revisions = self.revisions = Revisions(revisions.rows)
+            revisions.revision, revisions.compacted, revisions.next_number = state
+            revisions.load(lambda *_: None)
+        if self.rng.random() < 0.2:
+            self.compact()
+
+    def compact(self):
+        self.revisions.put(b"clock", b"", 0)
+        self.revisions.commit()
+        revision = self.revisions.revision - self.rng.randrange(2)
+        self.revisions.compact(max(revision, self.revisions.compacted + 1))
+        while self.revisions.sweep(self.rng.randint(1, 50), self._rules):
+            pass
+
+    def run_queue(self, jobs, backlog):
+        for _ in range(jobs):
+            name = "".join(self.rng.choices(string.ascii_lowercase, k=8)).encode()
+            self._jobs.append(self.rng.choice((b"/%s/log", b"/app/%s", b"%s")) % name)
+            self.write(puts=self._jobs[-1:])
+            if len(self._jobs) > backlog:
+                self.write(deletes=[self._jobs.pop(self.rng.randrange(min(3, len(self._jobs))))])
+
+    def has_last_value(self, key):
+        return len(list(self.revisions.changes(key, self.revisions.revision + 1))) >= 2
+
+
+@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("backlog", [0, 3, 20])
+def test_a_queue_of_any_shape_keeps_two_backlogs(seed, backlog):
+    store = Store(seed)
+    store.write(puts=[b"/live/%d" % number for number in range(200)])
+    store.run_queue(500, backlog)
+    store.compact()
+    assert store.revisions.obsolete.protected_bytes <= (2 * (backlog + 1) + 1) * ROW_BYTES
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_an_accident_outlasts_queues_growth_and_restarts(seed):
+    store = Store(seed)
+    backlog = store.rng.choice((0, 5))
+    keys = [b"/app/%03d" % number for number in range(200)]
+    store.run_queue(50, backlog)
+    store.write(puts=keys)
+    step = store.rng.choice((1, 10, len(keys)))
+    for start in range(0, len(keys), step):
+        store.write(deletes=keys[start : start + step])
+        store.run_queue(2, backlog)
+    store.write(puts=[b"/growth/%d" % number for number in range(400)])
+    store.run_queue(600, backlog)
+    assert all(map(store.has_last_value, keys))
+
+
+@pytest.mark.parametrize("max_keys", [60, 1000])
+def test_keys_that_are_restored_and_deleted_again_are_kept(max_keys):
+    store = Store(0, max_bytes=max_keys * ROW_BYTES)
+    keys = [b"/app/%03d" % number for number in range(50)]
+    for jobs in (800, 200, 50, 0):
+        store.write(puts=keys)
+        store.run_queue(jobs, backlog=0)
+        store.write(deletes=keys)
+        store.compact()
+        store.compact()
+        assert all(map(store.has_last_value, keys))
