@@ -11,6 +11,8 @@ from tests.simulation.members.api import Failed
 from tests.simulation.members.full_store import simulate
 from tests.simulation.system import disk
 from vard_http.pb import messages as pb
+from vard_http.replica.disk.quota import RESERVE_BYTES
+from vard_http.replica.maintenance import _history_limits
 from vard_http.util import _memory_limit
 
 SHAPES = (
@@ -68,6 +70,16 @@ class Workload:
                 yield Past(1, compacts=True)
                 yield Pause(2)
 
+    def refills(self):
+        """Fills the space twice, with a mass deletion and a queue in between."""
+        yield from self._create(self._rng.uniform(0.6, 1))
+        # A zero byte is the first key, and as the end it means all keys from there on.
+        yield Call("KV/DeleteRange", pb.DeleteRangeRequest(b"\0", b"\0"))
+        yield from self._queue()
+        yield Past(1, compacts=True)
+        yield self._rng.choice((Pause(2), Restart(0)))
+        yield from self._create(1)
+
     def _new_keys(self, count):
         shape = self._rng.choice(SHAPES)
         return [shape % (len(self._keys), number) for number in range(count)]
@@ -100,8 +112,8 @@ class Workload:
             yield Call("KV/DeleteRange", pb.DeleteRangeRequest(b"/queue" + key))
 
     def _mass_deletion(self):
+        # A zero byte is the first key, and as the end it means all keys from there on.
         first = self._rng.choice((b"\0", self._rng.choice(self._keys)))
-        # A zero byte as the end means all keys from the first on.
         yield Call("KV/DeleteRange", pb.DeleteRangeRequest(first, b"\0"))
 
 
@@ -168,19 +180,21 @@ def test_the_recover_mode_responds_as_the_alarm_mode_until_the_alarm(seed, monke
             assert recover.response == alarm.response
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(6))
 def test_deleted_keys_cost_no_write_on_a_small_disk(seed, monkeypatch):
-    disk_bytes = (110 + 20 * (seed % 4)) << 20
+    """The data and the margin for writes are an eighth of a real size."""
+    monkeypatch.setattr(_history_limits, "_MIN_DISK_ROOM_BYTES", 2 << 20)
+    disk_bytes = RESERVE_BYTES + ((14 + seed % 6) << 20)
 
     def free_bytes(directory):
         return disk_bytes - sum(path.stat().st_size for path in Path(directory).iterdir())
 
     monkeypatch.setattr(disk, "free_bytes", free_bytes)
     flags = {"quota_backend_bytes": 1 << 30, "history_bytes": 100_000}
-    steps = list(Workload(seed, 20 << 20).steps())
+    steps = list(Workload(seed, 4 << 20).refills())
     expected = outcomes_of(steps, 1, history_deleted_bytes=0, **flags)
     found = outcomes_of(steps, 1, history_deleted_bytes=-1, **flags)
     for without, with_keys in zip(expected, found, strict=True):
-        if without.is_write and isinstance(without.response, str):
+        if "space exceeded" in str(without.response):
             break  # The disk is full in any case, and the stores may differ from here on.
         assert with_keys.response == without.response

@@ -71,6 +71,8 @@ class Quota:
         self._in_flight = in_flight
         self.disk_room_bytes = 0
         """Writes could add this many bytes to the disk when that was last calculated."""
+        self.expendable_bytes = 0
+        """This much of the state is deleted keys, which the history drops before the disk fills."""
         self.max_size_for_backups: int | None = None
         """With a larger state, not all of its backups fit onto this disk. None if that is far."""
         self._disk_credit_bytes = 0
@@ -159,9 +161,24 @@ class Quota:
         """Returns whether the disk had space for a local snapshot at the last `refresh`."""
         return self._total_space_bytes >= self._machine.own_snapshot_bytes
 
+    @property
+    def room_beside_expendable_bytes(self) -> int:
+        """Returns how many bytes writes may add if all of the state is to stay."""
+        return self._room_bytes(self._machine.snapshot_bytes)
+
     def _available_bytes(self) -> int:
-        """Returns how many bytes a write may add to the disk. The result can be negative."""
-        snapshot = max(0, self._machine.snapshot_bytes - self.snapshot_written)
+        """Returns how many bytes a write may add to the disk. The result can be negative.
+
+        Writes can outrun the dropping of expendable data. So that needs no room for a copy, and the
+        space that it takes counts as room for a copy of the rest.
+        """
+        needed = self._machine.snapshot_bytes
+        if self.expendable_bytes:
+            needed = max(self._machine.own_snapshot_bytes, needed - 2 * self.expendable_bytes)
+        return self._room_bytes(needed)
+
+    def _room_bytes(self, snapshot_bytes: int) -> int:
+        snapshot = max(0, snapshot_bytes - self.snapshot_written)
         available = min(
             self._wal_space_bytes - WAL_RESERVE_BYTES,
             self._total_space_bytes - RESERVE_BYTES - snapshot,

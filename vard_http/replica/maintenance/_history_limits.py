@@ -48,6 +48,10 @@ def limit_deleted_keys(
     memory = min(_MAX_MEMORY_BYTES, memory_limit.for_deleted_keys(live))
     history.deletion_limits = DeletionLimits(history.deletion_limits.max_bytes, memory)
 
+    # This includes the deleted keys that the sweep has not sorted yet, as after a start.
+    beyond_history = revisions.obsolete.retained_bytes - history.rules.max_row_bytes
+    replica.quota.expendable_bytes = max(0, beyond_history)
+
     kept = revisions.obsolete.protected_bytes
     spare = spare_disk_bytes(replica)
     history.deleted_bytes_that_fit = max(0, kept + spare) if spare < 0 else None
@@ -56,7 +60,7 @@ def limit_deleted_keys(
 
 def spare_disk_bytes(replica: Replica[ServerMachine], added: int = 0) -> int:
     """Is negative if deleted keys have to give way to writes or backups, after `added` bytes."""
-    spare = replica.quota.disk_room_bytes - _MIN_DISK_ROOM_BYTES
+    spare = replica.quota.room_beside_expendable_bytes - _MIN_DISK_ROOM_BYTES
     if (max_size := replica.quota.max_size_for_backups) is not None:
         spare = min(spare, max_size - replica.machine.snapshot_bytes)
     return spare - added
