@@ -188,13 +188,24 @@ def test_deleted_keys_give_way(cause, monkeypatch, tmp_path):
         elif cause == "disk":
             free_bytes.return_value = 45 << 20
         elif cause == "backups":
-            # The store's room is 128 MiB, and each of 24 backups would have the deleted keys.
-            usage = mock.Mock(free=128 << 20)
+            usage = mock.Mock(free=120 << 20)  # Backups have to leave the store 128 MiB.
             monkeypatch.setattr(_room, "shutil", mock.Mock(disk_usage=lambda _: usage))
         wait_until(lambda: report(server, "usage")["root"].get("history_bytes", 0) <= 20_000)
         assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 4
         restored = state(server).keys() - {b"/churn"}
         assert len(restored) * 2000 <= (0 if cause == "purge" else 20_000)
+
+
+def test_deleted_keys_stay_while_the_next_backup_fits(monkeypatch, tmp_path):
+    disk_usage = mock.Mock(return_value=mock.Mock(free=135 << 20))
+    monkeypatch.setattr(_room, "shutil", mock.Mock(disk_usage=disk_usage))
+    with Server(backup_dir=tmp_path, **SMALL_HISTORY) as server:
+        keys, revision = fill_and_delete(server, ["/app/"])
+        checks = disk_usage.call_count
+        wait_until(lambda: disk_usage.call_count > checks + 4)
+        churn_and_compact(server)
+        assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 0
+        assert state(server).items() > keys.items()
 
 
 @pytest.mark.parametrize("seed", range(8))

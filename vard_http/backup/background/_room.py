@@ -119,20 +119,16 @@ class Room:
         free_bytes = shutil.disk_usage(self._replica.settings.data_dir).free
         missing = _ROOM_FACTOR * (RESERVE_BYTES + size) - free_bytes
         lasting = self._shortage.observe(missing, self._replica.clock.monotonic())
-        backups = self._keep + 1  # A new one is written before the oldest is deleted.
-        if missing + backups * size <= 0 or not await threads.in_thread(self._shares_disk):
+        if missing + size <= 0 or not await threads.in_thread(self._shares_disk):
             self._replica.quota.max_size_for_backups = None
             return 0
+        # Each byte is in the store, in the next backup, and several times in the store's room.
+        self._replica.quota.max_size_for_backups = size - (missing + size) // (2 + _ROOM_FACTOR)
         urgent = min_free_bytes(self._replica) - free_bytes
         due = max(urgent, lasting, min(missing, written_bytes))
         deleted, kept, kept_bytes = await threads.in_thread(self._free, due)
         if deleted:
             log.warning("deleted backups early, to leave the store room", count=deleted, kept=kept)
-        # Each further byte is in the store, in the store's room and in every backup.
-        spare = (kept_bytes - missing - backups * size) // (1 + _ROOM_FACTOR + backups)
-        self._replica.quota.max_size_for_backups = size + spare
-        if missing + size <= 0:
-            return 0
         # A deletion stops below the negligible size, by up to one backup.
         is_limited = kept < self._keep and 2 * kept_bytes > NEGLIGIBLE_BYTES
         return kept if is_limited else 0

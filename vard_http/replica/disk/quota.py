@@ -74,7 +74,7 @@ class Quota:
         self.expendable_bytes = 0
         """This much of the state is deleted keys, which the history drops before the disk fills."""
         self.max_size_for_backups: int | None = None
-        """With a larger state, not all of its backups fit onto this disk. None if that is far."""
+        """Is set while the next backup would push out another, to the size that avoids that."""
         self._disk_credit_bytes = 0
         """Later writes may add this many bytes without a new calculation of the free space."""
         self._limit_credit_bytes = 0

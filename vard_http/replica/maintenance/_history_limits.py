@@ -46,7 +46,8 @@ def limit_deleted_keys(
     revisions = store.revisions
     live = index_bytes(*revisions.live_keys, len(store.leases))
     memory = min(_MAX_MEMORY_BYTES, memory_limit.for_deleted_keys(live))
-    history.deletion_limits = DeletionLimits(history.deletion_limits.max_bytes, memory)
+    max_bytes = history.deletion_limits.max_bytes
+    history.deletion_limits = DeletionLimits(max_bytes, memory)
 
     # This includes the deleted keys that the sweep has not sorted yet, as after a start.
     beyond_history = revisions.obsolete.retained_bytes - history.rules.max_row_bytes
@@ -55,7 +56,7 @@ def limit_deleted_keys(
     kept = revisions.obsolete.protected_bytes
     spare = spare_disk_bytes(replica)
     history.deleted_bytes_that_fit = max(0, kept + spare) if spare < 0 else None
-    return spare < 0 < kept
+    return spare < 0 < min(kept + revisions.obsolete.deletion_bytes, max_bytes)
 
 
 def spare_disk_bytes(replica: Replica[ServerMachine], added: int = 0) -> int:

@@ -27,7 +27,7 @@ _PEAK_FACTOR: Final = 2
 """Keys that were restored can be deleted again, beside their first deletion."""
 
 _TOP_RANK: Final = 1000
-"""No lifetime has this many bits."""
+"""A deletion's rank is the bit length of its lifetime, which is never this high."""
 
 
 class DeletedRow(msgspec.Struct, order=True, gc=False):
@@ -83,29 +83,29 @@ class _Peak:
 
 
 class _OpenDeletion(msgspec.Struct):
-    """A deletion that may get further rows, with the total size and lifetime of its values.
-
-    A lifetime is the number of changes that the store saw between a write and its deletion.
-    """
+    """A deletion that may get further rows."""
 
     rows: list[DeletedRow] = msgspec.field(default_factory=list)
     size: int = 0
+    written_at: float = math.inf
+    """The revision of its oldest value."""
     lifetime: int = 0
+    """The number of changes that the store saw between that value's write and its deletion."""
 
 
 class ProtectedRows:
     """Holds the rows of recently deleted keys, those of each revision in one heap.
 
-    Beyond the budget, the deletions with the shortest total lifetime go first. Those of a queue
-    have few and short-lived values, so they do not push out an accident. The latest deletion of
-    at least half the peak goes last, so earlier accidents do not push it out either.
+    Beyond the budget, the deletions with the shortest lifetime go first, as those of a queue do.
+    The latest *large* one, of half the peak or more, goes last. If it repeats the large one before
+    it, as a queue's batches do, that one goes first.
     """
 
     def __init__(self) -> None:
         self._open: dict[int, _OpenDeletion] = {}
         self._by_rank: dict[int, deque[list[DeletedRow]]] = {}
-        """The complete deletions in their order, by the bit length of their lifetime."""
-        self._rank_of_top = 0
+        """The complete deletions of each rank, in their order."""
+        self._rank_of_top = _TOP_RANK
         """The deletion with _TOP_RANK gets this rank when another takes its place."""
         self._oldest: float = math.inf
         """No deletion here has an earlier revision."""
@@ -143,7 +143,8 @@ class ProtectedRows:
         self._account(row, 1)
         if not row.stamp & DELETION:
             removal = row.item.after(row.stamp) or row.stamp
-            deletion.lifetime += number_of(removal) - number_of(row.stamp)
+            deletion.lifetime = max(deletion.lifetime, number_of(removal) - number_of(row.stamp))
+            deletion.written_at = min(deletion.written_at, revision_of(row.stamp))
             deletion.size += size_of(row.stamp)
             self._peak.add(revision_of(row.stamp), row.deleted_at, size_of(row.stamp))
 
@@ -158,7 +159,9 @@ class ProtectedRows:
         rank = deletion.lifetime.bit_length()
         if 2 * deletion.size >= self._peak.size:
             for rows in self._by_rank.pop(_TOP_RANK, ()):
-                insort(self._by_rank.setdefault(self._rank_of_top, deque()), rows)
+                repeats = rank == self._rank_of_top and rows[0].deleted_at <= deletion.written_at
+                former_rank = 0 if repeats else self._rank_of_top
+                insort(self._by_rank.setdefault(former_rank, deque()), rows)
             self._rank_of_top = rank
             rank = _TOP_RANK
         self._by_rank.setdefault(rank, deque()).append(deletion.rows)
@@ -182,7 +185,7 @@ class ProtectedRows:
         return None
 
     def _candidates(self) -> Iterator[tuple[int | None, list[DeletedRow]]]:
-        """Yields the oldest deletion of each rank, from the lowest, and then the open ones."""
+        """Yields the oldest deletion of each rank, and the open ones, as they are to leave."""
         for rank in sorted(self._by_rank):
             yield rank, self._by_rank[rank][0]
         yield from ((None, deletion.rows) for deletion in self._open.values() if deletion.rows)

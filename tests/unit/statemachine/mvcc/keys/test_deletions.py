@@ -82,6 +82,22 @@ def test_an_accident_outlasts_queues_growth_and_restarts(seed):
     assert all(map(store.has_last_value, keys))
 
 
+@pytest.mark.parametrize("step", [1, 100])
+@pytest.mark.parametrize("batch", [20, 60, 300])
+def test_an_accident_outlasts_a_queue_that_deletes_in_batches(step, batch):
+    store = Store(0)
+    keys = [b"/app/%03d" % number for number in range(100)]
+    store.write(puts=keys)
+    for start in range(0, len(keys), step):
+        store.write(deletes=keys[start : start + step])
+    for run in range(15):
+        jobs = [b"/queue/%d/%03d" % (run, number) for number in range(batch)]
+        store.write(puts=jobs)
+        store.write(deletes=jobs)
+    store.compact()
+    assert all(map(store.has_last_value, keys))
+
+
 @pytest.mark.parametrize("max_keys", [60, 1000])
 def test_keys_that_are_restored_and_deleted_again_are_kept(max_keys):
     store = Store(0, max_bytes=max_keys * ROW_BYTES)
