@@ -147,6 +147,32 @@ def test_an_application_that_rewrites_its_keys_is_not_taken_for_the_runaway():
     simulate(scenario, "size=1")
 
 
+def test_a_runaway_that_grows_in_small_steps_stops_no_lock():
+    async def scenario(world):
+        for number in itertools.count():
+            if not await put(world, b"/log/%d" % (number % 50), 900 * (number // 50)):
+                break
+            await asyncio.sleep(0.1)
+        assert await level(world) <= 1.2
+        for number in range(40):
+            assert await lock(world, b"/log/lock%d" % number)
+
+    simulate(scenario, "size=1", quota_backend_bytes=200_000)
+
+
+def test_a_flood_of_large_rewrites_makes_no_ordinary_update_wait_for_a_compaction():
+    async def scenario(world):
+        clock = asyncio.get_running_loop().time
+        await asyncio.gather(*(put(world, b"hot", 900_000) for _ in range(7)))
+        started = clock()
+        assert await put(world, b"/other/key", 2000)
+        assert clock() - started < 1
+        assert await put(world, b"hot", 900_000)
+        assert clock() - started > 3
+
+    simulate(scenario, "size=1,varied_calls=0", quota_backend_bytes=3_000_000)
+
+
 def test_a_runaway_whose_keys_look_like_locks_leaves_the_reserve():
     async def scenario(world):
         await world.site.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=1, TTL=600))
@@ -170,10 +196,14 @@ def test_a_deletion_causes_no_compaction(flags, is_full):
         assert await put(world, b"/registry/secrets/a", 500)
         await asyncio.sleep(1)
         await delete(world, b"/")
-        for _ in range(10):
+        for step in range(12):
             await asyncio.sleep(2)
             assert await put(world, b"lease", 1)
-        assert world.site.any_host().replica.mvcc.revisions.compacted < 0
+            if step == 3:
+                await world.site.call("KV/Compact", pb.CompactionRequest(2))
+            elif step == 6:
+                await restart(world)
+        assert world.site.any_host().replica.mvcc.revisions.compacted == 2
 
     simulate(scenario, **flags)
 

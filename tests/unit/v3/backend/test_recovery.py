@@ -66,8 +66,8 @@ def test_the_deepest_prefix_that_has_filled_the_store_is_at_fault(pattern, expec
         ((0, 10), 0, (1.0, 1.1)),
         ((0, 5000), 1, (1.0, 1.1)),
         ((10, 5000), 0, (1.0, 1.1)),
-        ((5000, 5500), 0, (1.2, 1.3)),
-        ((0, 10), 1, (1.2, 1.3)),
+        ((5000, 5500), 0, (1.2, 1.2)),
+        ((0, 10), 1, (1.3, 1.3)),
     ],
 )
 def test_the_levels_are_those_of_the_manual(sizes, lease, levels):

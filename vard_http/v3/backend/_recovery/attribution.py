@@ -46,12 +46,14 @@ class Fault(NamedTuple):
         prefixes = set(prefixes_of(put.key))
         is_writing = bool(prefixes & self.writing)
         if put.old_size:
-            is_small = put.new_size - put.old_size <= SMALL_BYTES
-            return policy.max_level(is_small=is_small, is_at_fault=is_writing)
-        is_small = policy.is_lock(put.new_size, put.lease) and not prefixes & self.leasing
-        is_creating = bool(prefixes & self.creating)
-        level = policy.max_level(is_small=is_small, is_at_fault=is_creating)
-        return level + RESERVE / 2 if is_creating and not is_writing else level
+            if put.new_size - put.old_size <= SMALL_BYTES:
+                return policy.UPDATE_LEVEL
+            return policy.AT_FAULT_LEVEL if is_writing else policy.RESERVE_LEVEL
+        if policy.is_lock(put.new_size, put.lease) and not prefixes & self.leasing:
+            return policy.LOCK_LEVEL
+        if not prefixes & self.creating:
+            return policy.RESERVE_LEVEL
+        return policy.AT_FAULT_LEVEL if is_writing else policy.SUSPECT_LEVEL
 
 
 def find_fault(sample: Sequence[SampledKey], usage: Usage) -> Fault:

@@ -10,6 +10,15 @@ from typing import Final, NamedTuple
 RESERVE: Final = 0.1
 """This share of the capacity lies between two levels, and is the least that a compaction frees."""
 
+# Live data may grow up to these levels: in a prefix at fault, in one that may be, and in any other.
+AT_FAULT_LEVEL: Final = 1.0
+SUSPECT_LEVEL: Final = 1 + RESERVE / 2
+RESERVE_LEVEL: Final = 1 + RESERVE
+
+# Even small updates, and leases and locks, add up. These limits hold for them in every prefix.
+UPDATE_LEVEL: Final = 1 + 2 * RESERVE
+LOCK_LEVEL: Final = 1 + 3 * RESERVE
+
 SMALL_BYTES: Final = 1024
 """A lock has at most this size, and an update of about the same size adds at most this much."""
 
@@ -53,22 +62,14 @@ def is_lock(size: int, lease: int) -> bool:
     return lease != 0 and size <= SMALL_BYTES
 
 
-def max_level(*, is_small: bool, is_at_fault: bool) -> float:
-    """Returns the level up to which a write may add live data.
-
-    Leases, locks and updates of about the same size are small. Even they add up, and need a limit.
-    """
-    return 1 + (2 * RESERVE if is_small else 0) + (0 if is_at_fault else RESERVE)
-
-
-def bytes_to_compact(usage: Usage, peak_live: int) -> float:
+def bytes_to_compact(usage: Usage, baseline: float) -> float:
     """Returns how many bytes of old values to free, or 0 if no compaction is due.
 
-    `peak_live` is the most live data since the last compaction. Old values always get a reserve on
-    top of that. So a full store does not compact after each write, nor because of a deletion.
+    Old values always get a reserve on top of the live data, so that a full store does not compact
+    after each write. `baseline` takes its place after a deletion, which must not cause one either.
     """
     used = usage.live + usage.old
     reserve = RESERVE * usage.capacity
-    if used > max(usage.capacity, max(usage.live, peak_live) + reserve) or usage.needs_backpressure:
+    if used > max(usage.capacity, max(usage.live, baseline) + reserve) or usage.needs_backpressure:
         return used - (usage.capacity - reserve)
     return 0

@@ -2,6 +2,7 @@
 
 import asyncio
 from functools import partial
+from typing import Final
 
 from vard_http.pb.messages import LeaseGrantRequest
 from vard_http.pb.protobuf import Message
@@ -20,6 +21,9 @@ from vard_http.v3.backend._recovery.reclaiming import Reclaimer, can_compact
 from vard_http.v3.backend.proposals import Proposer
 from vard_http.v3.backend.quota import DecisionCallback, SpaceQuota
 from vard_http.v3.backend.write_errors import status_of_failed_write
+
+_LARGE_WRITE_DIVISOR: Final = 1000
+"""Only a write of more than this part of the quota ever waits for a compaction."""
 
 
 class RecoveringQuota(SpaceQuota):
@@ -86,7 +90,7 @@ class RecoveringQuota(SpaceQuota):
             after = Usage(usage.capacity, usage.live + growth, usage.old + added - growth)
             if growth and after.level > 1 and after.level > await _assured_level(monitor, prefix):
                 return Fit.EXCEEDS_QUOTA if is_quota else Fit.EXCEEDS_MEMORY
-            if policy.bytes_to_compact(after, peak_live=0):
+            if policy.bytes_to_compact(after, baseline=0):
                 fit = Fit.COMPACTS_FOR_QUOTA if is_quota else Fit.COMPACTS_FOR_MEMORY
         return fit
 
@@ -108,14 +112,15 @@ class RecoveringQuota(SpaceQuota):
 
     def _must_wait(self, request: Message) -> bool:
         """Returns whether backpressure applies. A write that has had its turn is in flight."""
-        is_large = self._current_growth(request) > self._UNPACED_BYTES
+        max_bytes = max(self._UNPACED_BYTES, self._quota_bytes // _LARGE_WRITE_DIVISOR)
+        is_large = self._current_growth(request) > max_bytes
         return is_large and request is not self._admitted and can_compact(self._replica)
 
     def _exceeds(self, monitor: ResourceMonitor, request: Message) -> bool:
         """Returns whether a write would pass its level, or needs a new sample to tell."""
         usage = monitor.usage()
         if isinstance(request, LeaseGrantRequest):
-            return usage.level >= policy.max_level(is_small=True, is_at_fault=False)
+            return usage.level >= policy.LOCK_LEVEL
         growth_of = partial(measuring.growth_of, resource=monitor.resource)
         puts = list(filter(growth_of, measuring.puts_of(self._replica.mvcc.revisions, request)))
         level = (usage.live + sum(map(growth_of, puts))) / usage.capacity
@@ -125,7 +130,7 @@ class RecoveringQuota(SpaceQuota):
         if not monitor.is_current:
             monitor.start_sampling()
             # A sample of millions of keys takes seconds, for which a lock must not wait.
-            if max_level < policy.max_level(is_small=True, is_at_fault=True):
+            if max_level < policy.UPDATE_LEVEL:
                 return True
         return level > max_level
 
@@ -163,4 +168,4 @@ async def _assured_level(monitor: ResourceMonitor, prefix: bytes) -> float:
     overlaps = any(prefix.startswith(other) or other.startswith(prefix) for other in at_fault)
     # With more room below the capacity, these keys would become the ones that have filled it.
     would_fill = monitor.usage().level <= 1 - MIN_SHARE
-    return policy.max_level(is_small=False, is_at_fault=overlaps or would_fill)
+    return policy.AT_FAULT_LEVEL if overlaps or would_fill else policy.RESERVE_LEVEL

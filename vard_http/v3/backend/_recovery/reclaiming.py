@@ -13,9 +13,10 @@ from vard_http.statemachine.mvcc.auth.auth_store import ROOT
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
 from vard_http.statemachine.mvcc.keys.stamps import is_deletion, size_of
+from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.util.logger import Logger
 from vard_http.v3.backend._recovery.monitor import ResourceMonitor
-from vard_http.v3.backend._recovery.policy import RESERVE, Resource, bytes_to_compact
+from vard_http.v3.backend._recovery.policy import RESERVE, Resource, Usage, bytes_to_compact
 from vard_http.v3.backend.proposals import Proposer
 
 log = Logger("quota")
@@ -55,8 +56,9 @@ class Reclaimer:
         """The time and the revision of each recent tick."""
         self._old_enough = 0
         """The last revision that may be compacted."""
-        self._peak = (-1, 0)
-        """The last compacted revision, and the most live data since that compaction."""
+        self._baseline = 0
+        """The live data, and what has been deleted of it and may still be readable."""
+        self._store: MvccStore | None = None
         self._task: asyncio.Task[None] | None = None
         self._next_log_at = 0.0
 
@@ -77,8 +79,8 @@ class Reclaimer:
         """Returns 0 unless a compaction is due, and the revisions for a whole step are old."""
         revisions = self._replica.mvcc.revisions
         usage = self._monitor.usage()
-        self._peak = max(self._peak, (revisions.compacted, usage.live))
-        wanted = bytes_to_compact(usage, self._peak[1])
+        self._update_baseline(usage)
+        wanted = bytes_to_compact(usage, self._baseline)
         if not (wanted and can_compact(self._replica)):
             return 0
         is_quota = self._monitor.resource is Resource.QUOTA
@@ -92,6 +94,17 @@ class Reclaimer:
             if not is_deletion(row.stamp):
                 freed += size_of(row.stamp) if is_quota else ROW_OVERHEAD_BYTES
         return revision if freed >= RESERVE * usage.capacity else 0
+
+    def _update_baseline(self, usage: Usage) -> None:
+        """Raises it with the live data, and lowers it only as far as compactions have freed."""
+        replica = self._replica
+        used = usage.live + usage.old
+        if replica.mvcc is not self._store:
+            # After a start or a snapshot, any old value may be a deleted key's.
+            self._baseline = used
+            # Until the member has published itself, it may still be replaying its log.
+            self._store = replica.mvcc if replica.published.done() else None
+        self._baseline = max(usage.live, min(self._baseline, used))
 
     async def _compact(self) -> None:
         """Decides again by the up-to-date size, because another member may just have compacted."""
