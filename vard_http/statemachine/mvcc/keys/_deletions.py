@@ -18,13 +18,22 @@ import msgspec
 
 from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits
 from vard_http.statemachine.mvcc.keys.key_index import Item
-from vard_http.statemachine.mvcc.keys.stamps import DELETION, number_of, revision_of, size_of
+from vard_http.statemachine.mvcc.keys.stamps import (
+    ABSENT,
+    DELETION,
+    number_of,
+    revision_of,
+    size_of,
+)
 
 DELETED_KEY_MEMORY_BYTES: Final = 500
 """The index takes this much for a deleted key with its two rows, besides the key's name."""
 
 _PEAK_FACTOR: Final = 2
 """Keys that were restored can be deleted again, beside their first deletion."""
+
+_LIFETIME_ROWS: Final = 8
+"""A lifetime spans an update or an undo, but not all uses of a name that a queue reuses."""
 
 _TOP_RANK: Final = 1000
 """A deletion's rank is the bit length of its lifetime, which is never this high."""
@@ -82,6 +91,17 @@ class _Peak:
             del self._freed_at[:end], self._freed_bytes[:end]
 
 
+def _lifetime(value: DeletedRow) -> int:
+    """Returns how many changes the store saw during a key's last few rows, up to its deletion."""
+    item = value.item
+    first = value.stamp
+    for _ in range(_LIFETIME_ROWS):
+        if (earlier := item.before(first)) == ABSENT:
+            break
+        first = earlier
+    return number_of(item.after(value.stamp) or value.stamp) - number_of(first)
+
+
 class _OpenDeletion(msgspec.Struct):
     """A deletion that may get further rows."""
 
@@ -90,7 +110,7 @@ class _OpenDeletion(msgspec.Struct):
     written_at: float = math.inf
     """The revision of its oldest value."""
     lifetime: int = 0
-    """The number of changes that the store saw between that value's write and its deletion."""
+    """The longest of its keys' lifetimes."""
 
 
 class ProtectedRows:
@@ -142,8 +162,7 @@ class ProtectedRows:
         heappush(deletion.rows, row)
         self._account(row, 1)
         if not row.stamp & DELETION:
-            removal = row.item.after(row.stamp) or row.stamp
-            deletion.lifetime = max(deletion.lifetime, number_of(removal) - number_of(row.stamp))
+            deletion.lifetime = max(deletion.lifetime, _lifetime(row))
             deletion.written_at = min(deletion.written_at, revision_of(row.stamp))
             deletion.size += size_of(row.stamp)
             self._peak.add(revision_of(row.stamp), row.deleted_at, size_of(row.stamp))
@@ -160,7 +179,8 @@ class ProtectedRows:
         if 2 * deletion.size >= self._peak.size:
             for rows in self._by_rank.pop(_TOP_RANK, ()):
                 repeats = rank == self._rank_of_top and rows[0].deleted_at <= deletion.written_at
-                former_rank = 0 if repeats else self._rank_of_top
+                both_fit = self.value_bytes <= _PEAK_FACTOR * self._peak.size
+                former_rank = 0 if repeats and not both_fit else self._rank_of_top
                 insort(self._by_rank.setdefault(former_rank, deque()), rows)
             self._rank_of_top = rank
             rank = _TOP_RANK
