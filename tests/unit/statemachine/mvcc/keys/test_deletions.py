@@ -98,6 +98,18 @@ def test_an_accident_outlasts_a_queue_that_deletes_in_batches(step, batch):
     assert all(map(store.has_last_value, keys))
 
 
+def test_keys_that_are_deleted_one_by_one_soon_after_their_undo_outlast_a_queue():
+    store = Store(0)
+    keys = [b"/app/%03d" % number for number in range(50)]
+    for jobs in (400, 0):
+        store.write(puts=keys)
+        store.run_queue(jobs, backlog=0)
+        for key in keys:
+            store.write(deletes=[key])
+    store.run_queue(300, backlog=35)
+    assert all(map(store.has_last_value, keys))
+
+
 def test_two_accidents_outlast_a_queue():
     store = Store(0)
     accidents = [[b"/%d/%03d" % (count, number) for number in range(count)] for count in (100, 80)]
@@ -108,15 +120,14 @@ def test_two_accidents_outlast_a_queue():
     assert all(store.has_last_value(key) for keys in accidents for key in keys)
 
 
-@pytest.mark.parametrize(("max_keys", "step", "times"), [(60, 50, 4), (1000, 50, 4), (1000, 1, 3)])
-def test_keys_that_are_restored_and_deleted_again_are_kept(max_keys, step, times):
+@pytest.mark.parametrize("max_keys", [60, 1000])
+def test_keys_that_are_restored_and_deleted_again_are_kept(max_keys):
     store = Store(0, max_bytes=max_keys * ROW_BYTES)
     keys = [b"/app/%03d" % number for number in range(50)]
-    for jobs in (800, 200, 50, 0)[:times]:
+    for jobs in (800, 200, 50, 0):
         store.write(puts=keys)
         store.run_queue(jobs, backlog=0)
-        for start in range(0, len(keys), step):
-            store.write(deletes=keys[start : start + step])
+        store.write(deletes=keys)
         store.compact()
         store.compact()
         assert all(map(store.has_last_value, keys))
