@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from vard_http.pb._fences import notice_of_removal
+from vard_http.pb._fences import NOTICE_SECONDS, notice_of_removal
 from vard_http.pb.messages import AlarmAction, AlarmType
 from vard_http.standby._hand_back.decision import (
     REMEDY_FOR_QUOTA,
@@ -74,6 +74,7 @@ class Move:
         """The caller runs it beside all steps of the run that saves the snapshot."""
         self._harmless_suspensions: int | None = None
         """Their count when this run last found the old cluster unchanged."""
+        self._fence_seen_at: float | None = None
         self.has_switched = False
         """Whether this run has seen the operator's command succeed."""
         self._journal = journal
@@ -129,6 +130,7 @@ class Move:
         if await read_auth(old, self._scratch) != saved.auth:
             return "users or roles were changed after the snapshot"
         self._harmless_suspensions = suspensions
+        self._fence_seen_at = now()
         return ""
 
     def _rule_out_release(self) -> None:
@@ -235,5 +237,12 @@ class Move:
             self._report(
                 "warning: put any key before a member of etcd 3.4 restarts, or that member will"
                 " apply the writes that the fence has rejected"
+            )
+        # An old cluster that cannot be reached looks like one that has stopped.
+        unseen_seconds = 0 if self._fence_seen_at is None else now() - self._fence_seen_at
+        if unseen_seconds > NOTICE_SECONDS:
+            self._report(
+                f"the old cluster's fence was last seen {unseen_seconds:.0f} s ago. If anyone has"
+                " disarmed it since, it may have writes that etcd lacks: keep its data"
             )
         self._write(replace(self.record, step=Step.DONE))

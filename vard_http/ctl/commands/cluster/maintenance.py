@@ -79,7 +79,7 @@ def disarm(session: Session, yes: bool = False) -> None:
     if has_fence:
         echo_error(
             "warning: the hand-back's snapshot is now outdated, and finishing it would lose all"
-            " writes from here on. Kill any hand-back that cannot reach this cluster."
+            " writes from here on. Use `kill -9` on any hand-back that cannot reach this cluster."
         )
     _print_alarms(session, alarms, "disarmed for")
 
