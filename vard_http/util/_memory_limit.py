@@ -51,8 +51,12 @@ class MemoryLimit:
         return max(1, int((limit - _PROCESS_BYTES) * _KEYS_SHARE), limit // _MIN_INDEX_DIVISOR)
 
     def for_deleted_keys(self, live_bytes: int) -> int:
-        """Returns how much the history's deleted keys may take, beside the live ones."""
-        return max(0, min(self._available_bytes // _DELETED_DIVISOR, self.for_keys() - live_bytes))
+        """Returns how much the history's deleted keys may take, beside the live ones.
+
+        They get half of what those leave, so that deleting keys at the limit frees memory.
+        """
+        unused = max(0, self.for_keys() - live_bytes)
+        return min(self._available_bytes // _DELETED_DIVISOR, unused // 2)
 
     @property
     def _available_bytes(self) -> int:

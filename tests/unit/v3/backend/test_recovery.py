@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vard_http.util._memory_limit import memory_limit_bytes
+from vard_http.util._memory_limit import MemoryLimit, memory_limit_bytes
 from vard_http.v3.backend._recovery.attribution import SampledKey, find_fault
 from vard_http.v3.backend._recovery.policy import Put, Usage, bytes_to_compact
 
@@ -27,6 +27,13 @@ def test_a_deletion_makes_no_compaction_due(live, old, share):
     deleted = int(live * share)
     before = bytes_to_compact(Usage(CAPACITY, live, old), live)
     assert bytes_to_compact(Usage(CAPACITY, live - deleted, old + deleted), live) == before
+
+
+@given(st.integers(64 << 20, 64 << 30), st.floats(0, 1))
+def test_deleting_keys_at_the_memory_limit_frees_half_of_their_memory(limit_bytes, share):
+    limit = MemoryLimit(limit_bytes)
+    deleted = int(share * limit.for_keys())
+    assert limit.for_deleted_keys(limit.for_keys() - deleted) <= deleted / 2
 
 
 def fault_of(sample):
