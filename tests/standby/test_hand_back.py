@@ -256,6 +256,7 @@ def test_a_disarm_just_before_the_stop_loses_no_write(site, is_suspended):
 def test_a_run_says_for_how_long_it_has_not_seen_the_fence(site):
     result = vardctl(site.old, *site.command(site.stop, "sleep 2", site.restore, site.start))
     assert (result.status, "fence was last seen" in result.err) == (0, True)
+    assert "keep its data" in result.out.splitlines()[-1]
 
 
 def test_a_suspension_is_harmless_once_the_fence_is_seen_again(site):

@@ -203,7 +203,10 @@ def _report_outcome(move: Move) -> None:
             " started, and delete its data."
         )
     echo(f"handed back at revision {move.saved.revision}: etcd has equal data, and accepts writes")
-    echo("the old cluster stays fenced, and has outdated data: keep clients away from it")
+    echo(
+        "the old cluster stays fenced: keep clients away from it. If anyone has disarmed it during"
+        " the move, keep its data, which may have writes that etcd lacks"
+    )
 
 
 def _tell(text: str) -> None:
