@@ -166,15 +166,20 @@ class ClusterFairness:
         return min(leader.link + quorum.link + _SYNCS_PER_WRITE * sync, MAX_ROUND_TRIP_SECONDS)
 
     def _sync_seconds(self) -> float:
-        """Goes by the fastest of the latest appends."""
+        """Estimates the time of a sync by the fastest of the latest appends.
+
+        A large append may be slow for its bytes alone. So the result is at most what some recent
+        append has needed for _LARGE_APPEND_BYTES.
+        """
+        appends = self._replica.metrics.last_appends.copy()
         syncs = []
         seconds = 0.0
-        for append in reversed(self._replica.metrics.last_appends.copy()):
+        for append in reversed(appends):
             syncs.append(_sync_part(append))
             seconds += append.seconds
             if _are_enough(len(syncs), seconds):
                 break
-        return min(syncs, default=0.0)
+        return min([*syncs, max(map(_scaled_sync_part, appends), default=0.0)])
 
     async def handle(self, _body: bytes) -> Response:
         load = _Load(self._sync_seconds(), self._scheduler.usage.lightest)
@@ -206,8 +211,11 @@ def _are_enough(samples: int, seconds: float) -> bool:
 def _sync_part(append: Append) -> float:
     """Estimates how much of an append's duration an empty one would take too."""
     work = max(min(append.cpu_seconds, _MAX_GIL_SECONDS), append.size * _WRITE_SECONDS_PER_BYTE)
-    waited = max(0.0, append.seconds - work)
-    return waited * _LARGE_APPEND_BYTES / max(append.size, _LARGE_APPEND_BYTES)
+    return max(0.0, append.seconds - work)
+
+
+def _scaled_sync_part(append: Append) -> float:
+    return _sync_part(append) * _LARGE_APPEND_BYTES / max(append.size, _LARGE_APPEND_BYTES)
 
 
 def share_metrics(shares: SharePolicy) -> Iterator["Metric"]:
