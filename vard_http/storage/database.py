@@ -159,7 +159,8 @@ class Database:
         """True while checkpoints raise StorageGone."""
         self.synced_at = 0.0
         """A commit or a checkpoint last ended at this monotonic() time. Any thread may read it."""
-        self._slow_disk_factor = 1.0
+        self.slow_disk_factor = 1.0
+        """Work is done in this many times larger steps, to save syncs on a slow disk."""
         self._failure: StorageFailed | None = None
         self._undo: list[Callable[[], object]] = []
         self._after_commit: list[Callable[[], object]] = []
@@ -338,7 +339,7 @@ class Database:
         self._is_marked = True
         self.synced_at = clocks.monotonic()
         slowness = (self.synced_at - started) / _SLOW_SYNCS_SECONDS
-        self._slow_disk_factor = min(max(1.0, slowness), _MAX_SLOW_DISK_FACTOR)
+        self.slow_disk_factor = min(max(1.0, slowness), _MAX_SLOW_DISK_FACTOR)
 
     def on_rollback(self, undo: Callable[[], object]) -> None:
         """Registers `undo` to run if the open transaction rolls back. The latest one runs first.
@@ -407,7 +408,7 @@ class Database:
 
     @property
     def checkpoint_due(self) -> bool:
-        if self._wal_pages >= MAX_CHECKPOINT_PAGES * self._slow_disk_factor:
+        if self._wal_pages >= MAX_CHECKPOINT_PAGES * self.slow_disk_factor:
             return True
         has_enough_commits = self._commits >= MIN_COMMITS_PER_CHECKPOINT
         return has_enough_commits and self._wal_pages >= self._checkpoint_pages

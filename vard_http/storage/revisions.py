@@ -113,6 +113,8 @@ class SqliteRevisions:
         """The rows on disk end about here. It is only used to schedule the stored index."""
         self._history = history or SqliteKeyHistory(database)
         self._cache_bytes = cache_bytes
+        self._slice_factor = 1
+        """Multiplies SLICE_BYTES on a slow disk. It must not fall between a flush and a `write`."""
         self._deleted_at = -math.inf
         self._truncating_from = _NO_END
         """While a full disk delays `truncate`, the rows on disk from this number on don't count."""
@@ -405,7 +407,8 @@ class SqliteRevisions:
         )
 
     def _exceeds_slice(self) -> bool:
-        return self._released_rows > SLICE_ROWS or self._released_bytes > SLICE_BYTES
+        max_bytes = SLICE_BYTES * self._slice_factor
+        return self._released_rows > SLICE_ROWS or self._released_bytes > max_bytes
 
     def request_history_flush(self) -> bool:
         """Requests that the key history is written soon. Returns whether all of it is on disk."""
@@ -443,7 +446,9 @@ class SqliteRevisions:
     def _next_slice(self) -> Iterator[Row]:
         """Yields the leading released rows that fit into one slice, and at least one."""
         max_rows = max(SLICE_ROWS, self._released_rows // _BACKLOG_ROWS_DIVISOR)
-        max_bytes = max(SLICE_BYTES, self._released_bytes // _BACKLOG_BYTES_DIVISOR)
+        max_bytes = max(
+            SLICE_BYTES * self._slice_factor, self._released_bytes // _BACKLOG_BYTES_DIVISOR
+        )
         size = 0
         for row in islice(self._pending, min(max_rows, self._released_rows)):
             if size and size + len(row.kv) > max_bytes:
@@ -455,6 +460,7 @@ class SqliteRevisions:
         """Updates the buffers after the transaction of `write` has been committed."""
         written = self._slice
         self._slice = []
+        self._slice_factor = int(self._database.slow_disk_factor)
         if self.generation == self.generations.current:
             self._cache.add([(row.number, row.kv) for row in written])
             self._table.committed()

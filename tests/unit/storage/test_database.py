@@ -12,6 +12,7 @@ import pytest
 
 from tests.unit.storage.builders import IDENTITY, entries, entry, meta, read_all, snapshot
 from vard_http.raft.messages import Entry, HardState
+from vard_http.statemachine.mvcc.keys.revisions import Revisions
 from vard_http.storage import Storage, StorageError, open_storage
 from vard_http.storage import database as module
 from vard_http.storage.database import CHECKPOINT_PAGES
@@ -152,6 +153,20 @@ def test_a_slow_disk_takes_more_large_writes_between_two_checkpoints(
             writes[-1] += 1
     assert writes[0] == 1
     assert 6 <= writes[1] <= 7
+
+
+@pytest.mark.parametrize("is_slow", [False, True])
+def test_a_slow_disk_needs_no_extra_sync_for_the_rows_of_a_large_append(
+    storage: Storage, monkeypatch: pytest.MonkeyPatch, is_slow: bool
+) -> None:
+    monkeypatch.setattr(module, "_SLOW_SYNCS_SECONDS", 1e-9 if is_slow else math.inf)
+    storage.checkpoint()
+    storage.write_slice()
+    revisions = Revisions(storage.revisions)
+    for _ in range(20):
+        revisions.put(b"key", bytes(1 << 20), 0)
+        revisions.commit()
+    assert storage.has_backlog != is_slow
 
 
 def test_the_wal_is_reused_after_a_checkpoint(storage: Storage, tmp_path: Path) -> None:
