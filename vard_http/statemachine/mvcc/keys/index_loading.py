@@ -95,7 +95,7 @@ class IndexLoader:
 
     def _add_obsolete(self, item: Item, revision: int) -> None:
         group = self._obsolete[revision // _REVISIONS_PER_GROUP]
-        group.append(ObsoleteRow(revision, item, item.last))
+        group.append(ObsoleteRow(revision, item, item.last, item.created))
 
 
 def _items_of(segment: Segment) -> list[Item]:

@@ -20,7 +20,6 @@ has no gaps, and a deletion is never dropped first, which would bring the key ba
 A row is the stored form of one change of one v3 key (rows.py).
 """
 
-import math
 from collections import deque
 from collections.abc import Iterator, Sequence
 from heapq import heappop, heappush
@@ -31,11 +30,8 @@ from typing import Final
 import msgspec
 
 from vard_http.statemachine.mvcc.keys._deletion_gaps import DeletionGaps
-from vard_http.statemachine.mvcc.keys._deletions import (
-    DELETED_KEY_MEMORY_BYTES,
-    DeletedRow,
-    ProtectedRows,
-)
+from vard_http.statemachine.mvcc.keys._deletions import DELETED_KEY_MEMORY_BYTES, ProtectedRows
+from vard_http.statemachine.mvcc.keys._ranked_rows import DeletedRow
 from vard_http.statemachine.mvcc.keys.key_history import DeletionLimits, HistoryRules, Purge
 from vard_http.statemachine.mvcc.keys.key_index import Item
 from vard_http.statemachine.mvcc.keys.stamps import (
@@ -57,6 +53,8 @@ class ObsoleteRow(msgspec.Struct, gc=False):
     revision: int
     item: Item
     stamp: int
+    created_at: int = 0
+    """The create revision in a value. The item forgets it when the key is deleted."""
 
     @property
     def changed_at(self) -> int:
@@ -71,7 +69,7 @@ class ObsoleteRow(msgspec.Struct, gc=False):
     def as_deleted(self) -> DeletedRow:
         # A subtraction would give each row an int object of its own, even that of 0.
         deleted_at = self.revision - 1 if self.stamp & DELETION else self.revision
-        return DeletedRow(deleted_at, self.item.key, self.stamp, self.item)
+        return DeletedRow(deleted_at, self.item.key, self.stamp, self.item, self.created_at)
 
 
 def _memory_of(row: ObsoleteRow) -> int:
@@ -80,7 +78,16 @@ def _memory_of(row: ObsoleteRow) -> int:
 
 
 def _as_obsolete(row: DeletedRow) -> ObsoleteRow:
-    return ObsoleteRow(row.revision, row.item, row.stamp)
+    return ObsoleteRow(row.revision, row.item, row.stamp, row.created_at)
+
+
+def _trimmed(
+    protected: ProtectedRows, limits: DeletionLimits, unprotected: int
+) -> Iterator[ObsoleteRow | None]:
+    """Removes and yields all rows beyond the limits. It also yields None after each step."""
+    while (rows := protected.trim(limits, unprotected)) is not None:
+        yield from map(_as_obsolete, rows)
+        yield None
 
 
 class ObsoleteRows:
@@ -160,17 +167,14 @@ class ObsoleteRows:
         protected = self._protected.copy()
         upcoming = [*self._unchecked, *self._readable]
         yield from chain(self._overwritten.copy(), map(_as_obsolete, self._deleted.copy()))
+        yield from _trimmed(protected, rules.deletions, unprotected)
         for row in upcoming:
             if row.belongs_to_deletion and not rules.hides(row.item.key, row.changed_at):
                 protected.add(row.as_deleted())
                 yield None
+                yield from _trimmed(protected, rules.deletions, unprotected)
             else:
                 yield row
-            while excess := protected.take_excess(rules.deletions, unprotected):
-                yield _as_obsolete(excess)
-        protected.complete(math.inf)
-        while excess := protected.take_excess(rules.deletions, unprotected):
-            yield _as_obsolete(excess)
 
     def bytes_after(self, compacted: int) -> int:
         """Returns what a compaction at this revision would leave of `readable_bytes`."""
@@ -193,16 +197,16 @@ class ObsoleteRows:
             if queue:
                 queue.pop()
             else:
-                self._protected.take_excess(DeletionLimits(), 0)
+                self._protected.trim(DeletionLimits(), 0)
         return count > 0
 
     def supersede(self, item: Item, revision: int) -> None:
         """Records that a row of `revision` is about to follow the last row of a live key."""
         self.readable_bytes += (item.last & SIZE_BITS) >> SIZE_SHIFT  # Saves each put a call.
         if item.last >> REVISION_SHIFT == revision:
-            self._next_revision.append(ObsoleteRow(revision + 1, item, item.last))
+            self._next_revision.append(ObsoleteRow(revision + 1, item, item.last, item.created))
         else:
-            self._readable.append(ObsoleteRow(revision, item, item.last))
+            self._readable.append(ObsoleteRow(revision, item, item.last, item.created))
 
     def add_deletion(self, item: Item, next_revision: int) -> None:
         """Records that the last row of `item` is a deletion of the write in progress."""
@@ -260,7 +264,7 @@ class ObsoleteRows:
         droppable: list[ObsoleteRow] = []
         may_have_excess = True
         for _ in range(limit):
-            if may_have_excess and self._unprotect_one(rules, unprotected):
+            if may_have_excess and self._trim_protected(rules, unprotected):
                 continue
             may_have_excess = False
             if row := self._take_expired(rules, boundary, expired):
@@ -280,12 +284,11 @@ class ObsoleteRows:
             droppable.append(row)
         return droppable, True
 
-    def _unprotect_one(self, rules: HistoryRules, unprotected: int) -> bool:
-        """Makes a row beyond the limits of deleted keys ordinary history, if there is one."""
-        upcoming = self._unchecked or self._readable
-        self._protected.complete(upcoming[0].revision if upcoming else math.inf)
-        if excess := self._protected.take_excess(rules.deletions, unprotected):
-            heappush(self._deleted, excess)
+    def _trim_protected(self, rules: HistoryRules, unprotected: int) -> bool:
+        """Takes a step of making excess deleted keys ordinary history, or returns False."""
+        excess = self._protected.trim(rules.deletions, unprotected)
+        for row in excess or ():
+            heappush(self._deleted, row)
         return excess is not None
 
     def _check_again(self) -> None:
