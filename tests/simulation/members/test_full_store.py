@@ -208,6 +208,32 @@ def test_a_deletion_causes_no_compaction(flags, is_full):
     simulate(scenario, **flags)
 
 
+@pytest.mark.parametrize("quota_bytes", [QUOTA_BYTES, QUOTA_BYTES // 4])
+@pytest.mark.parametrize("overwrites", [0, 9, 14])
+def test_a_deletion_in_a_full_store_stays_readable_while_little_is_written(overwrites, quota_bytes):
+    async def scenario(world):
+        for number in range(96):
+            assert await put(world, b"/app/%d" % number, 10_000)
+        await restart(world, **{"quota-backend-bytes": quota_bytes})
+        await asyncio.sleep(1)
+        for _ in range(overwrites):
+            assert await put(world, b"/app/0", 10_000)
+            await asyncio.sleep(6)
+        revisions = world.site.any_host().replica.mvcc.revisions
+        before = revisions.revision
+        await delete(world, b"/app/")
+        for _ in range(4):
+            assert await put(world, b"lease", quota_bytes // 100)
+            await asyncio.sleep(6)
+        assert revisions.compacted <= before
+        for _ in range(15):
+            assert await put(world, b"lease", quota_bytes // 100)
+            await asyncio.sleep(1)
+        assert revisions.compacted > before
+
+    simulate(scenario, "size=1")
+
+
 @pytest.mark.parametrize("live_keys", [0, 8, 10])
 def test_compactions_are_large_and_leave_each_revision_for_five_seconds(live_keys):
     async def scenario(world):

@@ -17,12 +17,16 @@ def test_a_compaction_is_large_and_due_only_beyond_the_capacity(live, old, peak)
     usage = Usage(CAPACITY, live, old)
     if wanted := bytes_to_compact(usage, peak):
         assert live + old > CAPACITY
-        assert min(wanted, old) >= CAPACITY / 10
-    else:
-        assert not usage.needs_backpressure
+        assert CAPACITY / 20 <= wanted <= old
 
 
-@given(st.integers(0, 1_300_000), sizes, st.floats(0, 1))
+@given(sizes, sizes, sizes, st.integers(0, CAPACITY // 20))
+def test_a_compaction_stops_before_a_recent_deletion(live, earlier, deleted, written):
+    usage = Usage(CAPACITY, live, earlier + deleted + written)
+    assert bytes_to_compact(usage, live + deleted) <= earlier
+
+
+@given(sizes, sizes, st.floats(0, 1))
 def test_a_deletion_makes_no_compaction_due(live, old, share):
     deleted = int(live * share)
     before = bytes_to_compact(Usage(CAPACITY, live, old), live)

@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 RESERVE: Final = 0.1
-"""This share of the capacity lies between two levels, and is the least that a compaction frees."""
+"""This share of the capacity lies between two levels, and old values may always take it."""
 
 # Live data may grow up to these levels: in a prefix at fault, in one that may be, and in any other.
 AT_FAULT_LEVEL: Final = 1.0
@@ -65,11 +65,13 @@ def is_lock(size: int, lease: int) -> bool:
 def bytes_to_compact(usage: Usage, baseline: float) -> float:
     """Returns how many bytes of old values to free, or 0 if no compaction is due.
 
-    Old values always get a reserve on top of the live data, so that a full store does not compact
-    after each write. `baseline` takes its place after a deletion, which must not cause one either.
+    `baseline` is the most live data of any readable revision, so a deletion changes nothing here.
+    Old values get a reserve on top of it, or a full store would compact after each write. Half of
+    that stays, so a compaction reaches a deletion only once this much has been written after it.
     """
     used = usage.live + usage.old
     reserve = RESERVE * usage.capacity
-    if used > max(usage.capacity, max(usage.live, baseline) + reserve) or usage.needs_backpressure:
-        return used - (usage.capacity - reserve)
-    return 0
+    baseline = max(usage.live, baseline)
+    if used <= max(usage.capacity, baseline + reserve):
+        return 0
+    return used - max(usage.capacity - reserve, baseline + reserve / 2)

@@ -17,7 +17,7 @@ from vard_http.v3.backend._recovery import measuring, policy
 from vard_http.v3.backend._recovery.attribution import MIN_SHARE
 from vard_http.v3.backend._recovery.monitor import ResourceMonitor
 from vard_http.v3.backend._recovery.policy import RESERVE, SMALL_BYTES, Resource, Usage
-from vard_http.v3.backend._recovery.reclaiming import Reclaimer, can_compact
+from vard_http.v3.backend._recovery.reclaiming import Reclaimer
 from vard_http.v3.backend.proposals import Proposer
 from vard_http.v3.backend.quota import DecisionCallback, SpaceQuota
 from vard_http.v3.backend.write_errors import status_of_failed_write
@@ -44,7 +44,7 @@ class RecoveringQuota(SpaceQuota):
     ) -> None:
         super().__init__(replica, proposer, quota_bytes, max_value_bytes)
         self.monitors = [ResourceMonitor(replica, Resource.QUOTA, lambda: quota_bytes)]
-        if replica.settings.memory_limit_bytes:
+        if replica.settings.memory_limit_bytes or replica.settings.follows_cgroup:
             self.monitors.append(ResourceMonitor(replica, Resource.MEMORY, memory_limit.for_keys))
         self._enforced = [monitor for monitor in self.monitors if monitor.is_enforced]
         self._reclaimers = [
@@ -114,7 +114,8 @@ class RecoveringQuota(SpaceQuota):
         """Returns whether backpressure applies. A write that has had its turn is in flight."""
         max_bytes = max(self._UNPACED_BYTES, self._quota_bytes // _LARGE_WRITE_DIVISOR)
         is_large = self._current_growth(request) > max_bytes
-        return is_large and request is not self._admitted and can_compact(self._replica)
+        is_new = request is not self._admitted
+        return is_large and is_new and any(map(Reclaimer.bytes_due, self._reclaimers))
 
     def _exceeds(self, monitor: ResourceMonitor, request: Message) -> bool:
         """Returns whether a write would pass its level, or needs a new sample to tell."""

@@ -16,7 +16,13 @@ from vard_http.statemachine.mvcc.keys.stamps import is_deletion, size_of
 from vard_http.statemachine.mvcc.store import MvccStore
 from vard_http.util.logger import Logger
 from vard_http.v3.backend._recovery.monitor import ResourceMonitor
-from vard_http.v3.backend._recovery.policy import RESERVE, Resource, Usage, bytes_to_compact
+from vard_http.v3.backend._recovery.policy import (
+    LOCK_LEVEL,
+    RESERVE,
+    Resource,
+    Usage,
+    bytes_to_compact,
+)
 from vard_http.v3.backend.proposals import Proposer
 
 log = Logger("quota")
@@ -33,7 +39,7 @@ _PROPOSER_ADDRESS: Final = "quota"
 """With an address, a compaction is applied as a client's: not on a standby, nor behind a fence."""
 
 
-def can_compact(replica: ServerReplica) -> bool:
+def _can_compact(replica: ServerReplica) -> bool:
     """Returns False in the states in which every write fails when it is applied."""
     return not (replica.is_standby or replica.mvcc.alarms.has(AlarmType.CORRUPT))
 
@@ -56,8 +62,10 @@ class Reclaimer:
         """The time and the revision of each recent tick."""
         self._old_enough = 0
         """The last revision that may be compacted."""
-        self._baseline = 0
-        """The live data, and what has been deleted of it and may still be readable."""
+        self._peaks: deque[tuple[int, float]] = deque()
+        """Has revisions, each with the most live data up to it. The sizes fall."""
+        self._live: float = 0
+        """The live data at the last look."""
         self._store: MvccStore | None = None
         self._task: asyncio.Task[None] | None = None
         self._next_log_at = 0.0
@@ -75,13 +83,16 @@ class Reclaimer:
         if (self._task is None or self._task.done()) and self._revision_to_compact():
             self._task = asyncio.create_task(self._compact())
 
+    def bytes_due(self) -> float:
+        """Returns how many bytes of old values should be freed, once they are old enough."""
+        usage = self._monitor.usage()
+        baseline = self._update_baseline(usage)
+        return bytes_to_compact(usage, baseline) if _can_compact(self._replica) else 0
+
     def _revision_to_compact(self) -> int:
         """Returns 0 unless a compaction is due, and the revisions for a whole step are old."""
         revisions = self._replica.mvcc.revisions
-        usage = self._monitor.usage()
-        self._update_baseline(usage)
-        wanted = bytes_to_compact(usage, self._baseline)
-        if not (wanted and can_compact(self._replica)):
+        if not (wanted := self.bytes_due()):
             return 0
         is_quota = self._monitor.resource is Resource.QUOTA
         revision = freed = 0
@@ -93,18 +104,27 @@ class Reclaimer:
             revision = row.revision
             if not is_deletion(row.stamp):
                 freed += size_of(row.stamp) if is_quota else ROW_OVERHEAD_BYTES
-        return revision if freed >= RESERVE * usage.capacity else 0
+        return revision if freed >= min(wanted, RESERVE * self._monitor.usage().capacity) else 0
 
-    def _update_baseline(self, usage: Usage) -> None:
-        """Raises it with the live data, and lowers it only as far as compactions have freed."""
+    def _update_baseline(self, usage: Usage) -> float:
+        """Records the live data, and returns the most that any readable revision has."""
         replica = self._replica
-        used = usage.live + usage.old
+        revisions = replica.mvcc.revisions
+        peaks = self._peaks
         if replica.mvcc is not self._store:
             # After a start or a snapshot, any old value may be a deleted key's.
-            self._baseline = used
+            peaks.clear()
+            self._live = min(usage.live + usage.old, LOCK_LEVEL * usage.capacity)
             # Until the member has published itself, it may still be replaying its log.
             self._store = replica.mvcc if replica.published.done() else None
-        self._baseline = max(usage.live, min(self._baseline, used))
+        if usage.live < self._live:
+            while peaks and peaks[-1][1] <= self._live:
+                peaks.pop()
+            peaks.append((revisions.current, self._live))
+        self._live = usage.live
+        while peaks and peaks[0][0] <= revisions.compacted:
+            peaks.popleft()
+        return peaks[0][1] if peaks else usage.live
 
     async def _compact(self) -> None:
         """Decides again by the up-to-date size, because another member may just have compacted."""
