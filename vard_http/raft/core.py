@@ -202,6 +202,10 @@ class Raft:
         """Sets what this server reports to its leader, in the replies to heartbeats."""
         self.state.status = status
 
+    def set_snapshot_room(self, size: int) -> None:
+        """Sets how large a snapshot this server could store, which its replies to chunks report."""
+        self.state.snapshot_room_bytes = size
+
     def is_in_sync(self, node: int) -> bool:
         """Returns whether `node` has 90% of this leader's log, as etcd requires of new voters."""
         progress = self.state.progress.get(node)

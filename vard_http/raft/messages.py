@@ -171,6 +171,8 @@ class InstallSnapshotReply(Message, frozen=True, tag="s"):
     term: Number
     index: Number
     next_chunk: Number
+    room_bytes: Number | None = None
+    """Its disk could take a snapshot of this size. Versions before 0.11.0 send no such field."""
 
 
 class TimeoutNow(Message, frozen=True, tag="T"):

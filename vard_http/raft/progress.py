@@ -67,6 +67,8 @@ class Progress:
     """A heartbeat has to wait for the storage, which has the term of the preceding entry."""
     hint_term: int | None = None
     """The hint of the latest rejection, until it has been looked up in the archive."""
+    snapshot_room_bytes: int | None = None
+    """What the follower has reported in its latest reply to a chunk."""
 
     def is_paused(self, max_bytes: int) -> bool:
         """Returns whether flow control blocks more entries or chunks until a reply arrives."""

@@ -97,7 +97,7 @@ def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
     ):
         expected = receiving.next_chunk
     if m.chunk != expected:
-        state.send(leader, InstallSnapshotReply(term, m.meta.index, expected))
+        _request_chunk(state, leader, m.meta.index, expected)
         return
     if not m.chunk:
         # The transfer starts over, so queued replies about earlier chunks are no longer true.
@@ -107,11 +107,16 @@ def receive_chunk(state: State, leader: int, m: InstallSnapshot) -> None:
     state.receiving = IncomingSnapshot(term, m.meta, m.transfer, expected + 1)
     state.chunk = msg.Chunk(m.meta, m.chunk, m.data, m.last)
     if not m.last:
-        state.send(leader, InstallSnapshotReply(term, m.meta.index, expected + 1))
+        _request_chunk(state, leader, m.meta.index, expected + 1)
         return
     state.receiving = None
     install(state, m.meta)
     _acknowledge(state, leader, m.meta.index)
+
+
+def _request_chunk(state: State, leader: int, index: int, chunk: int) -> None:
+    reply = InstallSnapshotReply(state.current_term, index, chunk, state.snapshot_room_bytes)
+    state.send(leader, reply)
 
 
 def _acknowledge(state: State, leader: int, index: int) -> None:
@@ -147,6 +152,7 @@ def handle_install_snapshot_reply(state: State, follower: int, m: InstallSnapsho
     if progress is None:
         return
     progress.last_contact = state.now
+    progress.snapshot_room_bytes = m.room_bytes
     snapshot = progress.snapshot
     if snapshot is not None and m.index == FIRST_MARKER_INDEX + progress.chunks_sent:
         # No chunk was sent after this marker, so none is on its way any more.

@@ -125,6 +125,7 @@ class State:
         self.transfer_term = 0
         """The latest term that is known to have begun with a leadership transfer."""
         self.status: msg.FollowerStatus | None = None
+        self.snapshot_room_bytes: int | None = None
         self.received_index = 0
         """A follower's log in memory matches its leader's up to here."""
         self.replied_round = 0

@@ -265,6 +265,12 @@ class ServerMachine:
         return self.snapshot_bytes + rows * ROW_FRAMING_BYTES
 
     @property
+    def v3_history_bytes(self) -> int:
+        """Returns the part of `transfer_bytes` that is v3's key history, with its deleted keys."""
+        stores = (applier.store for applier in self.appliers if isinstance(applier, V3Applier))
+        return sum(store.revisions.obsolete.retained_bytes for store in stores)
+
+    @property
     def own_snapshot_bytes(self) -> int:
         applier_bytes = sum(applier.size for applier in self.appliers if not applier.is_persistent)
         return self.store.snapshot_size + self.clients.size + applier_bytes
@@ -281,17 +287,22 @@ class ServerMachine:
         """Returns a snapshot of the state of version 0.1: the v2 store and vard's sessions."""
         return msgspec.structs.replace(self.store.freeze(), clients=self.clients.entries())
 
-    def freeze_persistent(self) -> Iterator[bytes]:
-        return self._freeze(persistent=True)
+    def freeze_persistent(self, *, with_v3_history: bool = True) -> Iterator[bytes]:
+        return self._freeze(persistent=True, with_v3_history=with_v3_history)
 
     def freeze_appliers(self) -> Iterator[bytes]:
         """Returns the snapshot chunks of all appliers, as of this call."""
         return chain(self._freeze(persistent=False), self._freeze(persistent=True))
 
-    def _freeze(self, *, persistent: bool) -> Iterator[bytes]:
+    def _freeze(self, *, persistent: bool, with_v3_history: bool = True) -> Iterator[bytes]:
+        def freeze(applier: Applier) -> Iterator[bytes]:
+            if isinstance(applier, V3Applier):
+                return applier.freeze(with_history=with_v3_history)
+            return applier.freeze()
+
         selected = [applier for applier in self.appliers if applier.is_persistent is persistent]
         # This is a list so that every applier is frozen now, not when its chunks are read.
-        frozen = [(next(iter(applier.kinds)), applier.freeze()) for applier in selected]
+        frozen = [(next(iter(applier.kinds)), freeze(applier)) for applier in selected]
         return (appliers.encode_chunk(kind, data) for kind, group in frozen for data in group)
 
     def is_persistent_chunk(self, chunk: bytes) -> bool:

@@ -2,13 +2,14 @@
 
 import asyncio
 import random
+from collections import defaultdict
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 from tests.simulation.members.api import Failed
-from tests.simulation.members.full_store import simulate
+from tests.simulation.members.full_store import delete, put, simulate
 from tests.simulation.system import disk
 from vard_http.pb import messages as pb
 from vard_http.replica.disk.quota import RESERVE_BYTES
@@ -198,3 +199,45 @@ def test_deleted_keys_cost_no_write_on_a_small_disk(seed, monkeypatch):
         if "space exceeded" in str(without.response):
             break  # The disk is full in any case, and the stores may differ from here on.
         assert with_keys.response == without.response
+
+
+@pytest.mark.parametrize("room_bytes", [1 << 20, 1 << 30])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_member_catches_up_with_deleted_keys_only_if_they_fit(seed, room_bytes, monkeypatch):
+    rooms = defaultdict(lambda: 1 << 30)
+    monkeypatch.setattr(disk, "free_bytes", lambda directory: RESERVE_BYTES + rooms[directory])
+
+    async def scenario(world):
+        *others, small = world.site.hosts
+        rooms[small.replica.settings.data_dir] = room_bytes
+        small.stop()
+        await world.site.until_serving(others)
+        for number in range(60):
+            assert await put(world, b"/deleted/%d" % number, 100_000, host=others[0])
+        await delete(world, b"/deleted/")
+        for step in Workload(seed, 100_000).refills():
+            if not isinstance(step, Restart):
+                await perform(world, step)
+        original = others[0].replica
+        for _ in range(2):
+            small.start()
+            await world.site.until_serving(world.hosts)
+            await asyncio.sleep(3)
+            assert small.replica.machine.digest() == original.machine.digest()
+            revisions = small.replica.mvcc.revisions
+            fits = room_bytes > original.machine.transfer_bytes
+            assert (revisions.get(b"/deleted/0") is not None) == fits
+            assert (revisions.obsolete.deletion_gaps.last_below(b"/deleted/") == 0) == fits
+            assert (small.replica.storage.file_bytes > 6_000_000) == fits
+            small.stop()
+        small.start()
+        await world.site.until_serving(world.hosts)
+
+    simulate(
+        scenario,
+        "size=3,varied_calls=0,catch_up_entries=1",
+        quota_backend_bytes=1 << 30,
+        history_bytes=100_000,
+        history_deleted_bytes=-1,
+        snapshot_count=20,
+    )

@@ -22,6 +22,7 @@ class PeriodicWork:
         self._context = context
         self._disk = disk
         self._proposals = proposals
+        context.raft.set_snapshot_room(disk.quota.snapshot_room_bytes)
 
     def run_housekeeping(self, now: float) -> None:
         """Measures round trips and free disk space, and lets storage maintenance become due.
@@ -32,6 +33,7 @@ class PeriodicWork:
         self._context.metrics.record_round_trips(self._context.transport.peers)
         self._disk.storage.inspect_files()
         self._disk.quota.refresh()
+        self._context.raft.set_snapshot_room(self._disk.quota.snapshot_room_bytes)
         self._disk.receiver.tick(self._context.raft, now)
         self._disk.snapshotter.tick(now)
 

@@ -139,9 +139,11 @@ class ReplicaReadyHandler:
             return  # The core repeats the chunk, as if it had been lost.
         sender = self._snapshotter.sender
         remaining = SNAPSHOT_BYTES_PER_LOG_BYTE * data_bytes(self._raft.state.log.unstable())
+        progress = self._raft.state.progress.get(to)
+        room = None if progress is None else progress.snapshot_room_bytes
         message: InstallSnapshot | None = first
         while message is not None:
-            chunk = sender.chunk(to, message.meta, message.chunk, self._clock.monotonic())
+            chunk = sender.chunk(to, message.meta, message.chunk, self._clock.monotonic(), room)
             if chunk is None:
                 self._raft.restart_snapshot_transfer(to)
                 return

@@ -162,6 +162,11 @@ class Quota:
         return self._total_space_bytes >= self._machine.own_snapshot_bytes
 
     @property
+    def snapshot_room_bytes(self) -> int:
+        """Returns how much the disk could take of a leader's snapshot, at the last `refresh`."""
+        return max(0, self._total_space_bytes - RESERVE_BYTES)
+
+    @property
     def room_beside_expendable_bytes(self) -> int:
         """Returns how many bytes writes may add if all of the state is to stay."""
         return self._room_bytes(self._machine.snapshot_bytes)

@@ -29,9 +29,14 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from vard_http.config.identity import format_id
 from vard_http.raft import Raft, SnapshotMeta
 from vard_http.statemachine import Machine
+from vard_http.statemachine.machine import ServerMachine
 from vard_http.storage import Storage
+from vard_http.util.logger import Logger
+
+log = Logger("snapshot")
 
 TRANSFER_IDLE_TIMEOUT_SECONDS: Final = 60.0
 
@@ -90,11 +95,12 @@ class SnapshotSender:
         self._numbers = count(1)
 
     def chunk(
-        self, to: int, meta: SnapshotMeta, number: int, now: float
+        self, to: int, meta: SnapshotMeta, number: int, now: float, room_bytes: int | None = None
     ) -> tuple[bytes, bool] | None:
         """Returns chunk `number` for the follower `to`, and whether it is the last one.
 
-        Returns None if the chunk is unavailable and the transfer has to restart.
+        Returns None if the chunk is unavailable and the transfer has to restart. `room_bytes` is
+        what the follower has reported with the first chunk, which is sent alone.
         """
         # Chunk 0 starts a new transfer.
         if not number:
@@ -118,7 +124,7 @@ class SnapshotSender:
         if is_new:
             if number == stored_count:
                 # The stored chunks have been sent, and the persistent state follows.
-                transfer.remaining = self._machine.freeze_persistent()
+                transfer.remaining = self._freeze_persistent(to, room_bytes)
                 transfer.next = next(transfer.remaining, None)
             if transfer.next is None:
                 return None
@@ -128,6 +134,21 @@ class SnapshotSender:
         if distance > len(transfer.recent):
             return None
         return transfer.recent[-distance], distance == 1 and transfer.next is None
+
+    def _freeze_persistent(self, to: int, room_bytes: int | None) -> Iterator[bytes]:
+        """Returns the persistent state, without v3's key history if the follower has no room."""
+        machine = self._machine
+        if room_bytes is not None and isinstance(machine, ServerMachine):
+            history_bytes = machine.v3_history_bytes
+            # The history counts twice, as a margin for partly filled pages and for later writes.
+            if history_bytes and machine.transfer_bytes + history_bytes > room_bytes:
+                log.warning(
+                    "sending a snapshot without the v3 key history: the member's disk is too small",
+                    to=format_id(to),
+                    free=room_bytes,
+                )
+                return machine.freeze_persistent(with_v3_history=False)
+        return machine.freeze_persistent()
 
     def transfer_number(self, to: int) -> int:
         """Returns the number of the transfer from which `chunk` has just served follower `to`."""

@@ -181,16 +181,18 @@ class MvccStore:
         """Works like `Leases.move` for a stored row, whose lease may have ended."""
         self.leases.move(key, old, 0 if self.leases.get(new) is None else new)
 
-    def metadata(self) -> Iterator[tuple[str, bytes]]:
+    def metadata(self, *, with_history: bool = True) -> Iterator[tuple[str, bytes]]:
         """Returns the whole state as of this call except the rows, as metadata entries.
 
-        There may be millions of leases, so they are encoded as the result is read.
+        There may be millions of leases, so they are encoded as the result is read. Unless it is
+        `with_history`, it says that all compacted rows have expired.
         """
         state = {_STATE_NAME: self._encode_state()}
         leases = ((_lease_name(lease), _encode_ttl(lease)) for lease in list(self.leases))
         if self.revisions.compacted > 0:
-            state[_HISTORY_NAME] = self._encode_history()
-        if self.revisions.obsolete.has_expired:
+            expired = _HISTORY_FORMAT.pack(self.revisions.compacted, True)
+            state[_HISTORY_NAME] = self._encode_history() if with_history else expired
+        if with_history and self.revisions.obsolete.has_expired:
             state[_GAPS_NAME] = self._encode_gaps()
         if self.revisions.bumped_to:
             state[_BUMP_NAME] = b"%d" % self.revisions.bumped_to

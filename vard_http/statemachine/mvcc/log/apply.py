@@ -273,15 +273,19 @@ class V3Applier:
             raise WriteInProgress
         return self.hub.catch_up()
 
-    def freeze(self) -> Iterator[bytes]:
+    def freeze(self, *, with_history: bool = True) -> Iterator[bytes]:
         """Returns the snapshot chunks of the current state. They may be consumed later."""
         if not self.store.applied:
             return iter(())
         metadata = encode_metadata(
-            self.store.applied, self.store.metadata(), may_split=self._supports(LARGE_MESSAGES)
+            self.store.applied,
+            self.store.metadata(with_history=with_history),
+            may_split=self._supports(LARGE_MESSAGES),
         )
         _, _, next_number = self.store.revisions.state()
-        chunks = self._chunks(next_number + self.store.revisions.staged)
+        # The empty prefix excludes the history of every key.
+        rules = self.history_rules if with_history else HistoryRules(excluded=(b"",))
+        chunks = self._chunks(next_number + self.store.revisions.staged, rules)
         # Start the generator, so that sweeping pauses now and not when the first row is read.
         next(chunks)
         return chain(metadata, chunks)
@@ -295,12 +299,11 @@ class V3Applier:
         finally:
             self._sweep_holds -= 1
 
-    def _chunks(self, end: int) -> Iterator[bytes]:
+    def _chunks(self, end: int, rules: HistoryRules) -> Iterator[bytes]:
         """Yields an empty chunk for `freeze` to consume, then the rows numbered below `end`."""
         with self.pause_sweeping() as store:
             revisions = store.revisions
             compacted = revisions.compacted
-            rules = self.history_rules
             yield b""
             chunk: list[Row] = []
             size = 0
