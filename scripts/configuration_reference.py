@@ -10,9 +10,14 @@ from itertools import groupby
 from pathlib import Path
 from typing import Final
 
-from vard_http.config.config_file import SECTIONS, Layout
-from vard_http.config.setting import Setting
-from vard_http.config.table import ETCD_SETTINGS, FEATURE_GATES, IGNORED_SETTINGS, VARD_SETTINGS
+from vard_http._base.config.config_file import SECTIONS, Layout
+from vard_http._base.config.setting import Setting
+from vard_http._base.config.table import (
+    ETCD_SETTINGS,
+    FEATURE_GATES,
+    IGNORED_SETTINGS,
+    VARD_SETTINGS,
+)
 
 PAGE: Final = Path(__file__).parents[1] / "docs" / "configuration.md"
 

@@ -5,7 +5,7 @@ Run `python -m scripts.embed_settings` after adding a setting. A test checks tha
 
 from pathlib import Path
 
-from vard_http.config.table import ETCD_SETTINGS
+from vard_http._base.config.table import ETCD_SETTINGS
 from vard_http.embed.keywords import annotation_of
 
 PATH = Path(__file__).parents[1] / "vard_http" / "embed" / "settings.py"

@@ -6,11 +6,14 @@ does it. The result is the reach right after a compaction, when it is shortest.
 
 from itertools import count
 
-from tests.unit.statemachine.mvcc.rows import MemoryRows
-from vard_http.statemachine.mvcc.keys.key_history import DEFAULT_EXCLUDED_PREFIXES, HistoryRules
-from vard_http.statemachine.mvcc.keys.revisions import Revisions
-from vard_http.storage.key_history import HISTORY_AGE_NANOSECONDS, HISTORY_BYTES
-from vard_http.util.units import NANOSECONDS_PER_SECOND
+from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._member.statemachine.mvcc.keys.key_history import (
+    DEFAULT_EXCLUDED_PREFIXES,
+    HistoryRules,
+)
+from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
+from vard_http._member.storage.key_history import HISTORY_AGE_NANOSECONDS, HISTORY_BYTES
 
 COMPACTION_INTERVAL_SECONDS = 300
 

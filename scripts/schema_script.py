@@ -1,4 +1,4 @@
-"""Writes vard_http/storage/schema.sql, the result of the migrations in schema.py.
+"""Writes vard_http/_member/storage/schema.sql, the result of the migrations in schema.py.
 
 Run `python -m scripts.schema_script` after changing schema.py. A test checks that it was run.
 """
@@ -6,7 +6,7 @@ Run `python -m scripts.schema_script` after changing schema.py. A test checks th
 import sqlite3
 from contextlib import closing
 
-from vard_http.storage import schema, schema_script
+from vard_http._member.storage import schema, schema_script
 
 
 def generate() -> str:

@@ -11,9 +11,9 @@ specify the behaviour of etcd that this server reproduces.
 
 import sys as _sys
 
-from vard_http import moved as _moved
+from vard_http._compat import moved as _moved
 
-_sys.meta_path.insert(0, _moved.MovedModules())
+_moved.install(_sys.modules[__name__])
 
 __version__ = "0.11.0"
 

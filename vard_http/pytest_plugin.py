@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from vard_http.moved import MovedModules
+from vard_http._compat.moved import MovedModules
 
 if TYPE_CHECKING:
     from vard_http.embed import Cluster, Server

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from vard_http.backup.continuous import audit, service, shipper
+from vard_http._base.util import clocks
+from vard_http._features.backup.continuous import audit, service, shipper
 from vard_http.embed import Server
-from vard_http.util import clocks
 
 
 @pytest.fixture(autouse=True)

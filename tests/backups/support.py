@@ -13,14 +13,14 @@ import pyrage
 from tests.cluster.transfers import run
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from tests.unit.statemachine.mvcc.rows import MemoryRows
-from vard_http.backup.stopped_member import read_member
+from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from vard_http._base.pb.messages import KeyValue
+from vard_http._base.pb.protobuf import decode
+from vard_http._features.backup.stopped_member import read_member
+from vard_http._member.statemachine.appliers import chunk_kind, decode_chunk
+from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+from vard_http._member.statemachine.v2.tree import Directory
 from vard_http.client import v3 as v3_client
-from vard_http.pb.messages import KeyValue
-from vard_http.pb.protobuf import decode
-from vard_http.statemachine.appliers import chunk_kind, decode_chunk
-from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.statemachine.v2.tree import Directory
 
 
 def new_key(path):

@@ -38,13 +38,13 @@ from tests.harness.cluster import running_cluster
 from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
-from tests.unit.backup.test_sample import SAMPLES
-from vard_http.backup.download import NoBackupEndpoint
-from vard_http.backup.places import s3 as s3_place
-from vard_http.backup.places.address import open_place
-from vard_http.backup.places.encryption import Recipients
-from vard_http.backup.places.s3 import PART_BYTES
-from vard_http.backup.places.transfer import Destination
+from tests.unit._features.backup.test_sample import SAMPLES
+from vard_http._features.backup.download import NoBackupEndpoint
+from vard_http._features.backup.places import s3 as s3_place
+from vard_http._features.backup.places.address import open_place
+from vard_http._features.backup.places.encryption import Recipients
+from vard_http._features.backup.places.s3 import PART_BYTES
+from vard_http._features.backup.places.transfer import Destination
 
 URL = f"s3://{BUCKET}"
 
@@ -189,7 +189,7 @@ def test_a_manual_backup_does_not_take_the_name_of_a_place(s3, member):
 def test_a_snapshot_of_etcd_does_not_take_the_name_of_a_place(s3, member):
     with member(backup_dir="", backup_continuous=False) as server:
         as_etcd = NoBackupEndpoint("404", server.endpoint)
-        with mock.patch("vard_http.backup.download.download_backup", side_effect=as_etcd):
+        with mock.patch("vard_http._features.backup.download.download_backup", side_effect=as_etcd):
             arguments = ["--endpoints", server.endpoint, "backup", f"{URL}/etcd"]
             assert "needs a file name" in run_with_environment(arguments, dict(os.environ)).err
 
@@ -198,7 +198,7 @@ def test_a_place_wins_over_an_object_of_its_name(s3):
     files = sorted((SAMPLES / "plain").iterdir())
     s3.put_object(Bucket=BUCKET, Key="both", Body=files[0].read_bytes())
     assert keys(f"{URL}/both") == ""
-    with mock.patch("vard_http.backup.places.s3._SERVERS_THAT_LIST_ALL", ()):
+    with mock.patch("vard_http._features.backup.places.s3._SERVERS_THAT_LIST_ALL", ()):
         assert "may hide newer backups" in run("inspect", f"{URL}/both", status=1)
         assert "may hide newer backups" in rejection(f"{URL}/both")
     for file in files:

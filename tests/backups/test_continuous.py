@@ -15,11 +15,11 @@ from tests.backups.support import fetch, inspect, keys, metric, put, rejection, 
 from tests.cluster.transfers import run
 from tests.ctl.in_process import run_with_environment
 from tests.harness.waiting import wait_until
-from vard_http.backup.continuous import backlog, service, shipper
-from vard_http.backup.continuous.segment import read_segment
-from vard_http.backup.places.local import Draft, LocalDirectory
-from vard_http.backup.places.times import format_time
-from vard_http.backup.places.transfer import Destination
+from vard_http._features.backup.continuous import backlog, service, shipper
+from vard_http._features.backup.continuous.segment import read_segment
+from vard_http._features.backup.places.local import Draft, LocalDirectory
+from vard_http._features.backup.places.times import format_time
+from vard_http._features.backup.places.transfer import Destination
 from vard_http.client import Client, v3
 from vard_http.embed import Server
 
@@ -93,7 +93,7 @@ def test_deleted_files_are_replaced_by_a_full_backup(pattern, member, place, mon
 def start_empty(server):
     """Does not wait beside its backups, like a member of 0.9."""
     shutil.rmtree(server.data_dir)
-    with mock.patch("vard_http.server.member.backup_search", return_value=None):
+    with mock.patch("vard_http._server.member.backup_search", return_value=None):
         server.start()
 
 

@@ -15,8 +15,8 @@ import pytest
 
 from tests.backups.support import fetch, inspect, new_key, restored, wait_until_shipped
 from tests.harness.v3 import to_base64
-from vard_http.backup.places.times import format_time
-from vard_http.backup.places.transfer import Destination
+from vard_http._features.backup.places.times import format_time
+from vard_http._features.backup.places.transfer import Destination
 from vard_http.client import Client
 from vard_http.embed import Cluster
 

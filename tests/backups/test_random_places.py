@@ -20,10 +20,10 @@ import pytest
 from tests.backups.support import metric, new_key, put, ship, state_in
 from tests.cluster.transfers import run
 from tests.harness.waiting import wait_until
-from vard_http.backup.continuous.audit import Audit
-from vard_http.backup.continuous.shipper import Shipper
-from vard_http.backup.places.times import format_time
-from vard_http.cli import main
+from vard_http._features.backup.continuous.audit import Audit
+from vard_http._features.backup.continuous.shipper import Shipper
+from vard_http._features.backup.places.times import format_time
+from vard_http._programs.cli import main
 from vard_http.client import Client
 
 SEEDS = range(*map(int, os.environ.get("BACKUP_SEEDS", "0:3").split(":")))

@@ -12,13 +12,13 @@ import pytest
 from tests.backups.support import inspect, keys, metric, new_key, put, rejection, ship
 from tests.cluster.transfers import run
 from tests.harness.waiting import wait_until
-from vard_http.backup.continuous.backlog import Backlog
-from vard_http.backup.continuous.shipper import Shipper
-from vard_http.backup.places.local import LocalDirectory
-from vard_http.backup.places.times import format_time
-from vard_http.backup.recovery import write_times
+from vard_http._features.backup.continuous.backlog import Backlog
+from vard_http._features.backup.continuous.shipper import Shipper
+from vard_http._features.backup.places.local import LocalDirectory
+from vard_http._features.backup.places.times import format_time
+from vard_http._features.backup.recovery import write_times
+from vard_http._server import backups
 from vard_http.embed import Cluster
-from vard_http.server import backups
 
 MINUTE_NS = 60 * 10**9
 

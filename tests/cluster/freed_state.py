@@ -2,7 +2,7 @@
 
 import runpy
 
-from vard_http.statemachine import ServerMachine
+from vard_http._member.statemachine import ServerMachine
 
 if __name__ == "__main__":
     ServerMachine.__del__ = lambda _: print("a state machine was freed", flush=True)

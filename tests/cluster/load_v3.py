@@ -22,7 +22,7 @@ from tests.conformance.v3client import types_of
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http.pb.messages import (
+from vard_http._base.pb.messages import (
     Event,
     KeyValue,
     LeaseGrantRequest,
@@ -33,7 +33,7 @@ from vard_http.pb.messages import (
     WatchCreateRequest,
     WatchRequest,
 )
-from vard_http.pb.protobuf import Message, decode, encode
+from vard_http._base.pb.protobuf import Message, decode, encode
 
 LEASE_TTL_SECONDS: Final = 5
 """Each LeaseHolder requests this TTL."""

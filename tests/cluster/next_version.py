@@ -12,15 +12,15 @@ from collections.abc import Sequence
 from typing import Any
 from unittest.mock import patch
 
-from tests.unit.statemachine.list_applier import KIND, Lists
-from vard_http import cli
-from vard_http.httpapi.service import Service
-from vard_http.replica import start
-from vard_http.server import http_service
-from vard_http.statemachine import ApplierCommand, ServerMachine, UnsupportedByCluster
-from vard_http.statemachine.appliers import Applier
-from vard_http.web.request import Request, Response, message_response
-from vard_http.web.route_table import Route
+from tests.unit._member.statemachine.list_applier import KIND, Lists
+from vard_http._apis.httpapi.service import Service
+from vard_http._apis.web.request import Request, Response, message_response
+from vard_http._apis.web.route_table import Route
+from vard_http._member.replica import start
+from vard_http._member.statemachine import ApplierCommand, ServerMachine, UnsupportedByCluster
+from vard_http._member.statemachine.appliers import Applier
+from vard_http._programs import cli
+from vard_http._server import http_service
 
 
 class ListsService(Service):

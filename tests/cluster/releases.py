@@ -16,7 +16,7 @@ from tests.cluster.client import list_keys, write
 from tests.harness.processes import Server
 from tests.harness.rpc import Rpc
 from tests.harness.v3 import post_v3, put, to_base64
-from vard_http.pb.administration import HashKVRequest, HashKVResponse
+from vard_http._base.pb.administration import HashKVRequest, HashKVResponse
 
 KEYS = [f"/app/{number}" for number in range(12)]
 PREFIX = {"key": to_base64("/app/"), "range_end": to_base64("/app0")}

@@ -15,7 +15,7 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM
-from tests.unit.net.tls.support import CertificateFiles, issue
+from tests.unit._member.net.tls.support import CertificateFiles, issue
 
 
 class Authority:

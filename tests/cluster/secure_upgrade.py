@@ -16,10 +16,10 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from tests.releases import VERSIONS, unpack
 from vard_http import client as v2
+from vard_http._member.statemachine.mvcc.errors import NOT_FOUND, UNAVAILABLE
 from vard_http.client import v3
 from vard_http.client.v3 import accounts
 from vard_http.client.v3.messages import rpc_call
-from vard_http.statemachine.mvcc.errors import NOT_FOUND, UNAVAILABLE
 
 LEASE_TTL_SECONDS = 600
 ROUND_INTERVAL_SECONDS = 0.1

@@ -18,15 +18,15 @@ from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import put
 from tests.harness.wire import FORM, open_watch
-from tests.unit.net.tls.support import CertificateFiles, revoke, serials
-from vard_http.pb.messages import (
+from tests.unit._member.net.tls.support import CertificateFiles, revoke, serials
+from vard_http._base.pb.messages import (
     KeyValue,
     RangeRequest,
     RangeResponse,
     WatchCreateRequest,
     WatchRequest,
 )
-from vard_http.pb.protobuf import decode, encode
+from vard_http._base.pb.protobuf import decode, encode
 
 pytestmark = pytest.mark.smoke
 

@@ -24,11 +24,11 @@ from tests.harness.processes import Server, start_server
 from tests.harness.tables import tables
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import log_in, post_v3, put
-from vard_http.httpapi.probes import PATHS as PROBE_PATHS
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.pb.jsonpb import to_json
-from vard_http.pb.protobuf import Message, encode
+from vard_http._apis.httpapi.probes import PATHS as PROBE_PATHS
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.jsonpb import to_json
+from vard_http._base.pb.protobuf import Message, encode
 
 
 class Access(enum.Enum):

@@ -8,7 +8,7 @@ from tests.cluster.etcd_tools import etcdctl
 from tests.cluster.transfers import cluster_created_by, only, run
 from tests.harness import v3
 from tests.harness.processes import Server
-from tests.unit.backup.etcd_files import write_file
+from tests.unit._features.backup.etcd_files import write_file
 from vard_http.client.v3 import Client, Compacted
 
 BUMP = 10**12

@@ -16,8 +16,8 @@ from tests.cluster.transfers import run
 from tests.harness.processes import Server, start_server
 from tests.harness.rpc import Rpc
 from tests.harness.v3 import put
-from tests.unit.backup.etcd_files import write_file
-from vard_http.pb import messages as pb
+from tests.unit._features.backup.etcd_files import write_file
+from vard_http._base.pb import messages as pb
 
 pytestmark = pytest.mark.etcd
 

@@ -13,8 +13,8 @@ from tests.cluster.transfers import run
 from tests.ctl.in_process import run as vardctl
 from tests.harness.processes import Server
 from tests.harness.waiting import wait_until
-from vard_http.storage import set_aside
-from vard_http.storage.lock import DirectoryLock
+from vard_http._member.storage import set_aside
+from vard_http._member.storage.lock import DirectoryLock
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 

@@ -29,7 +29,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.http1 import Response
 from tests.harness.processes import Server
 from tests.harness.waiting import wait_until
-from vard_http.replica.disk.quota import RESERVE_BYTES
+from vard_http._member.replica.disk.quota import RESERVE_BYTES
 
 MAX_FILE_BYTES = 2 << 20
 """With this RLIMIT_FSIZE, a write that would make a file larger fails."""

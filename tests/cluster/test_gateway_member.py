@@ -11,7 +11,7 @@ from tests.cluster.clusters import leader_first, stable_cluster
 from tests.harness import v3
 from tests.harness.processes import Server, start_server
 from tests.harness.wire import open_watch
-from vard_http.config.setting import KINDS
+from vard_http._base.config.setting import KINDS
 
 V2_ON_V3 = "--v2-data=v3:/legacy"
 

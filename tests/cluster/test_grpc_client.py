@@ -16,11 +16,11 @@ from tests.harness import v3
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.dial.grpc import CallFailed, Channel, ChannelSettings, Code
-from vard_http.dial.tls import Tls
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.pb.protobuf import decode
+from vard_http._base.dial.grpc import CallFailed, Channel, ChannelSettings, Code
+from vard_http._base.dial.tls import Tls
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.protobuf import decode
 
 VALUE = random.Random(1).randbytes(1 << 20)
 

@@ -18,14 +18,14 @@ from tests.harness.processes import Server, start_server
 from tests.harness.rpc import Rpc
 from tests.harness.waiting import wait_until
 from tests.ui.steps import call_v3, put_v3
-from vard_http.backup.archive import read_backup
-from vard_http.backup.download import back_up_member
+from vard_http._base.pb.messages import CompactionRequest, Headed, PutRequest
+from vard_http._features.backup.archive import read_backup
+from vard_http._features.backup.download import back_up_member
+from vard_http._member.statemachine import ServerMachine
+from vard_http._member.statemachine.key_history import HistoryApplier
+from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+from vard_http._member.storage import Identity, open_storage
 from vard_http.client import Client
-from vard_http.pb.messages import CompactionRequest, Headed, PutRequest
-from vard_http.statemachine import ServerMachine
-from vard_http.statemachine.key_history import HistoryApplier
-from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.storage import Identity, open_storage
 
 
 @pytest.fixture(scope="module")

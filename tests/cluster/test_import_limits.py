@@ -9,7 +9,7 @@ from tests.cluster.transfers import import_keys, run
 from tests.harness.processes import start_server
 from tests.harness.v3 import add_users
 from tests.harness.waiting import wait_until
-from vard_http.backup.v3_writer import BatchWriter
+from vard_http._features.backup.v3_writer import BatchWriter
 from vard_http.client import Client as V2Client
 from vard_http.client.v3 import Client
 from vard_http.client.v3.leases import keep_alive, time_to_live

@@ -6,8 +6,8 @@ from tests.cluster.clusters import STABLE_LEADER
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
 from tests.harness.v3 import post_v3, to_base64
-from vard_http.pb import administration
-from vard_http.pb import messages as pb
+from vard_http._base.pb import administration
+from vard_http._base.pb import messages as pb
 
 pytestmark = pytest.mark.etcd
 

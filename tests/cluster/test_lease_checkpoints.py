@@ -12,9 +12,9 @@ from tests.cluster.etcd_tools import etcdctl
 from tests.harness.processes import Server, start_server
 from tests.harness.v3 import post_v3, put
 from tests.harness.waiting import wait_until
-from tests.unit.statemachine.mvcc.rows import MemoryRows
-from vard_http.backup.etcd.database import read_database
-from vard_http.statemachine.mvcc.log.apply import V3Applier
+from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from vard_http._features.backup.etcd.database import read_database
+from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 
 TTL_SECONDS = 600
 FLAGS = [

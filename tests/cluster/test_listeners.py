@@ -17,8 +17,8 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http.pb import messages
-from vard_http.pb.protobuf import decode, encode
+from vard_http._base.pb import messages
+from vard_http._base.pb.protobuf import decode, encode
 
 pytestmark = needs_curl
 

@@ -12,7 +12,7 @@ from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
 from tests.releases import unpack
-from vard_http.storage._commit_record import read_record
+from vard_http._member.storage.commit_record import read_record
 
 MISSING = "its latest writes are missing"
 

@@ -23,7 +23,7 @@ from tests.cluster.test_resize import FLAGS, resize, start_alone
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Endpoint, Server
 from tests.releases import VERSIONS, unpack
-from vard_http.rejoin import detection
+from vard_http._features.rejoin import detection
 
 IDLE_SECONDS = 2 * detection.SERVING_INTERVAL_SECONDS + 2
 """The slowest check needs one whole interval without a commit."""

@@ -15,9 +15,9 @@ from tests.harness import v3
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http.backup import TransferError
-from vard_http.backup.copy_v2 import V2Copier
-from vard_http.backup.follow import ChangedPaths
+from vard_http._features.backup import TransferError
+from vard_http._features.backup.copy_v2 import V2Copier
+from vard_http._features.backup.follow import ChangedPaths
 from vard_http.client import Client, OutcomeUnknown
 from vard_http.client.requests import Call
 

@@ -25,8 +25,8 @@ from tests.harness.cluster import running_cluster
 from tests.harness.processes import Endpoint, start_server
 from tests.harness.waiting import wait_until
 from vard_http import raft
-from vard_http.rejoin import forcing
-from vard_http.storage import open_storage
+from vard_http._features.rejoin import forcing
+from vard_http._member.storage import open_storage
 
 KEYS = 30_000
 REPAIRS = int(os.environ.get("REPAIRS", "4"))

@@ -31,8 +31,8 @@ from tests.harness.processes import Server
 from tests.harness.rpc import Rpc
 from tests.harness.waiting import wait_until
 from tests.releases import VERSIONS, has_v3, unpack
-from vard_http.pb import administration as admin
-from vard_http.pb.messages import (
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb.messages import (
     Headed,
     PutRequest,
     RangeRequest,
@@ -40,7 +40,7 @@ from vard_http.pb.messages import (
     RequestOp,
     TxnRequest,
 )
-from vard_http.replica.disk.snapshotter import RETAINED_LOG_BYTES
+from vard_http._member.replica.disk.snapshotter import RETAINED_LOG_BYTES
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.processes import Server, start_server
 from tests.harness.v3 import get, log_in, post_v3, put
 from tests.harness.waiting import wait_until
-from vard_http.storage import Identity, open_storage
+from vard_http._member.storage import Identity, open_storage
 
 FLAGS = ["--auto-rejoin", "--auto-resize", "--strict-reconfig-check=false"]
 

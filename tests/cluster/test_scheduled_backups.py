@@ -11,7 +11,7 @@ from tests.cluster.transfers import cluster_created_by, only
 from tests.harness import v3
 from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
-from vard_http.ctl.main import vardctl
+from vard_http._programs.ctl.main import vardctl
 
 
 def backup_finding(server):

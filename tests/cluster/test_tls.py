@@ -29,7 +29,7 @@ from tests.harness.processes import Kind, Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from tests.harness.wire import Connection, request_bytes
-from vard_http.net.tls.server import REJECTION_LOG_PERIOD_SECONDS
+from vard_http._member.net.tls.server import REJECTION_LOG_PERIOD_SECONDS
 
 
 def wait_for_value(servers: Sequence[Server], key: str, value: str) -> None:

@@ -12,7 +12,7 @@ import pytest
 from tests.cluster.secure import Authority, https_status
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Kind, Server
-from tests.unit.net.tls.support import revoke, serials
+from tests.unit._member.net.tls.support import revoke, serials
 
 KINDS = ("vard", pytest.param("etcd", marks=pytest.mark.etcd))
 SUITE = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"

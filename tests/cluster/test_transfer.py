@@ -32,10 +32,10 @@ from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM
-from tests.unit.backup.support import files
-from vard_http.backup.archive import read_backup
-from vard_http.backup.execution import WORKER_THREADS
-from vard_http.statemachine.v2 import Node
+from tests.unit._features.backup.support import files
+from vard_http._features.backup.archive import read_backup
+from vard_http._features.backup.execution import WORKER_THREADS
+from vard_http._member.statemachine.v2 import Node
 
 
 @pytest.fixture

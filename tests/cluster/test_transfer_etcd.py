@@ -33,8 +33,8 @@ from tests.harness.processes import Server, start_server
 from tests.harness.v3 import add_users, log_in, post_v3, put, to_base64
 from tests.harness.v3 import get as get_v3
 from tests.harness.waiting import wait_until
-from tests.unit.backup.support import files
-from vard_http.backup.etcd import read_data_directory
+from tests.unit._features.backup.support import files
+from vard_http._features.backup.etcd import read_data_directory
 
 pytestmark = pytest.mark.etcd
 

@@ -9,7 +9,7 @@ from tests.cluster.clusters import stable_cluster
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
 from tests.harness.waiting import wait_until
-from vard_http.pb import messages as pb
+from vard_http._base.pb import messages as pb
 
 ALL_KEYS = b"\0"
 LARGE_PUT = pb.PutRequest(key=b"k", value=bytes(1_200_000))

@@ -19,10 +19,10 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http.config import load
-from vard_http.server.discovery import discover_cluster, discover_peer_urls
-from vard_http.server.discovery.common import DiscoveryError, Members
-from vard_http.server.discovery.registry import Registry
+from vard_http._base.config import load
+from vard_http._server.discovery import discover_cluster, discover_peer_urls
+from vard_http._server.discovery.common import DiscoveryError, Members
+from vard_http._server.discovery.registry import Registry
 
 KINDS = ("vard", pytest.param("etcd", marks=pytest.mark.etcd))
 
@@ -145,7 +145,7 @@ async def test_a_dead_endpoint_is_skipped_and_retried_with_backoff(service: Serv
 async def test_a_service_that_hangs_is_given_up(
     service: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("vard_http.server.discovery.registry._MIN_KEEPALIVE_SECONDS", 0)
+    monkeypatch.setattr("vard_http._server.discovery.registry._MIN_KEEPALIVE_SECONDS", 0)
     token = new_token(service, 2)
     flags = flags_for(token, service.endpoint.client_url)
     keepalive = ["--discovery-keepalive-time=100ms", "--discovery-keepalive-timeout=100ms"]

@@ -11,8 +11,8 @@ from tests.cluster.clusters import leader_first, stable_cluster
 from tests.harness.processes import start_server
 from tests.harness.v3 import enable_auth, log_in, post_v3, put, to_base64
 from tests.harness.waiting import wait_until
-from vard_http.net.http2 import PREFACE
-from vard_http.net.http2_frames import GOAWAY, PING, frame
+from vard_http._member.net.http2 import PREFACE
+from vard_http._member.net.http2_frames import GOAWAY, PING, frame
 
 KEY = to_base64("k")
 

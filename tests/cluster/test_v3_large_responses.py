@@ -14,10 +14,10 @@ from tests.cluster.process_stats import memory_bytes
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.config import Config
-from vard_http.pb import messages as pb
-from vard_http.pb.jsonpb import to_json
-from vard_http.pb.protobuf import decode, encode
+from vard_http._base.config import Config
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.jsonpb import to_json
+from vard_http._base.pb.protobuf import decode, encode
 
 VALUE = bytes(range(250)) * 4000
 VALUES = 275

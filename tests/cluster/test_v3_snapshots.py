@@ -13,7 +13,7 @@ from tests.cluster.etcd_tools import etcdctl, restore_snapshot
 from tests.cluster.transfers import cluster_created_by, import_keys, only
 from tests.harness.processes import Server, etcd_release, start_server
 from tests.harness.v3 import add_users, get, log_in, post_v3, put, to_base64
-from tests.unit.backup.etcd_files import write_file
+from tests.unit._features.backup.etcd_files import write_file
 
 pytestmark = pytest.mark.etcd
 

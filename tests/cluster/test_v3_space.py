@@ -12,7 +12,7 @@ from tests.cluster.load import writing
 from tests.harness.processes import start_server
 from tests.harness.rpc import Rpc
 from tests.harness.waiting import wait_until
-from vard_http.pb import messages as pb
+from vard_http._base.pb import messages as pb
 
 MIB = 1 << 20
 QUOTA = f"--quota-backend-bytes={8 * MIB}"

@@ -16,8 +16,8 @@ from tests.cluster.secure import Authority, secure_server
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import enable_auth, log_in, post_v3, to_base64
-from vard_http.pb.messages import PutRequest
-from vard_http.pb.protobuf import encode
+from vard_http._base.pb.messages import PutRequest
+from vard_http._base.pb.protobuf import encode
 
 DENIED = "etcdserver: permission denied"
 

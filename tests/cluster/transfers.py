@@ -14,7 +14,7 @@ from tests.cluster.client import get
 from tests.cluster.clusters import STABLE_LEADER
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
-from vard_http.cli import main
+from vard_http._programs.cli import main
 
 JSON = {"Content-Type": "application/json"}
 ROOT = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}

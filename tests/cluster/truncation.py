@@ -4,7 +4,7 @@ import re
 
 from tests.cluster.client import applied_state, wait_until
 from tests.cluster.load import fill
-from vard_http.replica.settings import CATCH_UP_ENTRIES
+from vard_http._member.replica.settings import CATCH_UP_ENTRIES
 
 SNAPSHOT_COUNT = 500
 """The members must run with this --snapshot-count."""

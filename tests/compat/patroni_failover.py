@@ -44,7 +44,7 @@ from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, to_base64
 from tests.standby.support import kill_command, vardctl
-from vard_http.ctl.commands.coordination.pidfd import pidfd_open, pidfd_send_signal
+from vard_http._programs.ctl.commands.coordination.pidfd import pidfd_open, pidfd_send_signal
 
 # These are the smallest ttl and loop_wait that Patroni accepts, which makes the failover fast.
 TTL_SECONDS = 20

@@ -8,8 +8,8 @@ from etcd3gw.watch import Watcher
 
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.pb import messages as pb
-from vard_http.pb.jsonpb import to_json
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.jsonpb import to_json
 
 
 @pytest.fixture(scope="module", params=["builtin", "aiohttp"])

@@ -11,7 +11,7 @@ from tests.cluster.transfers import cluster_created_by, only, run
 from tests.compat.etcdctl import Command, Etcdctl, ctl
 from tests.compat.etcdctl_commands import BACKUP, BACKUP_WITH_SEPARATE_WAL
 from tests.harness.processes import start_server
-from tests.unit.backup.support import files
+from tests.unit._features.backup.support import files
 
 pytestmark = pytest.mark.etcd
 

@@ -21,7 +21,7 @@ from tests.harness.processes import Kind, Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import get, put
 from tests.harness.waiting import wait_until
-from tests.unit.backup.support import files
+from tests.unit._features.backup.support import files
 
 pytestmark = pytest.mark.etcd
 

@@ -21,8 +21,8 @@ from tests.harness.http1 import Framing, Head, Response
 from tests.harness.processes import Server
 from tests.harness.readiness import is_ready
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.config import load
-from vard_http.server.member import Member
+from vard_http._base.config import load
+from vard_http._server.member import Member
 
 
 @contextlib.asynccontextmanager

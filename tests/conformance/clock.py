@@ -10,12 +10,12 @@ from contextlib import contextmanager
 from unittest.mock import patch
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http._apis.gateway import backend
+from vard_http._apis.gateway.mirror import TreeMirror
+from vard_http._base.util import clocks
+from vard_http._member.replica.cycle import periodic
+from vard_http._member.statemachine.machine import ServerMachine
 from vard_http.client.v3 import keys
-from vard_http.gateway import backend
-from vard_http.gateway.mirror import TreeMirror
-from vard_http.replica.cycle import periodic
-from vard_http.statemachine.machine import ServerMachine
-from vard_http.util import clocks
 
 TICK_SECONDS = 0.02
 

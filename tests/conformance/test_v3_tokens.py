@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from tests.harness.processes import Server, start_server
 from tests.harness.v3 import enable_auth, log_in, post_v3, to_base64
-from vard_http.config import ConfigError, load
-from vard_http.v3.backend.tokens import make_tokens
+from vard_http._apis.v3.backend.tokens import make_tokens
+from vard_http._base.config import ConfigError, load
 
 pytestmark = pytest.mark.etcd
 

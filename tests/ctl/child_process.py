@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.ctl.commands.coordination.pidfd import pidfd_open
+from vard_http._programs.ctl.commands.coordination.pidfd import pidfd_open
 
 
 class Process:

@@ -1,6 +1,6 @@
 """Reads what `vardctl dump` and the web UI write."""
 
-from vard_http.ctl.apis.dump_format import document_of, parse_file
+from vard_http._programs.ctl.apis.dump_format import document_of, parse_file
 
 
 def read_document(text, file_format=None):

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from unittest import mock
 
 from tests.harness.processes import Server
-from vard_http.ctl.main import main
+from vard_http._programs.ctl.main import main
 
 
 @dataclass(frozen=True)

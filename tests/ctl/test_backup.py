@@ -11,10 +11,10 @@ from tests.cluster.transfers import only
 from tests.ctl.in_process import run, run_with_environment
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server, start_server
-from tests.unit.backup.support import tree_json, unpack
-from vard_http.backup.archive import read_backup
-from vard_http.backup.etcd import read_data_directory
-from vard_http.backup.stopped_member import read_member
+from tests.unit._features.backup.support import tree_json, unpack
+from vard_http._features.backup.archive import read_backup
+from vard_http._features.backup.etcd import read_data_directory
+from vard_http._features.backup.stopped_member import read_member
 
 
 @pytest.fixture(scope="module")

@@ -17,10 +17,10 @@ from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import enable_auth
-from vard_http import cli
+from vard_http._apis.v3.services.catalog import PATHS
+from vard_http._programs import cli
 from vard_http.client import Client, ClientError, Tls, v3
 from vard_http.client.transport.grpc_methods import METHODS
-from vard_http.v3.services.catalog import PATHS
 
 pytestmark = pytest.mark.etcd
 

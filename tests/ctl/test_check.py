@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.monitoring.diagnosis.observations import observed
-from tests.unit.monitoring.diagnosis.snapshots import healthy_metrics
-from vard_http.ctl.commands.monitoring.check import format_findings
-from vard_http.monitoring.diagnosis.rules import (
+from tests.unit._features.monitoring.diagnosis.observations import observed
+from tests.unit._features.monitoring.diagnosis.snapshots import healthy_metrics
+from vard_http._features.monitoring.diagnosis.rules import (
     Finding,
     Level,
     findings_to_json,
     run_checks,
     worst_level,
 )
+from vard_http._programs.ctl.commands.monitoring.check import format_findings
 
 OK = Finding(Level.OK, "health", "all 3 members are healthy")
 WARNING = Finding(Level.WARN, "quorum", "the next failure stops all writes", "Add members.")

@@ -13,8 +13,8 @@ from click.shell_completion import BashComplete
 
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http._programs.ctl.main import vardctl
 from vard_http.client import Client
-from vard_http.ctl.main import vardctl
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +48,9 @@ def test_commands_flags_and_keys_are_completed(
     member: Server, line: str, expected: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("VARDCTL_ENDPOINTS", member.endpoint.client_url)
-    monkeypatch.setattr("vard_http.ctl.completion.COMPLETION_TIMEOUT_SECONDS", TIMEOUT_SECONDS)
+    monkeypatch.setattr(
+        "vard_http._programs.ctl.completion.COMPLETION_TIMEOUT_SECONDS", TIMEOUT_SECONDS
+    )
     *args, incomplete = line.split(" ")
     bash = BashComplete(vardctl, {}, "vardctl", "_VARDCTL_COMPLETE")
     assert [item.value for item in bash.get_completions(args, incomplete)] == expected

@@ -13,9 +13,9 @@ import pytest
 from tests.ctl.dumps import read_document
 from tests.ctl.in_process import run
 from tests.harness.processes import Server, start_server
-from vard_http.backup.tree import Tree, TreeEntry, move_subtree
+from vard_http._features.backup.tree import Tree, TreeEntry, move_subtree
+from vard_http._programs.ctl.apis.subtree import read_subtree
 from vard_http.client import Client
-from vard_http.ctl.apis.subtree import read_subtree
 
 pytestmark = pytest.mark.smoke
 

@@ -11,10 +11,12 @@ from typing import Any, cast
 import pytest
 
 from tests.harness.stores import dump
-from vard_http.backup.archive import Header, write_archive
-from vard_http.backup.execution import WORKER_THREADS, execute_phases
-from vard_http.backup.plan import Step
-from vard_http.backup.tree import TreeEntry, possibly_mangled_paths, tree_of
+from vard_http._features.backup.archive import Header, write_archive
+from vard_http._features.backup.execution import WORKER_THREADS, execute_phases
+from vard_http._features.backup.plan import Step
+from vard_http._features.backup.tree import TreeEntry, possibly_mangled_paths, tree_of
+from vard_http._member.statemachine.v2 import Store
+from vard_http._programs.ctl.apis.subtree import read_subtree
 from vard_http.client import (
     ApiError,
     Client,
@@ -27,8 +29,6 @@ from vard_http.client import (
     Result,
 )
 from vard_http.client.requests import Call
-from vard_http.ctl.apis.subtree import read_subtree
-from vard_http.statemachine.v2 import Store
 
 SECOND = 1_000_000_000  # in nanoseconds
 
@@ -67,7 +67,9 @@ def test_ttls_are_computed_with_the_server_clock(
     minutes_ahead: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     local_time = time.time()
-    monkeypatch.setattr("vard_http.ctl.apis.subtree.time", SimpleNamespace(time=lambda: local_time))
+    monkeypatch.setattr(
+        "vard_http._programs.ctl.apis.subtree.time", SimpleNamespace(time=lambda: local_time)
+    )
     now = local_time + 60 * minutes_ahead
     store = Store()
     store.set(b"/1/a/k", b"v", expires=int((now + 100) * SECOND), now=int(now * SECOND))

@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.ctl.dumps import read_document
-from vard_http.backup.tree import Tree, TreeEntry
-from vard_http.ctl.apis.dump_format import (
+from vard_http._features.backup.tree import Tree, TreeEntry
+from vard_http._programs.ctl.apis.dump_format import (
     Document,
     DocumentError,
     FileFormat,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from vard_http._programs.ctl.output.console import ExitCode, from_client_error
 from vard_http.client import ClientError, ClusterUnavailable, KeyNotFound, RaftInternal
-from vard_http.ctl.output.console import ExitCode, from_client_error
 
 FULL = RaftInternal(300, "Raft Internal Error", "etcdserver: mvcc: database space exceeded", 7)
 

@@ -13,11 +13,11 @@ import pytest
 import vard_http
 from tests.ctl.in_process import run
 from tests.harness.processes import Server, start_server
-from vard_http.backup.status import print_status
+from vard_http._base.util.terminal import escape_controls
+from vard_http._features.backup.status import print_status
+from vard_http._programs.ctl.main import main
+from vard_http._programs.ctl.output.console import console
 from vard_http.client import Client
-from vard_http.ctl.main import main
-from vard_http.ctl.output.console import console
-from vard_http.util.terminal import escape_controls
 
 HOSTILE = "\x1b]0;title\x07\x9b2J\u202e"
 """Sets the window's title, clears the screen by the 8-bit CSI, and reverses the text after it."""
@@ -138,9 +138,9 @@ def test_no_command_prints_except_through_the_escaping_functions() -> None:
     direct = {"print", "click.echo", "click.secho", "Console", "sys.stdout.write"}
     files = {
         str(path.relative_to(root))
-        for package in ("ctl", "dev", "backup")
+        for package in ("_programs/ctl", "_programs/dev", "_features/backup")
         for path in (root / package).rglob("*.py")
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Call) and ast.unparse(node.func) in direct
     }
-    assert files == {"backup/status.py"}, "only this file calls escape_controls itself"
+    assert files == {"_features/backup/status.py"}, "only this file calls escape_controls itself"

@@ -11,7 +11,7 @@ import pytest
 
 from tests.ctl.in_process import run_with_environment
 from tests.harness.processes import start_server
-from vard_http.ctl import main
+from vard_http._programs.ctl import main
 
 EXAMPLES_FILE = Path(main.__file__).with_name("examples.txt")
 EXAMPLES = [line for line in EXAMPLES_FILE.read_text().splitlines() if not line.startswith("#")]

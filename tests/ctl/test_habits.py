@@ -7,8 +7,8 @@ import pytest
 
 from tests.ctl.in_process import run, run_with_environment
 from tests.harness.processes import start_server
-from vard_http.ctl.global_options import split_global_options
-from vard_http.ctl.main import vardctl
+from vard_http._programs.ctl.global_options import split_global_options
+from vard_http._programs.ctl.main import vardctl
 
 
 @pytest.fixture(scope="module")

@@ -15,8 +15,8 @@ from tests.harness.waiting import wait_until
 from tests.packaging.distributions import ROOT
 from tests.standby.support import CHECK_ERRORS, url_of
 from vard_http import embed
+from vard_http._member.statemachine.mvcc.keys.key_history import Change
 from vard_http.client import Client, v3
-from vard_http.statemachine.mvcc.keys.key_history import Change
 
 
 @pytest.fixture(scope="module")
@@ -201,7 +201,7 @@ def test_a_v2_key_keeps_its_ttl_if_an_old_version_has_recorded_the_change(monkey
     def without_expiry(*fields):
         return Change(*fields[: Change.__struct_fields__.index("expires")])
 
-    monkeypatch.setattr("vard_http.statemachine.key_history.Change", without_expiry)
+    monkeypatch.setattr("vard_http._member.statemachine.key_history.Change", without_expiry)
     with embed.Server() as server, Client(url_of(server)) as client:
         then = client.set("/lock", "1", ttl=5000).node.modified_index
         client.set("/lock", "2", ttl=5000)

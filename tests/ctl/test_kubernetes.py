@@ -17,12 +17,12 @@ from tests.harness.waiting import wait_until
 from tests.inputs.output import _Terminal
 from tests.packaging.distributions import ROOT
 from tests.standby.support import CHECK_ERRORS, client, url_of
-from tests.unit.kube.values import in_json, message, metadata, pod, protobuf, secret
+from tests.unit._base.kube.values import in_json, message, metadata, pod, protobuf, secret
 from vard_http import embed
-from vard_http.ctl.commands.kubernetes import present, undelete
-from vard_http.httpapi import history_scan
-from vard_http.kube.decoding import decode
-from vard_http.kube.objects import parse_time
+from vard_http._apis.httpapi import history_scan
+from vard_http._base.kube.decoding import decode
+from vard_http._base.kube.objects import parse_time
+from vard_http._programs.ctl.commands.kubernetes import present, undelete
 
 TERMINATING = {"deletionTimestamp": "2026-01-01T00:00:00Z"}
 DEFINITION = "apiextensions.k8s.io/customresourcedefinitions/widgets.example.com"

@@ -13,13 +13,13 @@ from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
 from tests.monitoring.support import enable_v3_auth, report, v2_client, v3_client
 from tests.releases import unpack
-from vard_http.backup.background import _room
+from vard_http._apis.httpapi import history_queries
+from vard_http._features.backup.background import room
+from vard_http._programs.ctl.apis.recent_writes import history_query
+from vard_http._programs.ctl.apis.v3 import undo
 from vard_http.client import ClientError
 from vard_http.client.v3.keys import commit, put_operation
-from vard_http.ctl.apis._recent_writes import history_query
-from vard_http.ctl.apis.v3 import _undo
 from vard_http.embed import Cluster, Server
-from vard_http.httpapi import history_queries
 
 QUOTA_BYTES = 1_000_000
 SMALL_HISTORY = {"history_bytes": 20_000, "history_deleted_bytes": -1}
@@ -176,7 +176,7 @@ def test_keys_that_the_release_before_has_dropped_are_reported_missing(tmp_path)
 @pytest.mark.parametrize("cause", ["history-bytes", "purge", "disk", "backups"])
 def test_deleted_keys_give_way(cause, monkeypatch, tmp_path):
     free_bytes = mock.Mock(return_value=10 << 30)
-    monkeypatch.setattr("vard_http.replica.disk.disk.free_bytes", free_bytes)
+    monkeypatch.setattr("vard_http._member.replica.disk.disk.free_bytes", free_bytes)
     settings = {"history_bytes": 20_000} if cause == "history-bytes" else SMALL_HISTORY
     if cause == "backups":
         settings = settings | {"backup_dir": tmp_path}
@@ -189,7 +189,7 @@ def test_deleted_keys_give_way(cause, monkeypatch, tmp_path):
             free_bytes.return_value = 45 << 20
         elif cause == "backups":
             usage = mock.Mock(free=120 << 20)  # Backups have to leave the store 128 MiB.
-            monkeypatch.setattr(_room, "shutil", mock.Mock(disk_usage=lambda _: usage))
+            monkeypatch.setattr(room, "shutil", mock.Mock(disk_usage=lambda _: usage))
         wait_until(lambda: report(server, "usage")["root"].get("history_bytes", 0) <= 20_000)
         assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 4
         restored = state(server).keys() - {b"/churn"}
@@ -198,7 +198,7 @@ def test_deleted_keys_give_way(cause, monkeypatch, tmp_path):
 
 def test_deleted_keys_stay_while_the_next_backup_fits(monkeypatch, tmp_path):
     disk_usage = mock.Mock(return_value=mock.Mock(free=135 << 20))
-    monkeypatch.setattr(_room, "shutil", mock.Mock(disk_usage=disk_usage))
+    monkeypatch.setattr(room, "shutil", mock.Mock(disk_usage=disk_usage))
     with Server(backup_dir=tmp_path, **SMALL_HISTORY) as server:
         keys, revision = fill_and_delete(server, ["/app/"])
         checks = disk_usage.call_count
@@ -240,8 +240,8 @@ def test_an_interrupted_run_names_its_moment_and_can_be_repeated():
         before_ns = int(deletion["at"] * 1e9) - 100_000
         effects = [mock.DEFAULT] * 3 + [KeyboardInterrupt]
         with (
-            mock.patch.object(_undo, "_send", wraps=_undo._send, side_effect=effects),
-            mock.patch("vard_http.backup.places.times.clocks") as clocks,
+            mock.patch.object(undo, "_send", wraps=undo._send, side_effect=effects),
+            mock.patch("vard_http._features.backup.places.times.clocks") as clocks,
         ):
             clocks.time_ns.return_value = before_ns + 600 * 10**9
             stopped = vardctl(server, "restore --v3 --yes @10m")
@@ -254,7 +254,7 @@ def test_a_key_that_is_written_meanwhile_does_not_stop_its_batch():
     with Server() as server, v3_client(server) as client:
         keys, revision = fill_and_delete(server)
         with mock.patch.object(
-            _undo, "require_space", side_effect=lambda *_: client.put("app/1", "new")
+            undo, "require_space", side_effect=lambda *_: client.put("app/1", "new")
         ):
             result = vardctl(server, f"restore --v3 --yes @{revision}")
         assert "app/1: changed by another client" in result.err

@@ -10,8 +10,8 @@ import click
 import pytest
 
 from tests.ctl.in_process import run_with_environment
-from vard_http.ctl.main import vardctl
-from vard_http.ctl.session import DEFAULT_ENDPOINTS, Options, Session
+from vard_http._programs.ctl.main import vardctl
+from vard_http._programs.ctl.session import DEFAULT_ENDPOINTS, Options, Session
 
 ENDPOINT_VARIABLES = {
     name: f"http://{name}"
@@ -95,7 +95,7 @@ def test_invalid_endpoint_is_rejected() -> None:
 
 def test_get_does_not_import_slow_libraries() -> None:
     script = (
-        "import sys; from vard_http.ctl.main import main\n"
+        "import sys; from vard_http._programs.ctl.main import main\n"
         "main(['--endpoints', 'http://127.0.0.1:1', 'get', 'x'])\n"
         "print(sorted({'aiohttp', 'dns', 'rich', 'yaml', 'uvloop'} & {*sys.modules}))"
     )

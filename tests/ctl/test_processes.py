@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from vard_http.ctl.commands.coordination.processes import descendants
+from vard_http._programs.ctl.commands.coordination.processes import descendants
 
 
 @pytest.fixture

@@ -14,9 +14,9 @@ import pytest
 
 from tests.ctl.in_process import run, run_with_environment
 from tests.harness.cluster import Cluster, running_cluster
-from tests.unit.monitoring.diagnosis.snapshots import healthy_metrics, snapshot
-from vard_http.ctl.commands.monitoring.status import format_table, is_healthy
-from vard_http.monitoring.diagnosis.metrics import SnapshotTransfer
+from tests.unit._features.monitoring.diagnosis.snapshots import healthy_metrics, snapshot
+from vard_http._features.monitoring.diagnosis.metrics import SnapshotTransfer
+from vard_http._programs.ctl.commands.monitoring.status import format_table, is_healthy
 
 
 def test_columns_fit_their_contents() -> None:

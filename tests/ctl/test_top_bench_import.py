@@ -12,8 +12,12 @@ import pytest
 from tests.ctl.child_process import PtyProcess
 from tests.ctl.in_process import run, run_with_environment
 from tests.harness.processes import Server, start_server
+from vard_http._programs.ctl.commands.monitoring.bench_report import (
+    Results,
+    build_report,
+    format_report,
+)
 from vard_http.client import Client
-from vard_http.ctl.commands.monitoring.bench_report import Results, build_report, format_report
 
 
 @pytest.fixture(scope="module")

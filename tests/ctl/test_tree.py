@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http.backup.tree import Tree, TreeEntry
-from vard_http.ctl.commands.data.tree import draw
-from vard_http.ctl.output.formatting import shorten
+from vard_http._features.backup.tree import Tree, TreeEntry
+from vard_http._programs.ctl.commands.data.tree import draw
+from vard_http._programs.ctl.output.formatting import shorten
 
 TREE: Tree = {
     b"/app": TreeEntry(None, ttl=30),

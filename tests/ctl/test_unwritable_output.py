@@ -9,7 +9,7 @@ import sys
 from tests.harness.fork_server import ROOT
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.util._output import is_closed_output
+from vard_http._base.util.output import is_closed_output
 
 
 def outcomes_of(commands):

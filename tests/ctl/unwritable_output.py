@@ -13,7 +13,13 @@ import tempfile
 
 from vard_http.__main__ import ctl, main
 
-MODULES = ("cli", "ctl.main", "backup.command", "deploy.commands", "server.gateway")
+MODULES = (
+    "_programs.cli",
+    "_programs.ctl.main",
+    "_features.backup.command",
+    "_programs.deploy.commands",
+    "_server.gateway",
+)
 
 
 def closed_pipe():

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.dev.running import DEV_TIMEOUT_SECONDS, Dev, is_alive, running, wait_gone
 from tests.harness.wire import FORM, Connection
-from tests.unit.dev.support import private_base_port
+from tests.unit._programs.dev.support import private_base_port
 
 
 def pids(dev: Dev) -> list[int]:

@@ -7,8 +7,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http._member.statemachine.v2 import Listing
 from vard_http.embed import Server
-from vard_http.statemachine.v2 import Listing
 
 
 class SlowListing:

@@ -49,7 +49,8 @@ import sys
 
 def test_imports_nothing():
     ours = {name for name in sys.modules if name.startswith("vard_http")}
-    assert ours == {"vard_http", "vard_http.moved", "vard_http.pytest_plugin"}
+    ours = {name for name in ours if not name.startswith("vard_http._compat")}
+    assert ours == {"vard_http", "vard_http.pytest_plugin"}
 """
 
 

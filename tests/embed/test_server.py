@@ -18,8 +18,8 @@ import trustme
 
 from tests.embed.requests import call, connect, get, put, send
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http._member.storage import StorageError, StorageFailed
 from vard_http.embed import ConfigError, Server
-from vard_http.storage import StorageError, StorageFailed
 
 pytestmark = pytest.mark.smoke
 

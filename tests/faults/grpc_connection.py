@@ -10,10 +10,10 @@ from typing import NamedTuple
 import grpc
 
 from tests.faults.http import CONNECT_SECONDS, REQUEST_TIMEOUT_SECONDS, NoResponse, NotSent
-from vard_http.pb import jsonpb
-from vard_http.pb import messages as pb
-from vard_http.pb.protobuf import decode, encode
-from vard_http.v3.services.catalog import PATHS
+from vard_http._apis.v3.services.catalog import PATHS
+from vard_http._base.pb import jsonpb
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.protobuf import decode, encode
 
 # The history would be wrong if grpcio sent a write twice.
 _OPTIONS = (("grpc.enable_retries", 0), ("grpc.use_local_subchannel_pool", 1))

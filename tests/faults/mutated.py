@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from tests.verification.mutation.faults import leases
-from vard_http import cli
+from vard_http._programs import cli
 
 if __name__ == "__main__":
     getattr(leases, sys.argv.pop())(pytest.MonkeyPatch())

@@ -23,9 +23,9 @@ from tests.faults.watching import IDLE_TIMEOUT_SECONDS, Watcher
 from tests.faults.workload import Client, ClientContext, RegisterClient
 from tests.harness.http1 import Response
 from tests.harness.v3 import to_base64
-from vard_http.pb.administration import HashKVRequest, HashKVResponse
-from vard_http.pb.protobuf import decode, encode
-from vard_http.storage.values import LARGE_VALUE_BYTES
+from vard_http._base.pb.administration import HashKVRequest, HashKVResponse
+from vard_http._base.pb.protobuf import decode, encode
+from vard_http._member.storage.values import LARGE_VALUE_BYTES
 
 DIRECTORY: Final = "v3"
 LOCK: Final = "/v3/lock"

@@ -16,8 +16,8 @@ from itertools import count
 import grpc
 
 from tests.harness.namespaces import SlowLink
-from vard_http.pb import administration, messages
-from vard_http.pb.protobuf import decode, encode
+from vard_http._base.pb import administration, messages
+from vard_http._base.pb.protobuf import decode, encode
 
 FLAGS = ("--auto-rejoin", f"--quota-backend-bytes={8 << 30}")
 TXN_BYTES = 1 << 19

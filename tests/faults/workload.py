@@ -17,8 +17,8 @@ from tests.faults.http import Connection, NoResponse, NotSent, parsed
 from tests.faults.register import Kind, Request, Result, State
 from tests.harness.http1 import Response
 from tests.verification.linearizability import Operation
-from vard_http.replica import DiskFull
-from vard_http.statemachine.mvcc.errors import (
+from vard_http._member.replica import DiskFull
+from vard_http._member.statemachine.mvcc.errors import (
     NOT_FOUND,
     OUT_OF_RANGE,
     RESOURCE_EXHAUSTED,

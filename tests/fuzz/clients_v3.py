@@ -12,10 +12,11 @@ from structlog.testing import capture_logs
 from tests.fuzz.commands_v3 import REQUESTS
 from tests.fuzz.mutations import CUTS, Edit, edited, edits, in_pieces, mutated
 from tests.fuzz.target import Target
-from tests.unit.v3.support import Client, FakeMember, head, message, methods_of
-from vard_http.net.http2_frames import DATA, END_STREAM, FRAME_HEADER, frame
-from vard_http.pb.jsonpb import to_json
-from vard_http.pb.messages import (
+from tests.unit._apis.v3.support import Client, FakeMember, head, message, methods_of
+from vard_http._apis.v3.rpc import json_gateway
+from vard_http._apis.v3.services.catalog import PATHS
+from vard_http._base.pb.jsonpb import to_json
+from vard_http._base.pb.messages import (
     DeleteRangeRequest,
     LeaseKeepAliveRequest,
     PutRequest,
@@ -26,9 +27,8 @@ from vard_http.pb.messages import (
     WatchProgressRequest,
     WatchRequest,
 )
-from vard_http.pb.protobuf import Message
-from vard_http.v3.rpc import json_gateway
-from vard_http.v3.services.catalog import PATHS
+from vard_http._base.pb.protobuf import Message
+from vard_http._member.net.http2_frames import DATA, END_STREAM, FRAME_HEADER, frame
 
 _key = st.sampled_from((b"", b"a", b"b", b"\xff"))
 _number = st.integers(-1, 5)

@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from tests.fuzz.mutations import mutated
 from tests.fuzz.target import Target
-from tests.unit.statemachine.mvcc.outcomes import finished
-from tests.unit.statemachine.mvcc.rows import MemoryRows
-from tests.unit.statemachine.mvcc.support import batch_of
-from vard_http.pb.messages import (
+from tests.unit._member.statemachine.mvcc.outcomes import finished
+from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.unit._member.statemachine.mvcc.support import batch_of
+from vard_http._base.pb.messages import (
     CompactionRequest,
     Compare,
     DeleteRangeRequest,
@@ -24,13 +24,13 @@ from vard_http.pb.messages import (
     RequestOp,
     TxnRequest,
 )
-from vard_http.pb.protobuf import Message, encode
-from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.statemachine.mvcc.log.batches import KIND_BATCH, WRITE_TYPES
-from vard_http.statemachine.mvcc.log.commands import KIND_V3, encode_command
-from vard_http.statemachine.mvcc.log.old_batches import KIND_PUTS, KIND_SWAPS
-from vard_http.statemachine.mvcc.log.sliced_txn import KIND_TXN
-from vard_http.statemachine.mvcc.store import MvccStore
+from vard_http._base.pb.protobuf import Message, encode
+from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH, WRITE_TYPES
+from vard_http._member.statemachine.mvcc.log.commands import KIND_V3, encode_command
+from vard_http._member.statemachine.mvcc.log.old_batches import KIND_PUTS, KIND_SWAPS
+from vard_http._member.statemachine.mvcc.log.sliced_txn import KIND_TXN
+from vard_http._member.statemachine.mvcc.store import MvccStore
 
 _key = st.sampled_from((b"a", b"b", b"ab", b"\0", b"\xff", b""))
 _end = st.sampled_from((b"", b"", b"c", b"\0", b"a"))

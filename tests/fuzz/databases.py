@@ -19,8 +19,8 @@ from hypothesis import strategies as st
 
 from tests.fuzz.mutations import IN_PLACE, Edit, edited, edits
 from tests.fuzz.target import Target
-from tests.unit.storage.builders import IDENTITY, Content, populate, read_all
-from vard_http.storage import StorageError, open_storage
+from tests.unit._member.storage.builders import IDENTITY, Content, populate, read_all
+from vard_http._member.storage import StorageError, open_storage
 
 _ROOT = Path(tempfile.mkdtemp(prefix="vard-http-fuzz-"))
 atexit.register(shutil.rmtree, _ROOT, ignore_errors=True)

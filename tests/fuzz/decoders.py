@@ -17,12 +17,12 @@ from tests.fuzz.member import NOW
 from tests.fuzz.mutations import Edit, edited, edits, mutated
 from tests.fuzz.target import Target
 from tests.harness.stores import digest
-from tests.unit.backup.support import sample_content
-from tests.unit.storage.builders import entries
-from vard_http.backup import TransferError
-from vard_http.backup.archive import ArchiveReader, write_archive
-from vard_http.statemachine import ServerMachine, UnknownCommand
-from vard_http.statemachine.v2 import (
+from tests.unit._features.backup.support import sample_content
+from tests.unit._member.storage.builders import entries
+from vard_http._features.backup import TransferError
+from vard_http._features.backup.archive import ArchiveReader, write_archive
+from vard_http._member.statemachine import ServerMachine, UnknownCommand
+from vard_http._member.statemachine.v2 import (
     CompareAndDelete,
     CompareAndSwap,
     Create,
@@ -35,9 +35,9 @@ from vard_http.statemachine.v2 import (
     Sync,
     Update,
 )
-from vard_http.statemachine.vard_sessions import ClientRequest
-from vard_http.storage.codec import decode_configuration, decode_entries
-from vard_http.storage.codec import encode as encode_entries
+from vard_http._member.statemachine.vard_sessions import ClientRequest
+from vard_http._member.storage.codec import decode_configuration, decode_entries
+from vard_http._member.storage.codec import encode as encode_entries
 
 _path = st.sampled_from((b"/1", b"/1/a", b"/1/a/b", b"/", b"/0/x", b"/1/keys/3", b"/1/\xff", b"a"))
 _value = st.binary(max_size=5)

@@ -15,18 +15,23 @@ from hypothesis import strategies as st
 from tests.fuzz.mutations import Edit, edited, edits, mutated
 from tests.fuzz.target import Target
 from tests.harness.stores import digest
-from tests.unit.backup.etcd_files import Writer, message, put
-from tests.unit.backup.support import unpack
-from tests.unit.statemachine.mvcc.rows import MemoryRows
-from vard_http.backup import TransferError
-from vard_http.backup.etcd.directory import read_data_directory
-from vard_http.backup.etcd.messages import EtcdSnapshot, Position, SnapshotFile, SnapshotMetadata
-from vard_http.backup.etcd.requests import replay_log
-from vard_http.backup.etcd.snapshot import restore_snapshot
-from vard_http.backup.etcd.wal import read_wal, wal_files
-from vard_http.pb.protobuf import decode
-from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.statemachine.v2 import Store
+from tests.unit._features.backup.etcd_files import Writer, message, put
+from tests.unit._features.backup.support import unpack
+from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from vard_http._base.pb.protobuf import decode
+from vard_http._features.backup import TransferError
+from vard_http._features.backup.etcd.directory import read_data_directory
+from vard_http._features.backup.etcd.messages import (
+    EtcdSnapshot,
+    Position,
+    SnapshotFile,
+    SnapshotMetadata,
+)
+from vard_http._features.backup.etcd.requests import replay_log
+from vard_http._features.backup.etcd.snapshot import restore_snapshot
+from vard_http._features.backup.etcd.wal import read_wal, wal_files
+from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+from vard_http._member.statemachine.v2 import Store
 
 _ROOT = Path(tempfile.mkdtemp(prefix="vard-http-fuzz-"))
 atexit.register(shutil.rmtree, _ROOT, ignore_errors=True)

@@ -19,15 +19,15 @@ from tests.fuzz.member import NOW, Member, StoppedTime, service_of
 from tests.fuzz.mutations import in_pieces
 from tests.fuzz.target import Target
 from tests.harness.stores import digest
-from tests.unit.httpapi.support import FakeTransport
-from vard_http.httpapi.handler import ClientHandler
-from vard_http.httpapi.service import serve_keys
-from vard_http.net import BrokenBody, ConnectionLimiter, Http1Connection
-from vard_http.net.http1_writer import State
-from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
-from vard_http.v2 import execution
-from vard_http.v2.keys import KeysRequest, wants_form
-from vard_http.web.request import Response
+from tests.unit._apis.httpapi.support import FakeTransport
+from vard_http._apis.httpapi.handler import ClientHandler
+from vard_http._apis.httpapi.service import serve_keys
+from vard_http._apis.v2 import execution
+from vard_http._apis.v2.keys import KeysRequest, wants_form
+from vard_http._apis.web.request import Response
+from vard_http._member.net import BrokenBody, ConnectionLimiter, Http1Connection
+from vard_http._member.net.http1_writer import State
+from vard_http._server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 
 MAX_WATCHES = 8
 """Bounds the watches of one input, which has only a few requests."""

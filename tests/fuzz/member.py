@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import cast
 
-from vard_http.httpapi.service import Service
-from vard_http.net.render import DateClock
-from vard_http.replica import ServerReplica
-from vard_http.replica.callbacks import Callback
-from vard_http.replica.disk.quota import Quota
-from vard_http.replica.requests.reads import ReadCallback
-from vard_http.replica.settings import ReplicaSettings
-from vard_http.statemachine import ServerMachine
-from vard_http.statemachine.v2 import Command
-from vard_http.storage import FreeSpace
-from vard_http.v2.backend import MemberBackend
+from vard_http._apis.httpapi.service import Service
+from vard_http._apis.v2.backend import MemberBackend
+from vard_http._member.net.render import DateClock
+from vard_http._member.replica import ServerReplica
+from vard_http._member.replica.callbacks import Callback
+from vard_http._member.replica.disk.quota import Quota
+from vard_http._member.replica.requests.reads import ReadCallback
+from vard_http._member.replica.settings import ReplicaSettings
+from vard_http._member.statemachine import ServerMachine
+from vard_http._member.statemachine.v2 import Command
+from vard_http._member.storage import FreeSpace
 
 NOW = 1_700_000_000 * 1_000_000_000
 

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 
 from tests.fuzz.mutations import CUTS, TOKENS, edited, edits, in_pieces, mutated
 from tests.fuzz.target import Target
-from tests.unit.httpapi.support import FakeTransport
-from vard_http.peer import Handshake, HandshakeGuard, HandshakeRejected, PeerListener, check
-from vard_http.peer.codec import FrameDecoder, FrameError, encode_frame
-from vard_http.peer.handshake import encode_request, parse_request, parse_response
+from tests.unit._apis.httpapi.support import FakeTransport
+from vard_http._member.peer import Handshake, HandshakeGuard, HandshakeRejected, PeerListener, check
+from vard_http._member.peer.codec import FrameDecoder, FrameError, encode_frame
+from vard_http._member.peer.handshake import encode_request, parse_request, parse_response
 from vard_http.raft import CONFIGURATION, NORMAL, Change, ConfigurationData, encode_data
 from vard_http.raft.messages import (
     NOOP,

@@ -12,7 +12,7 @@ from tests.cluster.client import put
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Incoming, open_watch
-from vard_http.net.memory import DEFAULT_BUDGET_BYTES
+from vard_http._member.net.memory import DEFAULT_BUDGET_BYTES
 
 SLOW_READERS = 150
 EVENTS = 120

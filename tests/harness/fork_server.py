@@ -28,7 +28,7 @@ import coverage
 
 from tests.harness.children import die_with_parent
 from tests.harness.thread_switches import apply_switch_interval
-from vard_http.ctl.commands.coordination.pidfd import pidfd_open
+from vard_http._programs.ctl.commands.coordination.pidfd import pidfd_open
 
 ROOT = Path(__file__).parents[2]
 

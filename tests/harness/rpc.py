@@ -3,7 +3,7 @@
 import grpc
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.pb.protobuf import decode, encode
+from vard_http._base.pb.protobuf import decode, encode
 
 _OPTIONS = (("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1))
 

@@ -9,9 +9,9 @@ import asyncio
 import functools
 from typing import NamedTuple
 
+from vard_http._apis.v3.services.catalog import PATHS
+from vard_http._member.peer import handshake
 from vard_http.embed import Server
-from vard_http.peer import handshake
-from vard_http.v3.services.catalog import PATHS
 
 
 class Tables(NamedTuple):

@@ -3,9 +3,9 @@
 import functools
 from typing import NamedTuple
 
+from vard_http._apis.v3.services.catalog import RPCS
+from vard_http._apis.v3.services.declaration import Shape
 from vard_http.embed import Server
-from vard_http.v3.services.catalog import RPCS
-from vard_http.v3.services.declaration import Shape
 
 STREAM_REQUESTS = {
     f"/{name}": rpc.request_type for name, rpc in RPCS.items() if rpc.shape is not Shape.UNARY

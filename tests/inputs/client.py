@@ -11,8 +11,8 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Incoming, ReadTimeout
 from tests.inputs.catalog import MAY_BLOCK
 from tests.inputs.values import text
-from vard_http.pb import administration as pb
-from vard_http.pb.protobuf import encode
+from vard_http._base.pb import administration as pb
+from vard_http._base.pb.protobuf import encode
 
 PASSWORD = "password"
 

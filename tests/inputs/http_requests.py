@@ -8,9 +8,9 @@ from urllib.parse import quote, urlencode
 from tests.harness.wire import FORM
 from tests.inputs.catalog import MAY_BLOCK, catalog
 from tests.inputs.values import text
-from vard_http.httpapi.history_queries import HistoryQuery
-from vard_http.monitoring.reports import messages as reports
-from vard_http.v3.services.catalog import PATHS
+from vard_http._apis.httpapi.history_queries import HistoryQuery
+from vard_http._apis.v3.services.catalog import PATHS
+from vard_http._features.monitoring.reports import messages as reports
 
 REPORTS = {
     query.__name__.removesuffix("Query").lower(): query for query in reports.Query.__subclasses__()

@@ -16,8 +16,8 @@ from tests.inputs.client import Client
 from tests.inputs.http_requests import requests_for
 from tests.inputs.system import System
 from tests.inputs.values import AWKWARD, Values
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
 
 HUGE_BYTES = 600_000
 

@@ -12,9 +12,9 @@ from tests.harness.waiting import wait_until
 from tests.inputs.client import PASSWORD, Client, check_status
 from tests.inputs.http_requests import HttpRequest
 from tests.inputs.values import SET_TITLE, text
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.pb.protobuf import decode
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.protobuf import decode
 
 SNAPSHOT_COUNT = 30
 

@@ -10,8 +10,8 @@ from tests.inputs.client import Client
 from tests.inputs.output import read_reports, run_vardctl
 from tests.inputs.system import System
 from tests.inputs.values import LATIN_1, SET_TITLE, Values
-from vard_http.pb.administration import MemberAddRequest
-from vard_http.pb.messages import PutRequest
+from vard_http._base.pb.administration import MemberAddRequest
+from vard_http._base.pb.messages import PutRequest
 
 
 def test_requests_and_steps_in_a_generated_order():

@@ -7,5 +7,5 @@ test_vard.py covers the vard bugs in Fonseca et al. (EuroSys 2017), test_vard_sh
 vard, test_raft_membership.py the membership bug of 2015, and test_etcd.py and test_pysyncobj.py the
 bugs of those projects. Related tests cover full disks (tests/cluster/test_full_disk.py), untrusted
 clients on the peer port (tests/cluster/test_hostile_peers.py) and syncs
-(tests/unit/storage/test_crash.py).
+(tests/unit/_member/storage/test_crash.py).
 """

@@ -7,16 +7,16 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from tests.unit.replica.support import (
+from tests.unit._member.replica.support import (
     make_replica,
     new_storage,
     propose,
     put,
     wait_until_ready,
 )
-from vard_http.replica import ServerReplica
-from vard_http.statemachine.v2 import Event
-from vard_http.storage import exists, open_storage
+from vard_http._member.replica import ServerReplica
+from vard_http._member.statemachine.v2 import Event
+from vard_http._member.storage import exists, open_storage
 
 
 async def send_raw(port: int, data: bytes) -> bytes:

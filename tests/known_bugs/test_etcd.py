@@ -14,8 +14,7 @@ from tests.harness.stores import digest, dump, load
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import until
 from tests.known_bugs.crashes import Crashes, after_restart
-from tests.unit.raft.support import drain_ready, entries, leader
-from tests.unit.replica.support import (
+from tests.unit._member.replica.support import (
     make_replica,
     new_storage,
     propose,
@@ -23,12 +22,20 @@ from tests.unit.replica.support import (
     read,
     wait_until_ready,
 )
-from tests.unit.statemachine.v2.support import NOW, SECOND, watch
+from tests.unit._member.statemachine.v2.support import NOW, SECOND, watch
+from tests.unit.raft.support import drain_ready, entries, leader
+from vard_http._member.replica import ServerReplica
+from vard_http._member.statemachine.v2 import (
+    CompareAndSwap,
+    Create,
+    Event,
+    Store,
+    StoreError,
+    apply,
+)
+from vard_http._member.statemachine.v2.event_history import MAX_HISTORY_EVENTS
+from vard_http._member.storage import Storage
 from vard_http.raft import AppendEntries, AppendEntriesReply, Entry, HardState
-from vard_http.replica import ServerReplica
-from vard_http.statemachine.v2 import CompareAndSwap, Create, Event, Store, StoreError, apply
-from vard_http.statemachine.v2.event_history import MAX_HISTORY_EVENTS
-from vard_http.storage import Storage
 
 
 def busy_store(events: int) -> Store:

@@ -7,12 +7,12 @@ from pathlib import Path
 
 from tests.harness.waiting import until
 from tests.known_bugs.cores import Cores
+from tests.unit._member.replica.support import Network, make_replica, new_storage
 from tests.unit.raft.support import drain_ready, entries, server
-from tests.unit.replica.support import Network, make_replica, new_storage
+from vard_http._member.storage import open_storage
 from vard_http.raft import AnyMessage, AppendEntries, Configuration, HardState, Settings
 from vard_http.raft.messages import RequestVote, RequestVoteReply
 from vard_http.raft.state import Role
-from vard_http.storage import open_storage
 
 FIVE = Configuration((1, 2, 3, 4, 5))
 

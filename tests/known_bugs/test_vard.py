@@ -28,14 +28,14 @@ from tests.harness.waiting import until
 from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import Crashes, after_restart, values
 from tests.known_bugs.members import GET, send_raw, single_member, write
-from tests.unit.httpapi.support import listening, make_service, running_replica
-from tests.unit.peer.support import Server
+from tests.unit._apis.httpapi.support import listening, make_service, running_replica
+from tests.unit._member.peer.support import Server
+from tests.unit._member.replica.support import put
 from tests.unit.raft.support import THREE, drain_ready, leader, server
-from tests.unit.replica.support import put
-from vard_http.peer.outbound import MAX_BUFFER_BYTES
+from vard_http._member.peer.outbound import MAX_BUFFER_BYTES
+from vard_http._member.storage import StorageError, open_storage
 from vard_http.raft import NORMAL, AnyMessage, AppendEntries, Entry, Raft
 from vard_http.raft.progress import MAX_INFLIGHT_MESSAGES
-from vard_http.storage import StorageError, open_storage
 
 MIB = 1 << 20
 FRAME = 24 + 4096

@@ -13,9 +13,8 @@ from tests.harness.waiting import until
 from tests.harness.wire import FORM, request_bytes
 from tests.known_bugs.crashes import values
 from tests.known_bugs.members import GET, send_raw, single_member, write
-from tests.unit.httpapi.support import listening, make_service, running_replica
-from tests.unit.raft.support import drain_ready, entries, server
-from tests.unit.replica.support import (
+from tests.unit._apis.httpapi.support import listening, make_service, running_replica
+from tests.unit._member.replica.support import (
     SLOW_ELECTIONS,
     Network,
     make_replica,
@@ -23,6 +22,9 @@ from tests.unit.replica.support import (
     propose,
     start_with_first_as_leader,
 )
+from tests.unit.raft.support import drain_ready, entries, server
+from vard_http._member.statemachine.v2 import Event
+from vard_http._member.storage import open_storage
 from vard_http.raft import (
     NORMAL,
     AnyMessage,
@@ -35,8 +37,6 @@ from vard_http.raft import (
     SnapshotMeta,
 )
 from vard_http.raft.messages import ReadIndex, RequestVote, RequestVoteReply
-from vard_http.statemachine.v2 import Event
-from vard_http.storage import open_storage
 
 
 async def test_vard_an_empty_snapshot_stops_the_node(tmp_path: Path) -> None:

@@ -12,8 +12,8 @@ import grpc
 
 from tests.kubernetes.apiserver import StoreAccess
 from tests.kubernetes.process import WAIT_TIMEOUT_SECONDS
-from vard_http.pb.messages import PutRequest, RangeRequest
-from vard_http.pb.protobuf import Message, encode
+from vard_http._base.pb.messages import PutRequest, RangeRequest
+from vard_http._base.pb.protobuf import Message, encode
 
 FLOOD_PREFIX = "/flood/"
 FLOOD_KEYS = 10_000

@@ -15,9 +15,9 @@ from tests.kubernetes.pods import expand
 from tests.kubernetes.process import Failure
 from tests.kubernetes.stateful_set import STATEFUL_SET
 from vard_http import __version__
-from vard_http.config import load
-from vard_http.resize._rollout import Rollout
-from vard_http.resize.command import resize
+from vard_http._base.config import load
+from vard_http._features.resize.command import resize
+from vard_http._features.resize.rollout import Rollout
 
 pytestmark = pytest.mark.skipif(HELM is None, reason="needs helm; run `make helm`")
 

@@ -20,7 +20,7 @@ from tests.kubernetes.pods import (
 )
 from tests.kubernetes.process import Failure, run
 from vard_http import __version__
-from vard_http.config import load
+from vard_http._base.config import load
 
 CLAIM = "3.5.24"
 

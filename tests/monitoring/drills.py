@@ -25,9 +25,9 @@ from tests.ctl.in_process import run_with_environment
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from tests.monitoring.support import send
+from vard_http._features.monitoring.diagnosis import rules
+from vard_http._features.monitoring.diagnosis.poll import Observer, Prober
 from vard_http.client import AsyncClient
-from vard_http.monitoring.diagnosis import rules
-from vard_http.monitoring.diagnosis.poll import Observer, Prober
 
 ALERTS_FILE = Path(__file__).parents[2] / "config" / "prometheus" / "alerts.yml"
 ALERTS = {

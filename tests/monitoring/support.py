@@ -6,9 +6,9 @@ from base64 import b64decode, b64encode
 from contextlib import closing
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http._base.pb.protobuf import varint
 from vard_http.client import Client, v3
 from vard_http.client.v3 import accounts
-from vard_http.pb.protobuf import varint
 
 
 def b64(text):

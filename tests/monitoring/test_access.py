@@ -10,9 +10,9 @@ import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.monitoring.support import b64, enable_v3_auth, report, send, unb64, v3_client
+from vard_http._features.monitoring.reports import endpoints
 from vard_http.client.v3 import accounts
 from vard_http.embed import Cluster, Server
-from vard_http.monitoring.reports import endpoints
 
 pytestmark = pytest.mark.smoke
 

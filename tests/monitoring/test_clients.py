@@ -20,9 +20,9 @@ from tests.monitoring.support import (
     v2_client,
     v3_client,
 )
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.protobuf import encode
 from vard_http.embed import Cluster, Server
-from vard_http.pb import messages as pb
-from vard_http.pb.protobuf import encode
 
 pytestmark = pytest.mark.smoke
 

@@ -7,10 +7,10 @@ import pytest
 
 from tests.ctl.in_process import run_with_environment
 from tests.monitoring.support import enable_v3_auth, kubernetes_value, v2_client, v3_client
-from vard_http.ctl.output.objects import binary_object_notice
+from vard_http._member.net.fairness.queues import ClientId
+from vard_http._member.net.fairness.scheduler import FairScheduler
+from vard_http._programs.ctl.output.objects import binary_object_notice
 from vard_http.embed import Server
-from vard_http.net.fairness.queues import ClientId
-from vard_http.net.fairness.scheduler import FairScheduler
 
 pytestmark = pytest.mark.smoke
 

@@ -28,14 +28,14 @@ from tests.monitoring.drills import ALERTS, Drill
 from tests.monitoring.support import report, send, v2_client, v3_client
 from tests.monitoring.test_shares import WATCH, be_greedy, needs_second_address
 from tests.standby.support import drain
-from vard_http.backup.background.directory import BackupDirectory
+from vard_http._apis.v3.integrity import hash_check
+from vard_http._base.pb.fences import hand_back_fence
+from vard_http._features.backup.background.directory import BackupDirectory
+from vard_http._features.monitoring.diagnosis import rules
+from vard_http._features.monitoring.reports import statistics
+from vard_http._member.storage.log import LogTable
 from vard_http.client import ClientError
 from vard_http.embed import Cluster, Server
-from vard_http.monitoring.diagnosis import rules
-from vard_http.monitoring.reports import statistics
-from vard_http.pb._fences import hand_back_fence
-from vard_http.storage.log import LogTable
-from vard_http.v3.integrity import hash_check
 
 each_api = pytest.mark.parametrize("api", ["v2", "v3"])
 
@@ -111,7 +111,7 @@ def test_a_prefix_fills_a_store_that_recovers(tmp_path):
 @each_api
 def test_a_disk_fills(api, tmp_path, monkeypatch):
     free_bytes = mock.Mock(return_value=100 << 20)
-    monkeypatch.setattr("vard_http.replica.disk.disk.free_bytes", free_bytes)
+    monkeypatch.setattr("vard_http._member.replica.disk.disk.free_bytes", free_bytes)
     alerts = ["VardDiskLow", 'VardNoSpace,cause="disk"']
     with Server() as server:
         drill = Drill([server], tmp_path)
@@ -353,8 +353,8 @@ def test_backups_fail(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("is_continuous", [False, True])
 def test_backups_share_a_small_disk(is_continuous, tmp_path, monkeypatch):
-    monkeypatch.setattr("vard_http.backup.background._room.NEGLIGIBLE_BYTES", 0)
-    monkeypatch.setattr("vard_http.backup.background._room.GRACE_SECONDS", 0)
+    monkeypatch.setattr("vard_http._features.backup.background.room.NEGLIGIBLE_BYTES", 0)
+    monkeypatch.setattr("vard_http._features.backup.background.room.GRACE_SECONDS", 0)
     place = tmp_path / "backups"
     small = shutil.disk_usage(tmp_path)._replace(free=100 << 20)
     settings = {"backup_interval": "1s", "backup_continuous": is_continuous}
@@ -502,7 +502,7 @@ def test_a_member_reports_a_slow_network_or_checkpoint(alert, histogram, cluster
 
 @needs_second_address
 def test_a_client_leaks_watches(tmp_path, monkeypatch):
-    monkeypatch.setattr("vard_http.net.fairness._shares.REPORTED_SECONDS", 0)
+    monkeypatch.setattr("vard_http._member.net.fairness.shares.REPORTED_SECONDS", 0)
     with Server(max_watch_bytes=16 << 10) as server:
         drill = Drill([server], tmp_path)
         with be_greedy(server, [WATCH] * 20):
@@ -688,7 +688,7 @@ def test_a_standby_loses_its_source(tmp_path):
 
 
 def test_the_old_source_of_a_standby_comes_back(tmp_path, monkeypatch):
-    monkeypatch.setattr("vard_http.standby.supervision.OLD_SOURCE_POLL_SECONDS", 0.1)
+    monkeypatch.setattr("vard_http._features.standby.supervision.OLD_SOURCE_POLL_SECONDS", 0.1)
     with Server() as source, Server(standby_of=source.endpoint) as standby:
         drill = Drill([standby], tmp_path)
         drain(standby)

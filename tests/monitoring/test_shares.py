@@ -18,10 +18,10 @@ import pytest
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from tests.monitoring.support import send, v3_client
+from vard_http._member.net.fairness import shares
+from vard_http._member.net.fairness.shares import Budget, SharePolicy, Shares
+from vard_http._member.statemachine.mvcc.keys.readers import Pause
 from vard_http.embed import Server
-from vard_http.net.fairness import _shares
-from vard_http.net.fairness._shares import Budget, SharePolicy, Shares
-from vard_http.statemachine.mvcc.keys.readers import Pause
 
 GREEDY = "127.0.0.2"
 
@@ -95,16 +95,16 @@ CASES = {
         [post("lease/keepalive", times=40, ID=1)],
         post("lease/keepalive", ID=1),
         patches={
-            "v3.leases.lease_forwarding.MAX_PENDING_QUERIES": 32,
+            "_apis.v3.leases.lease_forwarding.MAX_PENDING_QUERIES": 32,
             # Queries pile up only while the leader is slow.
-            "net.fairness._shares.Shares.give_back": lambda *_: None,
+            "_member.net.fairness.shares.Shares.give_back": lambda *_: None,
         },
     ),
     Budget.PASSWORD_CHECKS: Case(
         [post("auth/authenticate", name="root", password=str(number)) for number in range(30)],
         post("auth/authenticate", name="root", password="secret"),
         {"bcrypt_cost": 10},
-        {"web.passwords.MAX_QUEUED_CHECKS": 8},
+        {"_apis.web.passwords.MAX_QUEUED_CHECKS": 8},
         enable_auth,
     ),
     Budget.SNAPSHOTS: Case([SNAPSHOT] * 5, SNAPSHOT, prepare=fill),
@@ -112,7 +112,7 @@ CASES = {
         [post("maintenance/hash")] * 5,
         post("maintenance/hashkv"),
         patches={
-            "v3.services.etcd_database.EtcdDatabase.checksums": lambda _: itertools.repeat(
+            "_apis.v3.services.etcd_database.EtcdDatabase.checksums": lambda _: itertools.repeat(
                 Pause.SLICE
             )
         },
@@ -121,7 +121,7 @@ CASES = {
     Budget.SCANS: Case(
         [HISTORY] * 30,
         HISTORY,
-        patches={"httpapi.key_history.flush_history": lambda _: asyncio.sleep(0.2, True)},
+        patches={"_apis.httpapi.key_history.flush_history": lambda _: asyncio.sleep(0.2, True)},
     ),
 }
 
@@ -142,7 +142,7 @@ def test_no_client_can_use_up_a_budget(budget, monkeypatch):
     case = CASES[budget]
     for name, value in case.patches.items():
         monkeypatch.setattr(f"vard_http.{name}", value)
-    monkeypatch.setattr(_shares, "log", mock.Mock())
+    monkeypatch.setattr(shares, "log", mock.Mock())
     sample = f'vard_client_share_reached{{address="{GREEDY}",budget="{budget}"}} 1'
     with Server(**case.settings) as server:
         case.prepare(server)
@@ -151,7 +151,7 @@ def test_no_client_can_use_up_a_budget(budget, monkeypatch):
             status, body = exchange(server, case.modest)
     assert status == 200
     assert b"too many" not in body
-    first, *others = _shares.log.warning.call_args_list
+    first, *others = shares.log.warning.call_args_list
     assert first == mock.call(mock.ANY, budget=budget, address=GREEDY)
     # The second client's read exceeds that budget too, which a late greedy request can notice.
     assert not others or budget is Budget.READ_MEMORY
@@ -166,8 +166,10 @@ def test_without_fairness_one_client_gets_a_whole_budget():
 
 
 def test_a_connection_leaves_room_for_others_of_its_address():
-    shares = Shares(Budget.V3_WATCHES, 1600, SharePolicy(is_enabled=True))
-    taken = [sum(shares.take(peer[0], 1, peer) for _ in range(2000)) for peer in ("a1", "a2", "b1")]
+    watches = Shares(Budget.V3_WATCHES, 1600, SharePolicy(is_enabled=True))
+    taken = [
+        sum(watches.take(peer[0], 1, peer) for _ in range(2000)) for peer in ("a1", "a2", "b1")
+    ]
     assert taken == [1400, 100, 88]
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from tests.harness.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.packaging.distributions import ROOT
-from vard_http.deploy.bundle import read_bundle
+from vard_http._programs.deploy.bundle import read_bundle
 
 MACHINES = (1, 2, 3)
 _PORTS = (2379, 2380, 2381, 2479, 2480, 2481)

@@ -14,7 +14,7 @@ import yaml
 
 from tests.harness.processes import start_server
 from tests.packaging.distributions import ROOT
-from vard_http.config import check_bootstrap, load
+from vard_http._base.config import check_bootstrap, load
 
 DOCKERFILE = (ROOT / "Dockerfile").read_text().replace("\\\n", " ")
 COMPOSE = yaml.safe_load((ROOT / "config" / "compose.yaml").read_text())

@@ -14,7 +14,7 @@ from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.packaging.distributions import ROOT
 from tests.packaging.examples import find_examples, normalize, output_matches, run_example
-from vard_http.server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
+from vard_http._server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 
 DOCS = ROOT / "docs"
 PAGES = ("README.md", "docs/api.md", "docs/quickstart.md")

@@ -9,9 +9,9 @@ import pytest
 import yaml
 
 from tests.packaging.distributions import ROOT
-from vard_http.config.config_file import SECTIONS
-from vard_http.config.setting import Setting
-from vard_http.config.table import ETCD_SETTINGS
+from vard_http._base.config.config_file import SECTIONS
+from vard_http._base.config.setting import Setting
+from vard_http._base.config.table import ETCD_SETTINGS
 
 ACTIVE = [one for one in ETCD_SETTINGS.values() if not one.no_effect]
 

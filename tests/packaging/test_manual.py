@@ -8,7 +8,7 @@ import yaml
 
 from tests.packaging.distributions import ROOT
 from vard_http import __version__
-from vard_http.monitoring.diagnosis.runbooks import runbook
+from vard_http._features.monitoring.diagnosis.runbooks import runbook
 
 pytestmark = pytest.mark.smoke
 
@@ -68,7 +68,7 @@ def test_every_picture_is_shown():
 
 
 def test_every_check_links_to_a_section():
-    findings = ROOT / "vard_http/monitoring/diagnosis/findings.toml"
+    findings = ROOT / "vard_http/_features/monitoring/diagnosis/findings.toml"
     for check in tomllib.loads(findings.read_text()):
         assert linked_section(runbook(check)).strip()
 

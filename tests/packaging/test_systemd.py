@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.packaging.distributions import ROOT
-from vard_http.config import load
+from vard_http._base.config import load
 
 UNIT = ROOT / "config" / "vard-http.service"
 EXAMPLE = ROOT / "config" / "vard-http.example.yaml"

@@ -18,7 +18,7 @@ import pytest
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server
 from tests.harness.wire import FORM, Connection
-from vard_http.peer.incoming_streams import ACKNOWLEDGE_DELAY_SECONDS
+from vard_http._member.peer.incoming_streams import ACKNOWLEDGE_DELAY_SECONDS
 from vard_http.raft.state import Settings
 
 REQUESTS: Final = 300

@@ -15,9 +15,9 @@ import trustme
 import vard_http
 from tests.dev.running import running
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http._member.storage import sql
 from vard_http.client.v3 import Client
 from vard_http.embed import Server
-from vard_http.storage import sql
 
 BIN = Path(sys.executable).parent
 

@@ -17,7 +17,7 @@ from tests.harness.namespaces import needs_namespaces
 from tests.harness.processes import Server, start_server
 from tests.releases import ARCHIVES, VERSIONS, unpack
 from tests.releases.content import FLAGS, summarize
-from vard_http.backup.command import COMMANDS
+from vard_http._features.backup.command import COMMANDS
 
 READING = {
     "backup --data-dir {data} {out}/plain.backup": 0,

@@ -13,7 +13,7 @@ from random import Random
 from types import MappingProxyType
 
 from tests.simulation.system.releases import CURRENT
-from vard_http.net.fairness.scheduler import QUEUE_SECONDS
+from vard_http._member.net.fairness.scheduler import QUEUE_SECONDS
 
 PACKAGES = ("raft", "replica", "statemachine", "storage", "v2", "v3", "standby")
 
@@ -65,7 +65,7 @@ def find_budgets(release):
                 is_budget = type(value) is int and _BUDGET.search(name) and not _FIXED.search(name)
                 if is_budget or name in _TIME_BUDGETS:
                     keys.add((name, value))
-    prefixes = tuple(f"{release.package}.{package}." for package in PACKAGES)
+    prefixes = tuple(f"{release.module(package).__name__}." for package in PACKAGES)
     modules = [module for name, module in sys.modules.items() if name.startswith(prefixes)]
     return {
         (name, value): [module for module in modules if vars(module).get(name) == value]

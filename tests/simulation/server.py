@@ -8,6 +8,7 @@ from typing import Literal, Protocol
 
 from tests.simulation.disk import Disk, StoredSnapshot
 from tests.simulation.machine import Machine
+from vard_http._member.replica.cycle.ready import finish_ready, process_ready
 from vard_http.raft import (
     AnyMessage,
     Change,
@@ -22,7 +23,6 @@ from vard_http.raft import (
     SnapshotMeta,
 )
 from vard_http.raft.messages import Propose
-from vard_http.replica.cycle.ready import finish_ready, process_ready
 
 CrashPoint = Literal["before write", "after write", "while sending", "after sending"]
 CRASH_POINTS: tuple[CrashPoint, ...] = (
@@ -257,7 +257,7 @@ class Server:
         self._environment.observe(self)
         self._set_timer()
 
-    # The methods below implement the Ready handler of vard_http/replica/cycle/ready.py.
+    # The methods below implement the Ready handler of vard_http/_member/replica/cycle/ready.py.
 
     def replicate(self, appends: Sequence[tuple[int, AnyMessage]]) -> None:
         self._environment.observe(self)

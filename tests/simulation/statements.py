@@ -9,16 +9,16 @@ PACKAGE = Path(__file__).parents[2] / "vard_http"
 
 PARTS = (
     "raft",
-    "replica",
-    "statemachine",
-    "rejoin",
-    "standby",
-    "backup/continuous",
-    "storage",
-    "peer",
-    "v3",
-    "v2",
-    "server",
+    "_member/replica",
+    "_member/statemachine",
+    "_features/rejoin",
+    "_features/standby",
+    "_features/backup/continuous",
+    "_member/storage",
+    "_member/peer",
+    "_apis/v3",
+    "_apis/v2",
+    "_server",
 )
 
 
@@ -36,7 +36,7 @@ def printing_shares():
             _, statements, _, not_run, _ = measurement.analysis2(str(path))
             total += len(statements)
             missing += len(not_run)
-        print(f"{part:<18} {1 - missing / total:4.0%} of {total} statements")
+        print(f"{part:<28} {1 - missing / total:4.0%} of {total} statements")
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ from tests.simulation.network import Conditions, Link, Network
 from tests.simulation.schedule import Schedule
 from tests.simulation.scheduler import Scheduler
 from tests.unit.raft.support import entries, leader, server
-from vard_http.peer.stream import MIN_WINDOW_BYTES, OutgoingStream
+from vard_http._member.peer.stream import MIN_WINDOW_BYTES, OutgoingStream
 from vard_http.raft import NORMAL, Configuration, Entry, InstallSnapshot, SnapshotMeta
 
 WITH_LEARNER = Configuration((1,), (2,))

@@ -3,7 +3,7 @@ import pytest
 from tests.harness.processes import Server, start_server
 from tests.standby.bystander import Bystander
 from tests.standby.support import SOURCE_FLAGS
-from vard_http.standby import follower, governor, local, reconciler, verification
+from vard_http._features.standby import follower, governor, local, reconciler, verification
 
 
 @pytest.fixture(autouse=True)
@@ -16,7 +16,7 @@ def small_and_quick(monkeypatch):
     monkeypatch.setattr(verification, "COMPARISON_INTERVAL_SECONDS", 0)
     monkeypatch.setattr(follower, "MAX_LOGIN_RETRY_SECONDS", 0.5)
     monkeypatch.setattr(governor, "STALL_SECONDS", 4.0)  # A busy machine stalls etcd too.
-    monkeypatch.setattr("vard_http.ctl.commands.cluster.standby._LATE_STOP_SECONDS", 0.5)
+    monkeypatch.setattr("vard_http._programs.ctl.commands.cluster.standby._LATE_STOP_SECONDS", 0.5)
 
 
 @pytest.fixture(autouse=True)

@@ -34,13 +34,13 @@ from tests.standby.support import (
     succeeds,
     url_of,
 )
-from vard_http.ctl.commands.cluster import standby as commands
-from vard_http.ctl.commands.cluster import standby as standby_command
-from vard_http.dial.grpc import CallFailed, Code
+from vard_http._base.dial.grpc import CallFailed, Code
+from vard_http._features.standby import fence, reconciler, source, supervision
+from vard_http._features.standby.messages import Query
+from vard_http._features.standby.takeover import Takeover
+from vard_http._programs.ctl.commands.cluster import standby as commands
+from vard_http._programs.ctl.commands.cluster import standby as standby_command
 from vard_http.embed import Cluster, Server
-from vard_http.standby import fence, reconciler, source, supervision
-from vard_http.standby.messages import Query
-from vard_http.standby.takeover import Takeover
 
 pytestmark = pytest.mark.etcd
 
@@ -227,7 +227,7 @@ def test_a_closed_forwarder_is_no_stop(etcd, is_client_port_known, monkeypatch):
         return {}
 
     monkeypatch.setattr(source.Source, "flags", no_flags)
-    monkeypatch.setattr("vard_http.standby.takeover.SHUTDOWN_SECONDS", 0)
+    monkeypatch.setattr("vard_http._features.standby.takeover.SHUTDOWN_SECONDS", 0)
     with Link(etcd.port) as link:
         etcd.extra_flags += (f"--advertise-client-urls={link.url}",)
         etcd.restart()

@@ -22,12 +22,12 @@ from tests.standby.support import (
     succeeds,
     url_of,
 )
-from vard_http.backup.continuous import shipper
-from vard_http.backup.continuous.backlog import Backlog
-from vard_http.backup.places.times import format_time
+from vard_http._features.backup.continuous import shipper
+from vard_http._features.backup.continuous.backlog import Backlog
+from vard_http._features.backup.places.times import format_time
+from vard_http._features.standby import reconciler, seeding, session, source, spool, verification
+from vard_http._member.replica import StartError
 from vard_http.embed import Cluster, Server
-from vard_http.replica import StartError
-from vard_http.standby import reconciler, seeding, session, source, spool, verification
 
 pytestmark = pytest.mark.etcd
 

@@ -32,9 +32,9 @@ from tests.standby.support import (
     url_of,
     vardctl,
 )
+from vard_http._features.standby.hand_back.journal import Journal, Step
+from vard_http._features.standby.source import SourceConnection
 from vard_http.client import ClientError
-from vard_http.standby._hand_back.journal import Journal, Step
-from vard_http.standby.source import SourceConnection
 
 pytestmark = pytest.mark.etcd
 

@@ -8,9 +8,9 @@ import trustme
 from tests.harness.processes import Server
 from tests.harness.waiting import wait_until
 from tests.standby.support import CHECK_ERRORS
-from vard_http.dial.tls import Tls
-from vard_http.standby.probing import probe
-from vard_http.standby.source import Source
+from vard_http._base.dial.tls import Tls
+from vard_http._features.standby.probing import probe
+from vard_http._features.standby.source import Source
 
 pytestmark = pytest.mark.etcd
 

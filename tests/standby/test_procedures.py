@@ -11,8 +11,8 @@ from tests.harness.waiting import wait_until
 from tests.packaging.deployment import MACHINES, Deployment, as_machine, command_blocks, section
 from tests.standby.bystander import Bystander
 from tests.standby.support import CHECK_ERRORS
-from vard_http.deploy.bundle import read_bundle
-from vard_http.dial.tls import Tls
+from vard_http._base.dial.tls import Tls
+from vard_http._programs.deploy.bundle import read_bundle
 
 pytestmark = pytest.mark.etcd
 

@@ -18,8 +18,8 @@ from tests.standby.support import (
     kill_command,
     succeeds,
 )
+from vard_http._base.pb import messages as pb
 from vard_http.embed import Cluster
-from vard_http.pb import messages as pb
 
 SEEDS = range(*map(int, os.environ.get("STANDBY_SEEDS", "0:1").split(":")))
 

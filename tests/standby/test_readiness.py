@@ -34,7 +34,7 @@ from tests.standby.support import (
     url_of,
     vardctl,
 )
-from vard_http.backup.etcd.apply_rules import has_open_rpcs, parse_release
+from vard_http._features.backup.etcd.apply_rules import has_open_rpcs, parse_release
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.etcd

@@ -27,12 +27,12 @@ from tests.standby.support import (
     url_of,
     vardctl,
 )
+from vard_http._features.standby import source
+from vard_http._features.standby.local import LocalCopy
+from vard_http._features.standby.messages import ACCOUNTS_CHANGED
+from vard_http._member.statemachine.mvcc.standby import commands
 from vard_http.client import ClientError
 from vard_http.embed import Server
-from vard_http.standby import source
-from vard_http.standby.local import LocalCopy
-from vard_http.standby.messages import ACCOUNTS_CHANGED
-from vard_http.statemachine.mvcc.standby import commands
 
 TAKEOVER = ("standby", "takeover", "--yes", "--stop-source")
 
@@ -188,7 +188,7 @@ def test_a_source_whose_fence_cannot_be_checked_is_not_stopped(etcd, monkeypatch
         etcd.pause()
         with monkeypatch.context() as patch:
             patch.setattr(source, "TIMEOUT_SECONDS", 0.2)
-            patch.setattr("vard_http.ctl.commands.cluster.standby._RETRY_SECONDS", 0)
+            patch.setattr("vard_http._programs.ctl.commands.cluster.standby._RETRY_SECONDS", 0)
             standby.start()
 
             def is_refused():
@@ -208,7 +208,7 @@ def test_a_peer_port_that_has_always_refused_does_not_show_the_stop(etcd, monkey
         drain(standby)
         etcd.kill()
         assert b"shutting down" in act(standby, "finish")[1]
-        monkeypatch.setattr("vard_http.standby.takeover.SHUTDOWN_SECONDS", 0)
+        monkeypatch.setattr("vard_http._features.standby.takeover.SHUTDOWN_SECONDS", 0)
         assert b"promoted" in act(standby, "finish")[1]
     unused.release()
 

@@ -10,17 +10,8 @@ from urllib.request import urlopen
 import aiohttp
 import msgspec
 import pytest
-from vard_http.backup.directory import BackupDirectory, BackupFile, Draft
-from vard_http.ctl.dump_format import read_document
-from vard_http.net.fairness.demand import DEMAND
-from vard_http.server.discovery.grpc_client import CallFailed, Channel, ChannelSettings
-from vard_http.v2.on_v3.changes import first_change, open_watch
-from vard_http.v3.mvcc import commands, permissions
-from vard_http.v3.mvcc.transactions import check_branch, choose_branch, compare_holds
-from vard_http.v3.services.member import MemberHost
-
-from tests.unit.statemachine.mvcc.support import Member
 from vard_http.backup.archive import TransferError
+from vard_http.backup.directory import BackupDirectory, BackupFile, Draft
 from vard_http.backup.etcd.database import (
     is_importable_hash,
     remove_costly_hashes,
@@ -29,24 +20,33 @@ from vard_http.backup.etcd.database import (
 from vard_http.backup.places.encryption import Recipients
 from vard_http.backup.places.local import LocalDirectory
 from vard_http.backup.places.transfer import Destination
-from vard_http.client import v3
-from vard_http.client.requests import Call, json_request
-from vard_http.client.v3.messages import read_response, to_base64
 from vard_http.ctl.apis.keyspace import Moment
 from vard_http.ctl.apis.v3 import history
-from vard_http.embed import Server
-from vard_http.httpapi import history_queries
+from vard_http.ctl.dump_format import read_document
+from vard_http.net.fairness.demand import DEMAND
 from vard_http.net.memory import MemoryBudget
 from vard_http.pb import messages as pb
 from vard_http.pb.administration import AuthUserAddRequest, UserAddOptions
+from vard_http.server.discovery.grpc_client import CallFailed, Channel, ChannelSettings
 from vard_http.server.v2_on_v3 import LocalV3Client
 from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.storage.files import mark_merged, wal_path
+from vard_http.v2.on_v3.changes import first_change, open_watch
 from vard_http.v3.backend.authorizer import Authorizer
+from vard_http.v3.mvcc import commands, permissions
+from vard_http.v3.mvcc.transactions import check_branch, choose_branch, compare_holds
 from vard_http.v3.rpc.calls import LocalCall, service_methods
 from vard_http.v3.rpc.local_stream import LocalStream
 from vard_http.v3.services.health import health_methods
+from vard_http.v3.services.member import MemberHost
 from vard_http.v3.services.range_stream import range_stream_methods
+
+from tests.unit._member.statemachine.mvcc.support import Member
+from vard_http.client import v3
+from vard_http.client.requests import Call, json_request
+from vard_http.client.v3.messages import read_response, to_base64
+from vard_http.embed import Server
+from vard_http.httpapi import history_queries
 
 
 @pytest.fixture

@@ -1,22 +1,34 @@
-"""Checks the table of moved modules."""
+"""Checks that the old import paths yield the present modules."""
 
 import pkgutil
 import re
+import runpy
 import subprocess
 import sys
 from importlib import import_module
+from unittest import mock
+
+import pytest
 
 from tests.harness.fork_server import ROOT
+from tests.releases import unpack
 from tests.surface.import_paths import modules_in
-from vard_http.moved import MOVED_PACKAGES, NEW_PATHS, OLD_NAMES
+from tests.surface.surface import recorded
+from vard_http._compat.old_names import OLD_NAMES
+from vard_http._compat.old_paths import MOVED_PACKAGES, NEW_PATHS, present_path
 
-MOVED = {f"vard_http.{old}": f"vard_http.{new}" for old, new in NEW_PATHS.items()}
+RELEASED = sorted(re.findall(r"(?m)^import vard_http\.([\w.]+)$", "\n".join(recorded())))
+MOVED = {
+    f"vard_http.{old}": f"vard_http.{present_path(old)}"
+    for old in RELEASED
+    if present_path(old) != old
+}
 
 PACKAGES = {f"vard_http.{old}" for old in MOVED_PACKAGES}
 MODULES = {old: new for old, new in MOVED.items() if old not in PACKAGES}
 
 FROM_IMPORT = re.compile(r"from (vard_http[\w.]*) import (\([^)]*\)|.*)")
-DOTTED_PATH = re.compile(r"vard_http(?:\.\w+)+")
+DOTTED_PATH = re.compile(r'(?<!"-m", ")(?<!-m )vard_http(?:\.\w+)+')
 
 
 def test_an_old_path_yields_the_very_module_of_the_new_one():
@@ -31,7 +43,7 @@ def test_a_moved_module_and_its_old_names_can_be_imported_from_its_old_package()
     for old, new in MODULES.items():
         package, _, name = old.rpartition(".")
         lines += [f"from {package} import {name}", f"assert {name}.__name__ == {new!r}, {old!r}"]
-        lines += [f"{name}.{each}" for each in OLD_NAMES.get(old.removeprefix("vard_http."), ())]
+        lines += [f"{name}.{each}" for each in OLD_NAMES.get(new.removeprefix("vard_http."), ())]
     subprocess.run([sys.executable], input="\n".join(lines), text=True, check=True)
 
 
@@ -54,19 +66,57 @@ def test_a_star_import_provides_the_old_names_and_the_present_ones():
     for path, names in OLD_NAMES.items():
         imported = {}
         exec(f"from vard_http.{path} import *", imported)
-        present = [name for name in vars(import_module(f"vard_http.{path}")) if name[0] != "_"]
+        defined = vars(import_module(f"vard_http.{path}"))
+        present = [name for name in defined.get("__all__", defined) if name[0] != "_"]
         assert imported.keys() >= {*names, *present}, path
 
 
 def test_present_paths_load_no_legacy_code():
-    present = {f"vard_http.{NEW_PATHS.get(path, path)}" for path in OLD_NAMES}
+    present = {f"vard_http.{path}" for path in OLD_NAMES}
     program = f"import sys, {', '.join(sorted(present))}; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True)
-    assert "vard_http.legacy" not in loaded
+    assert "vard_http._compat.legacy" not in loaded
 
 
-def test_no_module_is_hidden_by_an_old_path():
-    assert not MOVED.keys() & modules_in(ROOT).keys()
+def test_no_module_hides_an_old_path():
+    for old, new in NEW_PATHS.items():
+        assert present_path(old) == new
+
+
+def test_the_rules_agree_with_the_files_and_the_table_of_0_10(tmp_path):
+    root = unpack("0.10.0", tmp_path)
+    for old, new in runpy.run_path(root / "vard_http/moved.py")["NEW_PATHS"].items():
+        assert present_path(old) == present_path(new)
+    modules = modules_in(root)
+    assert len({import_module(name) for name in modules}) == len(modules)
+
+
+def test_a_patch_through_an_old_path_reaches_a_module_and_a_package():
+    for old in ("storage.Storage", "replica.loop.RaftLoop", "httpapi.metrics.family"):
+        module, _, name = old.rpartition(".")
+        with mock.patch(f"vard_http.{old}") as patched:
+            assert getattr(sys.modules[f"vard_http.{present_path(module)}"], name) is patched
+
+
+def test_a_module_that_another_has_imported_is_an_attribute_under_its_old_path():
+    program = "import vard_http.cli; vard_http.storage.log; vard_http.httpapi.metrics.family"
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
+@pytest.mark.parametrize("name", ["vard_http", "vard_http.ctl", "vard_http.ctl.__main__"])
+def test_python_m_runs_an_old_path(name):
+    command = [sys.executable, "-W", "error", "-m", name, "--version"]
+    assert "version" in subprocess.check_output(command, text=True).lower()
+
+
+@pytest.mark.parametrize("path", ["misspelt", "ctl.misspelt", "v3.mvcc.misspelt", "_base.storage"])
+def test_a_path_that_never_existed_is_not_found(path):
+    with pytest.raises(ModuleNotFoundError):
+        import_module(f"vard_http.{path}")
+
+
+def test_no_name_inside_a_private_folder_has_an_underscore():
+    assert [name for name in modules_in(ROOT) if re.match(r"vard_http\._.*\._[^_]", name)] == []
 
 
 def paths_in(source):
@@ -87,4 +137,6 @@ def test_our_own_source_uses_no_old_path():
         for path in paths_in(file.read_text())
         if path in MOVED and not module.startswith("tests.surface.")
     }
-    assert not uses
+    # The first is the name of a logger, and the second an example in a docstring.
+    uses.discard(("tests.embed.test_server", "vard_http.server"))
+    assert not {(module, path) for module, path in uses if module != "vard_http._compat.old_paths"}

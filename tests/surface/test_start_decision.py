@@ -5,7 +5,6 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 from vard_http.rejoin.decision import Bootstrap, Join, Replace, decide, find_loss
-
 from vard_http.rejoin.report import ListedMember, Report
 
 MINE = ("http://me:1",)

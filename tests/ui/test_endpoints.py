@@ -22,18 +22,18 @@ from tests.harness.http1 import Head
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server, start_server
 from tests.harness.waiting import until, wait_until
-from tests.unit.httpapi.support import listening, make_service, running_replica
-from vard_http.httpapi.app import make_app
-from vard_http.httpapi.service import Service
-from vard_http.monitoring.diagnosis.poll import Observer
-from vard_http.monitoring.diagnosis.snapshot import Observation
-from vard_http.monitoring.reports.statistics import ApiStatistics
-from vard_http.replica import ServerReplica
-from vard_http.server.routes import ui_routes
-from vard_http.ui import WebUi
-from vard_http.ui import events as events_module
-from vard_http.ui.peer_relay import PeerRelay
-from vard_http.ui.static_files import FILES
+from tests.unit._apis.httpapi.support import listening, make_service, running_replica
+from vard_http._apis.httpapi.app import make_app
+from vard_http._apis.httpapi.service import Service
+from vard_http._features.monitoring.diagnosis.poll import Observer
+from vard_http._features.monitoring.diagnosis.snapshot import Observation
+from vard_http._features.monitoring.reports.statistics import ApiStatistics
+from vard_http._features.ui import WebUi
+from vard_http._features.ui import events as events_module
+from vard_http._features.ui.peer_relay import PeerRelay
+from vard_http._features.ui.static_files import FILES
+from vard_http._member.replica import ServerReplica
+from vard_http._server.routes import ui_routes
 
 CSRF_HEADERS = {"X-Vard-UI": "1"}
 
@@ -138,7 +138,7 @@ async def test_status_reports_the_state_of_raft_and_of_the_store(member: Member)
 async def test_concurrent_health_checks_share_one_poll(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("vard_http.ui.peer_poller.CACHE_SECONDS", 3600)
+    monkeypatch.setattr("vard_http._features.ui.peer_poller.CACHE_SECONDS", 3600)
     observations = []
     observe = Observer.observe
 

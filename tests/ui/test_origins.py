@@ -8,8 +8,8 @@ import pytest
 
 from tests.harness.processes import Server, start_server
 from tests.harness.wire import FORM
-from vard_http.statemachine import Member
-from vard_http.ui.origins import OriginPolicy
+from vard_http._features.ui.origins import OriginPolicy
+from vard_http._member.statemachine import Member
 
 MEMBERS = (
     Member(1, ("http://10.0.0.1:2380",), "a", ("http://10.0.0.1:2379", "http://127.0.0.1:2379")),

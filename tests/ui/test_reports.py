@@ -24,8 +24,8 @@ from tests.ui.steps import (
     value_v3,
 )
 from vard_http import embed
-from vard_http.net.fairness.queues import ClientId
-from vard_http.net.fairness.scheduler import FairScheduler
+from vard_http._member.net.fairness.queues import ClientId
+from vard_http._member.net.fairness.scheduler import FairScheduler
 
 MARKUP = "<img src=x onerror=window.hacked=1>"
 FLOODED = "/registry/events/noisy/"

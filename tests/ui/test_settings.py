@@ -12,7 +12,7 @@ from playwright.sync_api import Page, expect
 from tests.ctl.dumps import read_document
 from tests.harness.cluster import Cluster
 from tests.ui.steps import node, open_events, open_key, put, value
-from vard_http.backup.tree import TreeEntry
+from vard_http._features.backup.tree import TreeEntry
 
 NUMBER = "12345678901234567890"  # more digits than a JavaScript number can hold
 

@@ -6,9 +6,9 @@ from playwright.sync_api import expect
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.ui.steps import kubernetes_object, open_v3, put_v3, value_v3
-from tests.unit.kube.values import pod, secret
+from tests.unit._base.kube.values import pod, secret
+from vard_http._base.pb.kubernetes import describe, is_owned
 from vard_http.client import v3
-from vard_http.pb.kubernetes import describe, is_owned
 
 
 def changes_in(view):

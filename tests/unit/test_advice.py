@@ -10,7 +10,15 @@ import vard_http
 PACKAGE = Path(vard_http.__file__).parent
 TESTS = Path(__file__).parents[1]
 
-MEMBER_PACKAGES = ("peer", "rejoin", "replica", "server", "standby", "storage", "v3")
+MEMBER_PACKAGES = (
+    "_member/peer",
+    "_features/rejoin",
+    "_member/replica",
+    "_server",
+    "_features/standby",
+    "_member/storage",
+    "_apis/v3",
+)
 
 RECOVERY = re.compile(
     r"vardctl (member (add|remove|update|promote)|alarm disarm|compact|standby (?!status))"
@@ -85,7 +93,7 @@ def messages(node):
 
 
 def recoveries():
-    findings = tomllib.loads((PACKAGE / "monitoring/diagnosis/findings.toml").read_text())
+    findings = tomllib.loads((PACKAGE / "_features/monitoring/diagnosis/findings.toml").read_text())
     texts = [each.get("advice", "") for check in findings.values() for each in check.values()]
     for package in MEMBER_PACKAGES:
         for path in (PACKAGE / package).rglob("*.py"):

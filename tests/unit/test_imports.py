@@ -46,5 +46,5 @@ def test_a_member_starts_without_the_libraries_of_optional_features(tmp_path):
     ]
     command = [sys.executable, "-c", PRINT_IMPORTED_MODULES, f"--data-dir={tmp_path}", *flags]
     imported = subprocess.check_output(command, text=True).split()
-    assert "vard_http.server.member" in imported
+    assert "vard_http._server.member" in imported
     assert UNNEEDED.intersection(imported) == set()

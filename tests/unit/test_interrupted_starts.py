@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from vard_http.server.process import Stopped, stop_signal, unless_stopped
+from vard_http._server.process import Stopped, stop_signal, unless_stopped
 
 INTERRUPT_DURING_IMPORT = """
 import signal, sys
@@ -28,8 +28,8 @@ sys.exit({command}())
 @pytest.mark.parametrize(
     ("command", "argument", "module"),
     [
-        ("main", "--version", "vard_http.server"),
-        ("main", "dev", "vard_http.dev.cli"),
+        ("main", "--version", "vard_http._server"),
+        ("main", "dev", "vard_http._programs.dev.cli"),
         ("ctl", "--version", "vard_http.client"),
     ],
 )
@@ -44,11 +44,11 @@ def test_ctrl_c_during_import_leaves_no_traceback(command: str, argument: str, m
 @pytest.mark.parametrize(
     ("command", "argument", "module", "is_server"),
     [
-        ("main", "--version", "vard_http.cli", True),
-        ("main", "gateway", "vard_http.server.gateway", True),
-        ("main", "backup", "vard_http.cli", False),
-        ("main", "restore", "vard_http.backup.command", False),
-        ("ctl", "--version", "vard_http.ctl.main", False),
+        ("main", "--version", "vard_http._programs.cli", True),
+        ("main", "gateway", "vard_http._server.gateway", True),
+        ("main", "backup", "vard_http._programs.cli", False),
+        ("main", "restore", "vard_http._features.backup.command", False),
+        ("ctl", "--version", "vard_http._programs.ctl.main", False),
     ],
 )
 def test_pid_1_does_not_lose_an_early_signal(command, argument, module, is_server, number):

@@ -8,8 +8,8 @@ import pytest
 import vard_http
 
 PACKAGE = Path(vard_http.__file__).parent
-TOOLS = ("ctl", "deploy", "dev", "embed")
-CONNECTION_SEAMS = {"dial/dialing.py", "net/listeners.py"}
+TOOLS = ("_programs/ctl", "_programs/deploy", "_programs/dev", "embed")
+CONNECTION_SEAMS = {"_base/dial/dialing.py", "_member/net/listeners.py"}
 
 
 @pytest.fixture(scope="module")
@@ -18,7 +18,7 @@ def modules():
     return {
         str(path): ast.parse((PACKAGE / path).read_text())
         for path in paths
-        if path.parts[0] not in TOOLS
+        if not str(path).startswith(TOOLS)
     }
 
 

@@ -8,6 +8,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Self, TypedDict, TypeVar, Unpack
 
+from vard_http._base.dial.tls import Tls
+from vard_http._base.util.invisible import clean_variables
 from vard_http.client import requests
 from vard_http.client.key_api import KeyApi
 from vard_http.client.recipes.keepalive import AsyncKeepAlive, KeepAlive
@@ -26,8 +28,6 @@ from vard_http.client.transport.authorization import basic_auth_header
 from vard_http.client.transport.connections import Connections
 from vard_http.client.transport.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
 from vard_http.client.transport.exchange import BodyReader, Operation, exchange
-from vard_http.dial.tls import Tls
-from vard_http.util.invisible import clean_variables
 
 T = TypeVar("T")
 

@@ -1,5 +1,6 @@
 """Lists the names that the package `vard_http.client` exports."""
 
+from vard_http._base.dial.tls import Tls as Tls
 from vard_http.client.errors import ApiError as ApiError
 from vard_http.client.errors import ClientError as ClientError
 from vard_http.client.errors import ClusterUnavailable as ClusterUnavailable
@@ -37,4 +38,3 @@ from vard_http.client.runtime.streams import AsyncWatch as AsyncWatch
 from vard_http.client.runtime.streams import Watch as Watch
 from vard_http.client.watching import Item as Item
 from vard_http.client.watching import Resync as Resync
-from vard_http.dial.tls import Tls as Tls

@@ -6,8 +6,8 @@ Key history is an extension of vard_http. etcd does not have it.
 from base64 import b64decode, b64encode
 from typing import Any, NamedTuple
 
+from vard_http._base.undo import OldKey, Past
 from vard_http.client.requests import Call, json_request, raw
-from vard_http.undo import OldKey, Past
 
 
 class Change(NamedTuple):

@@ -7,13 +7,13 @@ import contextlib
 from dataclasses import dataclass
 from typing import Any
 
+from vard_http._base.util.randomness import secure_rng
 from vard_http.client import errors, keys
 from vard_http.client.model import Node
 from vard_http.client.requests import clean_key
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import Operation, exchange
 from vard_http.client.watching import BaseWatcher, Resync, Watcher
-from vard_http.util.randomness import secure_rng
 
 
 class Lease:

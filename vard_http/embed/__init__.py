@@ -8,7 +8,7 @@
 docs/embedding.md is the guide. The fixtures for pytest are in `vard_http.pytest_plugin`.
 """
 
-from vard_http.config import ConfigError
+from vard_http._base.config import ConfigError
 from vard_http.embed.cluster import Cluster, ClusterMember, NoLeader
 from vard_http.embed.server import Server
 from vard_http.embed.settings import Settings

@@ -11,7 +11,9 @@ from typing import Any, Final, Self, Unpack
 
 import msgspec
 
-from vard_http.config.urls import address_of, split_host_port
+from vard_http._base.config.urls import address_of, split_host_port
+from vard_http._base.util.files import atomic_write, create_directory
+from vard_http._member.replica import ServerReplica
 from vard_http.embed.addresses import DISCOVERY_SETTINGS, LOOPBACK
 from vard_http.embed.keywords import format_settings
 from vard_http.embed.link_matrix import LinkMatrix
@@ -21,8 +23,6 @@ from vard_http.embed.run import Run
 from vard_http.embed.server import Server
 from vard_http.embed.settings import Settings
 from vard_http.embed.threads import LoopThread, call_in_thread
-from vard_http.replica import ServerReplica
-from vard_http.util.files import atomic_write, create_directory
 
 ELECTION_WAIT_SECONDS: Final = 60.0
 """Waiting for a leader fails after this long."""

@@ -27,7 +27,7 @@ from typing import Final
 
 import msgspec
 
-from vard_http.peer.handshake import MAX_HEAD_BYTES, HandshakeRejected, parse_request
+from vard_http._member.peer.handshake import MAX_HEAD_BYTES, HandshakeRejected, parse_request
 
 Link = tuple[str, str]
 """A link is a pair of member names: the source and the target."""

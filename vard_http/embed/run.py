@@ -3,11 +3,11 @@
 import asyncio
 from concurrent.futures import Future
 
-from vard_http.config import Config
-from vard_http.config.log.setup import embedded_log
-from vard_http.replica import StartError
-from vard_http.server.member import Member
-from vard_http.util.logger import Logger
+from vard_http._base.config import Config
+from vard_http._base.config.log.setup import embedded_log
+from vard_http._base.util.logger import Logger
+from vard_http._member.replica import StartError
+from vard_http._server.member import Member
 
 log = Logger("embed")
 

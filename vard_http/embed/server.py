@@ -10,15 +10,15 @@ from typing import NamedTuple, Self, Unpack
 
 import uvloop
 
-from vard_http.config import Config
-from vard_http.config.urls import address_of, split_host_port
+from vard_http._base.config import Config
+from vard_http._base.config.urls import address_of, split_host_port
+from vard_http._server.member import Member
 from vard_http.embed.addresses import local_url, with_addresses
 from vard_http.embed.keywords import format_settings, make_config
 from vard_http.embed.resources import release_at_exit, temporary_directory
 from vard_http.embed.run import Run
 from vard_http.embed.settings import Settings
 from vard_http.embed.threads import LoopThread, call_in_thread
-from vard_http.server.member import Member
 
 
 class _RunInThread(NamedTuple):

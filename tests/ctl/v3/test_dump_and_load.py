@@ -6,11 +6,11 @@ import json
 
 import pytest
 
-from vard_http.backup.plan import Step
-from vard_http.backup.tree import TreeEntry
-from vard_http.ctl.apis.dump_format import DocumentError, parse_file
-from vard_http.ctl.apis.v3.dump_format import DumpedKey, v3_document_of
-from vard_http.ctl.apis.v3.loader import Loader
+from vard_http._features.backup.plan import Step
+from vard_http._features.backup.tree import TreeEntry
+from vard_http._programs.ctl.apis.dump_format import DocumentError, parse_file
+from vard_http._programs.ctl.apis.v3.dump_format import DumpedKey, v3_document_of
+from vard_http._programs.ctl.apis.v3.loader import Loader
 
 
 def dump_file(nodes, **header):

@@ -11,7 +11,7 @@ from click.shell_completion import BashComplete
 from tests.ctl.child_process import PtyProcess
 from tests.ctl.in_process import RunResult
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.ctl import main
+from vard_http._programs.ctl import main
 
 BINARY = b"k8s\x00\n\x1b[2J\xff\\x41\r\nold"
 
@@ -106,7 +106,7 @@ def test_json_has_the_lease_and_encodes_binary_values(vardctl, client):
 
 @pytest.mark.usefixtures("app")
 def test_slashes_are_listed_as_directories_across_pages(vardctl, monkeypatch):
-    monkeypatch.setattr("vard_http.ctl.apis.v3.ranges._NAMES_PER_PAGE", 1)
+    monkeypatch.setattr("vard_http._programs.ctl.apis.v3.ranges._NAMES_PER_PAGE", 1)
     assert vardctl("ls --v3").out.split() == ["/", "top"]
     assert vardctl("ls --v3 /").out.split() == ["/app", "/app/", "/apple"]
     assert vardctl("ls --v3 /app/").out.split() == ["/app/db/", "/app/name"]
@@ -155,7 +155,9 @@ def test_watch_reports_the_first_change_in_the_subtree(vardctl, client):
 @pytest.mark.usefixtures("app")
 def test_keys_are_completed(server, monkeypatch):
     monkeypatch.setenv("VARDCTL_ENDPOINTS", server.endpoint.client_url)
-    monkeypatch.setattr("vard_http.ctl.completion.COMPLETION_TIMEOUT_SECONDS", TIMEOUT_SECONDS)
+    monkeypatch.setattr(
+        "vard_http._programs.ctl.completion.COMPLETION_TIMEOUT_SECONDS", TIMEOUT_SECONDS
+    )
     bash = BashComplete(main.vardctl, {}, "vardctl", "_VARDCTL_COMPLETE")
     for words in (["get", "--v3"], ["--v3", "tree"]):
         items = bash.get_completions(words, "/app/d")

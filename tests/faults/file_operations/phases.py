@@ -20,16 +20,16 @@ from tests.cluster.client import CONNECTION_ERRORS
 from tests.faults.file_operations.member import TERM, SteppedMember, value_of
 from tests.harness.processes import Endpoint
 from tests.harness.wire import Connection
-from tests.unit.backup.support import unpack
-from tests.unit.storage.builders import build_migrations
-from vard_http import cli
-from vard_http.backup.archive import read_backup
-from vard_http.backup.command import COMMANDS, run_command
-from vard_http.backup.stopped_member import read_member
+from tests.unit._features.backup.support import unpack
+from tests.unit._member.storage.builders import build_migrations
+from vard_http._features.backup.archive import read_backup
+from vard_http._features.backup.command import COMMANDS, run_command
+from vard_http._features.backup.stopped_member import read_member
+from vard_http._member.replica.disk.snapshot_receiver import SnapshotReceiver
+from vard_http._member.storage import StorageFull, files, revisions, schema, stored_index
+from vard_http._programs import cli
 from vard_http.raft import HardState
 from vard_http.raft.messages import Chunk
-from vard_http.replica.disk.snapshot_receiver import SnapshotReceiver
-from vard_http.storage import StorageFull, files, revisions, schema, stored_index
 
 
 class Workspace:

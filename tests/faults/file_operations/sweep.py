@@ -19,7 +19,7 @@ from tests.faults.file_operations.member import SteppedMember
 from tests.faults.file_operations.phases import Workspace
 from tests.faults.shim import Calls
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.storage import StorageError
+from vard_http._member.storage import StorageError
 
 
 class Fault(NamedTuple):

@@ -7,11 +7,11 @@ import asyncio
 import gzip
 from collections import Counter
 
-from tests.unit.v3.support import run_loop
-from vard_http.net import http2_frames as h2
-from vard_http.net.hpack import Decoder, Encoder
-from vard_http.net.http2 import PREFACE
-from vard_http.net.http2_frames import FRAME_HEADER, MAX_FRAME_BYTES, frame
+from tests.unit._apis.v3.support import run_loop
+from vard_http._member.net import http2_frames as h2
+from vard_http._member.net.hpack import Decoder, Encoder
+from vard_http._member.net.http2 import PREFACE
+from vard_http._member.net.http2_frames import FRAME_HEADER, MAX_FRAME_BYTES, frame
 
 READ_BYTES = 256 << 10
 WRITE_BUFFER_BYTES = 64 << 10

@@ -19,12 +19,19 @@ from tests.fuzz.memory.clients import Grpc, GzipGrpc, Http1, Http2, WebSocket
 from tests.fuzz.memory.testbed import VALUE_BYTES, running
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import until
-from tests.unit.v3.support import run_loop
+from tests.unit._apis.v3.support import run_loop
 
 STRIDE = int(os.environ.get("MEMORY_CHECK_STRIDE", "10"))
 ALWAYS_CHECKED = (b"/v3/kv/put", b"/v3/watch", b"/v2/keys/missing?prevExist=true")
 
-PACKAGES = ("net", "httpapi", "v2.api", "v3.rpc", "v3.services", "v3.mvcc.watch")
+PACKAGES = (
+    "_member.net",
+    "_apis.httpapi",
+    "_apis.v2",
+    "_apis.v3.rpc",
+    "_apis.v3.services",
+    "_member.statemachine.mvcc.watch",
+)
 MODULES = tuple(f"vard_http.{name}" for name in PACKAGES)
 FOLDERS = [module.replace(".", "/") for module in MODULES if "v2" not in module]
 """Buffers from these folders must be freed. Those from v2's parser become stored values."""

@@ -6,11 +6,11 @@ from tests.fuzz.memory.calls import LARGE_RESPONSES, LEASE, get, lock, put, rpc,
 from tests.fuzz.memory.clients import Grpc, Http1, Http2, WebSocket
 from tests.fuzz.memory.testbed import VALUE_BYTES, running
 from tests.harness.waiting import until
-from tests.unit.v3.support import run_loop
-from vard_http.net.http2_frames import DATA, END_HEADERS, HEADERS, frame
-from vard_http.net.memory import Reservation
-from vard_http.pb import messages as pb
-from vard_http.pb.protobuf import encode
+from tests.unit._apis.v3.support import run_loop
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.protobuf import encode
+from vard_http._member.net.http2_frames import DATA, END_HEADERS, HEADERS, frame
+from vard_http._member.net.memory import Reservation
 
 KEEPALIVE = rpc(
     "etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=LEASE), streams=True

@@ -8,11 +8,11 @@ from tests.fuzz.memory.calls import FORM, LEASE, Call, put, rpc
 from tests.fuzz.memory.clients import Grpc, Http1
 from tests.harness.ports import lease_port
 from tests.harness.waiting import until
-from tests.unit.v3.support import run_loop
-from vard_http.config.loading import load
-from vard_http.httpapi import aiohttp_server, handler
-from vard_http.pb import messages as pb
-from vard_http.server.member import Member
+from tests.unit._apis.v3.support import run_loop
+from vard_http._apis.httpapi import aiohttp_server, handler
+from vard_http._base.config.loading import load
+from vard_http._base.pb import messages as pb
+from vard_http._server.member import Member
 
 VALUE_BYTES = 600_000
 

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.standby.queries import ask
-from vard_http.pb import messages as pb
-from vard_http.standby import events
+from vard_http._base.pb import messages as pb
+from vard_http._features.standby import events
 
 _KEY = b"altered"
 

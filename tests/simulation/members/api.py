@@ -8,12 +8,12 @@ from contextlib import asynccontextmanager, closing
 from tests.simulation.durability import require
 from tests.simulation.members.unary import UnaryConnection
 from tests.simulation.model.state import kind_of
-from vard_http.dial.dialing import create_connection
-from vard_http.dial.grpc import CallFailed, Channel, ChannelSettings, Code
-from vard_http.dial.http import HttpClient, Request
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.pb.protobuf import decode, encode
+from vard_http._base.dial.dialing import create_connection
+from vard_http._base.dial.grpc import CallFailed, Channel, ChannelSettings, Code
+from vard_http._base.dial.http import HttpClient, Request
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.protobuf import decode, encode
 
 TIMEOUT_SECONDS = 10
 PASSWORD = "secret"

@@ -28,13 +28,13 @@ from tests.simulation.members.host import Host
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 from tests.simulation.system import tcp
-from vard_http.backup.background import verifier
-from vard_http.backup.continuous import audit
-from vard_http.backup.places.local import Draft, LocalDirectory
-from vard_http.pb.messages import PutRequest
-from vard_http.pb.protobuf import encode
-from vard_http.standby import verification
-from vard_http.standby.source import SourceConnection
+from vard_http._base.pb.messages import PutRequest
+from vard_http._base.pb.protobuf import encode
+from vard_http._features.backup.background import verifier
+from vard_http._features.backup.continuous import audit
+from vard_http._features.backup.places.local import Draft, LocalDirectory
+from vard_http._features.standby import verification
+from vard_http._features.standby.source import SourceConnection
 
 BUDGET = tomllib.loads(Path(__file__).with_name("background.toml").read_text())
 LOADS = ("idle", "busy")
@@ -61,26 +61,26 @@ _FLAGS = {
 }
 
 _LOCAL_POLLS = {
-    "backup.background._room.CHECK_INTERVAL_SECONDS": 60,
-    "backup.continuous.service.POLL_SECONDS": 2,
-    "monitoring.reports.statistics._READING_INTERVAL_SECONDS": 30,
-    "peer.outbound.INBOUND_CHECK_SECONDS": 60,
-    "rejoin.detection.SERVING_INTERVAL_SECONDS": 600,
-    "rejoin.supervisor.CHECK_INTERVAL_SECONDS": 60,
-    "replica.cluster.history.IDLE_POLL_SECONDS": 5,
-    "replica.cluster.introduction.INTERVAL_SECONDS": 60,
-    "replica.cycle.periodic.HOUSEKEEPING_INTERVAL_SECONDS": 10,
-    "replica.cycle.periodic.LEADER_TICK_INTERVAL_SECONDS": 10,
-    "replica.maintenance.free_space.CHECK_INTERVAL_SECONDS": 60,
-    "replica.maintenance.history_erasure.POLL_SECONDS": 60,
-    "replica.maintenance.indexing.CHECK_INTERVAL_SECONDS": 60,
-    "standby.local._RECHECK_SECONDS": 60,
-    "standby.service.REFRESH_SECONDS": 60,
-    "standby.startup.POLL_SECONDS": 60,
-    "v3.backend.backend.TICK_INTERVAL_SECONDS": 10,
-    "v3.integrity.hash_check.POLL_INTERVAL_SECONDS": 3600,
-    "v3.leases.lessor.LEASE_CHECK_INTERVAL_SECONDS": 60,
-    "web.accounting.recorder.TICK_INTERVAL_SECONDS": 60,
+    "_features.backup.background.room.CHECK_INTERVAL_SECONDS": 60,
+    "_features.backup.continuous.service.POLL_SECONDS": 2,
+    "_features.monitoring.reports.statistics._READING_INTERVAL_SECONDS": 30,
+    "_member.peer.outbound.INBOUND_CHECK_SECONDS": 60,
+    "_features.rejoin.detection.SERVING_INTERVAL_SECONDS": 600,
+    "_features.rejoin.supervisor.CHECK_INTERVAL_SECONDS": 60,
+    "_member.replica.cluster.history.IDLE_POLL_SECONDS": 5,
+    "_member.replica.cluster.introduction.INTERVAL_SECONDS": 60,
+    "_member.replica.cycle.periodic.HOUSEKEEPING_INTERVAL_SECONDS": 10,
+    "_member.replica.cycle.periodic.LEADER_TICK_INTERVAL_SECONDS": 10,
+    "_member.replica.maintenance.free_space.CHECK_INTERVAL_SECONDS": 60,
+    "_member.replica.maintenance.history_erasure.POLL_SECONDS": 60,
+    "_member.replica.maintenance.indexing.CHECK_INTERVAL_SECONDS": 60,
+    "_features.standby.local._RECHECK_SECONDS": 60,
+    "_features.standby.service.REFRESH_SECONDS": 60,
+    "_features.standby.startup.POLL_SECONDS": 60,
+    "_apis.v3.backend.backend.TICK_INTERVAL_SECONDS": 10,
+    "_apis.v3.integrity.hash_check.POLL_INTERVAL_SECONDS": 3600,
+    "_apis.v3.leases.lessor.LEASE_CHECK_INTERVAL_SECONDS": 60,
+    "_apis.web.accounting.recorder.TICK_INTERVAL_SECONDS": 60,
 }
 """None of these sets the rate of requests to the bucket or the source."""
 

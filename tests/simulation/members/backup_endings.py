@@ -7,7 +7,7 @@ from tests.simulation.durability import require
 from tests.simulation.members import drills
 from tests.simulation.members.api import Failed
 from tests.simulation.system.disk import flip_a_bit
-from vard_http.backup.places.encryption import MAGIC
+from vard_http._features.backup.places.encryption import MAGIC
 
 AUDIT_SECONDS = 3
 """With `small_buffers`, members look at their backups this often."""

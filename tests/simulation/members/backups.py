@@ -6,8 +6,8 @@ import functools
 from tests.simulation.members.host import Host
 from tests.simulation.system import age, threads
 from tests.simulation.system.process import System
-from vard_http.backup.places.encryption import Identities
-from vard_http.backup.places.local import Draft, LocalDirectory
+from vard_http._features.backup.places.encryption import Identities
+from vard_http._features.backup.places.local import Draft, LocalDirectory
 
 
 class Bucket:

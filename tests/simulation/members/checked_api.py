@@ -9,7 +9,7 @@ from tests.simulation.durability import require
 from tests.simulation.members.api import Api, Failed
 from tests.simulation.members.oracle import plain
 from tests.simulation.members.oracle.v3_responses import INVALID_TOKEN, V3Call
-from vard_http.pb import messages as pb
+from vard_http._base.pb import messages as pb
 
 
 class CheckedApi(Api):

@@ -10,9 +10,9 @@ from tests.simulation.members.copies import from_image, image_of
 from tests.simulation.members.drills import check_content, require_all
 from tests.simulation.members.salvages import NO_LOSS, salvage
 from tests.simulation.system.disk import flip_a_bit, write_image
-from vard_http.backup.errors import TransferError
-from vard_http.storage import StorageError
-from vard_http.storage.files import check_files
+from vard_http._features.backup.errors import TransferError
+from vard_http._member.storage import StorageError
+from vard_http._member.storage.files import check_files
 
 _DATABASE = Path("vard.db")
 _WAL = Path("vard.db-wal")

@@ -16,22 +16,22 @@ from tests.simulation.members.oracle.stores import summarize_state
 from tests.simulation.members.site import Site
 from tests.simulation.system.clock import SECOND
 from tests.simulation.system.disk import flip_a_bit
-from tests.unit.statemachine.mvcc.rows import MemoryRows
-from vard_http.backup.continuous.pieces import SEGMENT, parse_piece
-from vard_http.backup.errors import TransferError
-from vard_http.backup.history_tag import tag_of
-from vard_http.backup.places.address import locate
-from vard_http.backup.places.local import LocalDirectory
-from vard_http.backup.places.times import format_time, parse_time
-from vard_http.backup.places.transfer import Source
-from vard_http.backup.recovery.inspection import inspect_file, inspect_place
-from vard_http.backup.recovery.restore import read_place
-from vard_http.backup.recovery.target import Target
-from vard_http.pb._fences import is_hand_back_fence
-from vard_http.statemachine import ServerMachine
-from vard_http.statemachine.appliers import chunk_kind
-from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.statemachine.mvcc.log.commands import KIND_V3
+from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from vard_http._base.pb.fences import is_hand_back_fence
+from vard_http._features.backup.continuous.pieces import SEGMENT, parse_piece
+from vard_http._features.backup.errors import TransferError
+from vard_http._features.backup.history_tag import tag_of
+from vard_http._features.backup.places.address import locate
+from vard_http._features.backup.places.local import LocalDirectory
+from vard_http._features.backup.places.times import format_time, parse_time
+from vard_http._features.backup.places.transfer import Source
+from vard_http._features.backup.recovery.inspection import inspect_file, inspect_place
+from vard_http._features.backup.recovery.restore import read_place
+from vard_http._features.backup.recovery.target import Target
+from vard_http._member.statemachine import ServerMachine
+from vard_http._member.statemachine.appliers import chunk_kind
+from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+from vard_http._member.statemachine.mvcc.log.commands import KIND_V3
 
 
 @rarely

@@ -12,7 +12,7 @@ from tests.simulation.members.host import REMOVED
 from tests.simulation.members.invariants import Undetectable
 from tests.simulation.members.nemesis import failing_bucket
 from tests.simulation.system.disk import read_image
-from vard_http.storage import database
+from vard_http._member.storage import database
 
 NOTICE_SECONDS = 6
 """A member notices this soon that its files were deleted."""

@@ -7,8 +7,8 @@ import re
 from tests.simulation.members.api import Failed
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
-from vard_http.pb import messages as pb
-from vard_http.web.accounting.prefixes import end_of
+from vard_http._apis.web.accounting.prefixes import end_of
+from vard_http._base.pb import messages as pb
 
 QUOTA_BYTES = 1_000_000
 CALM = (

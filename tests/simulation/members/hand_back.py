@@ -13,14 +13,14 @@ from tests.simulation.members.api import Failed
 from tests.simulation.members.commands import new_path
 from tests.simulation.members.drills import check_content
 from tests.simulation.members.standby import hand_backs
-from vard_http.backup.recovery.restore import read_snapshot_file
-from vard_http.pb.messages import AlarmType
-from vard_http.standby._hand_back.journal import Journal, Step
-from vard_http.standby._hand_back.move import Move
-from vard_http.standby._hand_back.preparation import prepare
-from vard_http.standby.errors import Refused
-from vard_http.standby.tasks import first_of
-from vard_http.statemachine.mvcc import snapshot
+from vard_http._base.pb.messages import AlarmType
+from vard_http._features.backup.recovery.restore import read_snapshot_file
+from vard_http._features.standby.errors import Refused
+from vard_http._features.standby.hand_back.journal import Journal, Step
+from vard_http._features.standby.hand_back.move import Move
+from vard_http._features.standby.hand_back.preparation import prepare
+from vard_http._features.standby.tasks import first_of
+from vard_http._member.statemachine.mvcc import snapshot
 
 WAIT_SECONDS = 3
 

@@ -14,14 +14,14 @@ from tests.simulation.members.durable_log import DurableLog
 from tests.simulation.members.theorems import Theorems
 from tests.simulation.system.process import System
 from tests.simulation.system.threads import Thread
-from tests.unit.storage.in_memory import MemoryDatabase
+from tests.unit._member.storage.in_memory import MemoryDatabase
+from vard_http._member.replica.start import EMPTY_SNAPSHOT
+from vard_http._member.statemachine.mvcc.store import MvccStore
+from vard_http._member.statemachine.v2 import digest_in_slices
+from vard_http._member.storage import Storage, StorageFailed
+from vard_http._member.storage.revisions import SqliteRevisions
 from vard_http.raft import AppendEntriesReply, Recovered
 from vard_http.raft.messages import RequestVoteReply
-from vard_http.replica.start import EMPTY_SNAPSHOT
-from vard_http.statemachine.mvcc.store import MvccStore
-from vard_http.statemachine.v2 import digest_in_slices
-from vard_http.storage import Storage, StorageFailed
-from vard_http.storage.revisions import SqliteRevisions
 
 _FORMAT_VERSIONS = slice(18, 20)
 _ROLLBACK_JOURNAL = b"\1\1"  # In these bytes of the header. A database in memory has no WAL.

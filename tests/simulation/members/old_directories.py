@@ -18,8 +18,8 @@ from tests.simulation.members.commands import new_path, run_command
 from tests.simulation.members.oracle.plain import key_value
 from tests.simulation.members.site import Site
 from tests.simulation.system.disk import read_image
-from vard_http.pb import administration as admin
-from vard_http.pb.messages import RangeRequest
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb.messages import RangeRequest
 
 
 @functools.cache

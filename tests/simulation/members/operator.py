@@ -16,10 +16,10 @@ from tests.simulation.members.api import PASSWORD, Failed
 from tests.simulation.members.copies import image_of
 from tests.simulation.system.disk import read_image
 from tests.simulation.system.releases import CURRENT, last_release
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.resize import decision, messages
-from vard_http.resize.broadcast import broadcast
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._features.resize import decision, messages
+from vard_http._features.resize.broadcast import broadcast
 
 MAX_HOSTS = 5
 UNUSED_ADDRESS = "127.0.8.1"

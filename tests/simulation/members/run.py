@@ -25,13 +25,13 @@ from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import Machine, Process, System
 from tests.simulation.system.releases import CURRENT
 from tests.simulation.system.seams import simulated_system
-from vard_http.backup.continuous import backlog, shipper
-from vard_http.config.model import MAX_REQUEST_BYTES
-from vard_http.rejoin.report import ListedMember
-from vard_http.standby import local, verification
-from vard_http.statemachine import history_id, members
-from vard_http.statemachine.mvcc.log.batches import KIND_BATCH
-from vard_http.statemachine.mvcc.log.sliced_txn import KIND_TXN
+from vard_http._base.config.model import MAX_REQUEST_BYTES
+from vard_http._features.backup.continuous import backlog, shipper
+from vard_http._features.rejoin.report import ListedMember
+from vard_http._features.standby import local, verification
+from vard_http._member.statemachine import history_id, members
+from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH
+from vard_http._member.statemachine.mvcc.log.sliced_txn import KIND_TXN
 
 NAME = "members"
 
@@ -52,17 +52,17 @@ MAX_SAMPLES = 4
 SCRATCH = "/dev/shm" if os.path.isdir("/dev/shm") else None
 
 _SMALL_BUFFERS = {
-    "standby.spool._BLOCK_BYTES": 100,
-    "standby.snapshot._WRITE_BYTES": 100,
-    "standby.source.MAX_MESSAGE_BYTES": SMALL_MESSAGE_BYTES,
-    "standby.backlog._BUFFERED_REVISIONS": 2,
-    "standby.reconciler.CONCURRENT_CALLS": 2,
-    "standby.events.ENTRY_BYTES": 1000,
-    "standby.local.ENTRY_BYTES": 1000,
-    "backup.continuous.segment._CHUNK_BYTES": 300,
-    "backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
-    "backup.places.transfer.BLOCK_BYTES": 500,
-    "server.backups.CHECK_INTERVAL_SECONDS": AUDIT_SECONDS,
+    "_features.standby.spool._BLOCK_BYTES": 100,
+    "_features.standby.snapshot._WRITE_BYTES": 100,
+    "_features.standby.source.MAX_MESSAGE_BYTES": SMALL_MESSAGE_BYTES,
+    "_features.standby.backlog._BUFFERED_REVISIONS": 2,
+    "_features.standby.reconciler.CONCURRENT_CALLS": 2,
+    "_features.standby.events.ENTRY_BYTES": 1000,
+    "_features.standby.local.ENTRY_BYTES": 1000,
+    "_features.backup.continuous.segment._CHUNK_BYTES": 300,
+    "_features.backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
+    "_features.backup.places.transfer.BLOCK_BYTES": 500,
+    "_server.backups.CHECK_INTERVAL_SECONDS": AUDIT_SECONDS,
 }
 
 
@@ -110,7 +110,7 @@ def _report_like_older_members(patch):
     def listed_member(*fields, first_run, **others):
         return ListedMember(*fields, **others)
 
-    patch.setattr("vard_http.rejoin._reading.ListedMember", listed_member)
+    patch.setattr("vard_http._features.rejoin.reading.ListedMember", listed_member)
     patch.setattr(members, "attributes", old_attributes)
 
 
@@ -124,7 +124,7 @@ def _propose_old_kinds(patch):
     patch.setattr(members, "attributes", old_attributes)
     for name in ("MAX_KEYS", "MAX_VALUE_BYTES"):
         limit = getattr(old_limits, name)
-        patch.setattr(f"vard_http.statemachine.mvcc.log.old_limits.{name}", limit)
+        patch.setattr(f"vard_http._member.statemachine.mvcc.log.old_limits.{name}", limit)
 
 
 def _shorten_metrics(patch):

@@ -9,10 +9,10 @@ from tests.simulation.members.commands import new_path, save
 from tests.simulation.members.copies import image_of
 from tests.simulation.members.drills import check_content, require_all
 from tests.simulation.system.disk import flip_a_bit, write_image
-from vard_http.backup.archive import read_backup
-from vard_http.backup.errors import TransferError
-from vard_http.backup.salvage import salvage_member
-from vard_http.storage import StorageError
+from vard_http._features.backup.archive import read_backup
+from vard_http._features.backup.errors import TransferError
+from vard_http._features.backup.salvage import salvage_member
+from vard_http._member.storage import StorageError
 
 NO_LOSS = "no loss was found"
 

@@ -6,8 +6,8 @@ from itertools import count
 from tests.simulation.members.api import Failed
 from tests.simulation.members.commands import run_command
 from tests.simulation.members.host import Host
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
 
 
 class Site:

@@ -8,8 +8,8 @@ from tests.simulation.members.api import Failed
 from tests.simulation.members.standby.link import cut_off
 from tests.simulation.members.standby.promotion import conclude, retire
 from tests.simulation.members.standby.queries import SHORT_WAIT_SECONDS, ask, copied_writes
-from vard_http.pb.administration import AuthRoleAddRequest
-from vard_http.pb.messages import AlarmType
+from vard_http._base.pb.administration import AuthRoleAddRequest
+from vard_http._base.pb.messages import AlarmType
 
 NOTICE_SECONDS = 1
 """Without faults, a standby notices a broken fence this soon."""

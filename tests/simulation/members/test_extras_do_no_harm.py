@@ -11,10 +11,10 @@ import pytest
 from tests.simulation.members.api import Failed
 from tests.simulation.members.full_store import delete, put, simulate
 from tests.simulation.system import disk
-from vard_http.pb import messages as pb
-from vard_http.replica.disk.quota import RESERVE_BYTES
-from vard_http.replica.maintenance import _history_limits
-from vard_http.util import _memory_limit
+from vard_http._base.pb import messages as pb
+from vard_http._base.util import memory_limit
+from vard_http._member.replica.disk.quota import RESERVE_BYTES
+from vard_http._member.replica.maintenance import history_limits
 
 SHAPES = (
     b"/app%d/%d",
@@ -167,7 +167,7 @@ def outcomes_of(steps, size, **flags):
 @pytest.mark.parametrize("seed", range(12))
 def test_the_recover_mode_responds_as_the_alarm_mode_until_the_alarm(seed, monkeypatch, tmp_path):
     (tmp_path / "memory.max").write_text("40000")
-    monkeypatch.setattr(_memory_limit, "_limit_files", lambda _: [tmp_path / "memory.max"])
+    monkeypatch.setattr(memory_limit, "_limit_files", lambda _: [tmp_path / "memory.max"])
     flags = {"quota_backend_bytes": 300_000, "memory_limit_bytes": 0}
     steps = list(Workload(seed, flags["quota_backend_bytes"]).steps())
     size = 1 if seed % 3 else 3
@@ -184,7 +184,7 @@ def test_the_recover_mode_responds_as_the_alarm_mode_until_the_alarm(seed, monke
 @pytest.mark.parametrize("seed", range(6))
 def test_deleted_keys_cost_no_write_on_a_small_disk(seed, monkeypatch):
     """The data and the margin for writes are an eighth of a real size."""
-    monkeypatch.setattr(_history_limits, "_MIN_DISK_ROOM_BYTES", 2 << 20)
+    monkeypatch.setattr(history_limits, "_MIN_DISK_ROOM_BYTES", 2 << 20)
     disk_bytes = RESERVE_BYTES + ((14 + seed % 6) << 20)
 
     def free_bytes(directory):

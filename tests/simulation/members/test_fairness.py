@@ -16,15 +16,15 @@ from tests.simulation.members.run import simulated_world
 from tests.simulation.members.test_slow_disks import DEFAULTS
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import Machine, Process
-from vard_http.net.fairness import costs, scheduler
-from vard_http.pb.messages import (
+from vard_http._base.pb.messages import (
     LeaseLeasesRequest,
     PutRequest,
     RangeRequest,
     RequestOp,
     TxnRequest,
 )
-from vard_http.replica.requests.proposals import Proposals
+from vard_http._member.net.fairness import costs, scheduler
+from vard_http._member.replica.requests.proposals import Proposals
 
 PROFILE = f"members:size=3,{DEFAULTS},slow_disk"
 FLOODER = "127.0.9.2"

@@ -15,10 +15,10 @@ from tests.simulation.members.scenarios.disks import make_disks
 from tests.simulation.members.script import until
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import System
-from vard_http.httpapi import history_queries
-from vard_http.pb import messages as pb
-from vard_http.rejoin import detection, repair
-from vard_http.statemachine.mvcc.keys.readers import Fetch, Pause
+from vard_http._apis.httpapi import history_queries
+from vard_http._base.pb import messages as pb
+from vard_http._features.rejoin import detection, repair
+from vard_http._member.statemachine.mvcc.keys.readers import Fetch, Pause
 
 
 def test_reports_of_different_moments_do_not_advise_forcing(monkeypatch):

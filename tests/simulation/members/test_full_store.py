@@ -24,12 +24,12 @@ from tests.simulation.members.full_store import (
 from tests.simulation.members.standby import check_standby
 from tests.simulation.run import play
 from tests.simulation.system.clock import SECOND
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._base.util import memory_limit
+from vard_http._member.statemachine.mvcc.keys.obsolete import ObsoleteRows
 from vard_http.raft import Raft
 from vard_http.raft.messages import AppendEntries
-from vard_http.statemachine.mvcc.keys.obsolete import ObsoleteRows
-from vard_http.util import _memory_limit
 
 
 def test_rewrites_wait_while_others_and_watchers_and_copies_notice_nothing():
@@ -289,7 +289,7 @@ def test_small_keys_are_stopped_by_the_memory_limit():
 def test_the_limit_of_a_cgroup_only_warns_and_is_followed(monkeypatch, tmp_path):
     limit = tmp_path / "memory.max"
     limit.write_text("90000\n")
-    monkeypatch.setattr(_memory_limit, "_limit_files", lambda _: [limit])
+    monkeypatch.setattr(memory_limit, "_limit_files", lambda _: [limit])
 
     async def scenario(world):
         for number in range(600):

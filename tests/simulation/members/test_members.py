@@ -11,7 +11,7 @@ from tests.simulation.members.focus import CYCLE_SEEDS
 from tests.simulation.members.nemesis import FAULTS
 from tests.simulation.members.run import NAME
 from tests.simulation.run import SimulationFailed, play
-from vard_http.replica.requests.waiting import WaitingRequests
+from vard_http._member.replica.requests.waiting import WaitingRequests
 
 STEPS = 1000
 SHORT_STEPS = 200

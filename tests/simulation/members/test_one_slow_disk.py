@@ -13,9 +13,13 @@ from tests.simulation.members.script import attempt, until
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.clock import SECOND
 from tests.simulation.system.releases import CURRENT, last_release
-from vard_http.pb.administration import MemberAddRequest, MemberRemoveRequest, MoveLeaderRequest
-from vard_http.pb.messages import PutRequest, RangeRequest
-from vard_http.replica._transfer_backoff import BACKOFF_SECONDS
+from vard_http._base.pb.administration import (
+    MemberAddRequest,
+    MemberRemoveRequest,
+    MoveLeaderRequest,
+)
+from vard_http._base.pb.messages import PutRequest, RangeRequest
+from vard_http._member.replica.transfer_backoff import BACKOFF_SECONDS
 
 PROFILE = (
     "members:size=3,budget_percent=0,append_bytes=1048576,skew_percent=0,slice_ms=0,pre_vote=1,"

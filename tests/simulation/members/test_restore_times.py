@@ -7,11 +7,11 @@ import pytest
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.clock import SECOND
-from vard_http.backup.places.local import LocalDirectory
-from vard_http.backup.places.transfer import Source
-from vard_http.backup.recovery.restore import read_place
-from vard_http.backup.recovery.target import Target
-from vard_http.pb import messages as pb
+from vard_http._base.pb import messages as pb
+from vard_http._features.backup.places.local import LocalDirectory
+from vard_http._features.backup.places.transfer import Source
+from vard_http._features.backup.recovery.restore import read_place
+from vard_http._features.backup.recovery.target import Target
 
 PROFILE = "members:size=3,backup_minutes=60,election_ms=500,skew_percent=0,budget_percent=0,kill"
 MARGIN = SECOND // 20

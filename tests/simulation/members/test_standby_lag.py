@@ -3,7 +3,7 @@ import json
 
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
-from vard_http.standby import session
+from vard_http._features.standby import session
 
 PROFILE = "members:size=1,standby_size=3,budget_percent=0,skew_percent=0,counts_as_large=0,kill"
 

@@ -36,7 +36,7 @@ from tests.simulation.model.state import NO_END
 from tests.simulation.system import age
 from tests.simulation.system.clock import SECOND
 from tests.simulation.system.process import EPOCH
-from vard_http.pb import messages as pb
+from vard_http._base.pb import messages as pb
 
 FOUNDING_SECONDS = 4
 RECOVERY_SECONDS = 120

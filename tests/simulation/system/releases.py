@@ -23,6 +23,7 @@ class Release(NamedTuple):
     package: str
 
     def module(self, name):
+        """Imports a module by its path without the layer, which works in every release."""
         return importlib.import_module(f"{self.package}.{name}")
 
 

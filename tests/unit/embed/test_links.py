@@ -10,8 +10,8 @@ import socket
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http._member.peer.handshake import Handshake, encode_request
 from vard_http.embed.links import Cut, LinkProxy, Rule
-from vard_http.peer.handshake import Handshake, encode_request
 
 LINK = [("n1", "n2")]
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
+from vard_http._base.util import threads
 from vard_http.client.recipes.queueing import (
     ELECTIONS,
     LOCKS,
@@ -21,7 +22,6 @@ from vard_http.client.runtime.methods import operation_method
 from vard_http.client.runtime.streams import stream_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.transport.exchange import Operation
-from vard_http.util import threads
 
 
 class BaseLock(ClientResource):

@@ -16,13 +16,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeVar
 
+from vard_http._base.util import system
 from vard_http.client import errors
 from vard_http.client.compat import renamed_keywords
 from vard_http.client.key_api import KeyApi, Lease
 from vard_http.client.model import Node
 from vard_http.client.transport.exchange import Operation, Pause
 from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS
-from vard_http.util import system
 
 T = TypeVar("T")
 

@@ -16,10 +16,10 @@ from collections.abc import Coroutine
 from concurrent.futures import CancelledError
 from typing import Any, Self, TypeVar
 
+from vard_http._base.util import threads
 from vard_http.client.key_api import KeyApi
 from vard_http.client.transport.connections import Connections, Executor, run_operation
 from vard_http.client.transport.exchange import Operation
-from vard_http.util import threads
 
 T = TypeVar("T")
 

@@ -10,6 +10,11 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Final, TypeVar
 from urllib.parse import urlsplit
 
+from vard_http._base.dial import http
+from vard_http._base.dial.errors import describe_error
+from vard_http._base.dial.http.connection import Connection
+from vard_http._base.dial.reloading_context import ReloadingContext
+from vard_http._base.dial.tls import SYSTEM_TLS
 from vard_http.client.model import Response
 from vard_http.client.transport.exchange import (
     Attempt,
@@ -20,11 +25,6 @@ from vard_http.client.transport.exchange import (
     Outcome,
     Step,
 )
-from vard_http.dial import http
-from vard_http.dial.errors import describe_error
-from vard_http.dial.http.connection import Connection
-from vard_http.dial.reloading_context import ReloadingContext
-from vard_http.dial.tls import SYSTEM_TLS
 
 if TYPE_CHECKING:
     from vard_http.client.transport.transcoding import TranscodedResponse, Transcoder

@@ -12,14 +12,14 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final
 
+from vard_http._base.dial import http
+from vard_http._base.dial.errors import describe_error
+from vard_http._base.dial.grpc import Call, CallFailed, Channel, ChannelSettings, Code
+from vard_http._base.dial.http.client import IDLE_TIMEOUT_SECONDS
+from vard_http._base.gocompat.gojson import GoJsonError
+from vard_http._base.pb import jsonpb
+from vard_http._base.pb.protobuf import Message
 from vard_http.client.transport.grpc_methods import METHODS, Method
-from vard_http.dial import http
-from vard_http.dial.errors import describe_error
-from vard_http.dial.grpc import Call, CallFailed, Channel, ChannelSettings, Code
-from vard_http.dial.http.client import IDLE_TIMEOUT_SECONDS
-from vard_http.gocompat.gojson import GoJsonError
-from vard_http.pb import jsonpb
-from vard_http.pb.protobuf import Message
 
 _HTTP_STATUSES: Final[Mapping[int, int]] = {
     Code.INVALID_ARGUMENT: HTTPStatus.BAD_REQUEST,

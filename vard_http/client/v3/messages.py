@@ -10,6 +10,7 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
 
+from vard_http._base.util.grpc_codes import Code
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.errors import ApiError, ClientError, InvalidAnswer
 from vard_http.client.model import Response
@@ -17,7 +18,6 @@ from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.transport.connections import COMMON_NAME_REJECTION
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import BodyReader, Operation, exchange
-from vard_http.util.grpc_codes import Code
 
 UNKNOWN = Code.UNKNOWN.value
 INVALID_ARGUMENT = Code.INVALID_ARGUMENT.value

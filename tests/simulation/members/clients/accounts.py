@@ -10,9 +10,9 @@ from tests.simulation.members.clients.driver import all_rounds, bursts
 from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.oracle.steps import Interval
 from tests.simulation.model.state import NO_END
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.pb.messages import AlarmAction, AlarmRequest, AlarmType
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.messages import AlarmAction, AlarmRequest, AlarmType
 
 USERS = ("ann", "bob")
 ROLES = ("red", "blue")

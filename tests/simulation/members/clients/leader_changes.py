@@ -11,7 +11,7 @@ from tests.simulation.members.clients import v2
 from tests.simulation.members.clients.driver import bursts, in_pairs
 from tests.simulation.members.oracle.stores import V2_ROOT
 from tests.simulation.model.v2 import Request
-from vard_http.pb import messages as pb
+from vard_http._base.pb import messages as pb
 
 KEY = b"w/a"
 V2_PATH = f"{V2_ROOT}/a"

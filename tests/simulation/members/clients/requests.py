@@ -2,7 +2,7 @@
 
 from tests.simulation.members.api import Failed
 from tests.simulation.model.state import NO_END, KeyValue
-from vard_http.pb import messages as pb
+from vard_http._base.pb import messages as pb
 
 LEASE_IDS = (1, 2, 3, -4)
 PREFIX_END = b"w0"

@@ -7,8 +7,8 @@ from tests.simulation.durability import require
 from tests.simulation.members import nemesis
 from tests.simulation.members.api import PASSWORD, Failed
 from tests.simulation.members.oracle.steps import Interval
-from vard_http.pb.administration import AuthenticateRequest
-from vard_http.pb.messages import RangeRequest, RangeResponse
+from vard_http._base.pb.administration import AuthenticateRequest
+from vard_http._base.pb.messages import RangeRequest, RangeResponse
 
 
 async def idle_tokens(world, host, rng):

@@ -12,8 +12,8 @@ from tests.simulation.members.clients.requests import LEASE_IDS, PREFIX_END, Req
 from tests.simulation.members.oracle import plain
 from tests.simulation.model.keys import MAX_TXN_OPERATIONS, parts_of
 from tests.simulation.model.state import NO_END, kind_of
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
 
 LONG_TTL = 1000
 READS_AT_ONCE = 30

@@ -12,7 +12,7 @@ import contextlib
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.host import VARD_PORT
-from vard_http.dial.dialing import create_connection
+from vard_http._base.dial.dialing import create_connection
 
 UUID_PREFIX = "00000000000040008000"  # of version 4
 ABSENT = "-"

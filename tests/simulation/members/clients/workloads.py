@@ -7,8 +7,8 @@ from tests.simulation.members.api import Failed
 from tests.simulation.members.clients.accounts import choose_user
 from tests.simulation.members.clients.driver import bursts
 from tests.simulation.members.clients.requests import Requests
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
 
 
 def _put(key, value, **options):

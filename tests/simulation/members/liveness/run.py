@@ -14,8 +14,8 @@ from tests.simulation.members.liveness.observer import (
 from tests.simulation.members.liveness.properties import Properties
 from tests.simulation.members.run import play_case
 from tests.simulation.members.script import Case, attempt, until
-from vard_http.pb.messages import LeaseGrantRequest, PutRequest
-from vard_http.statemachine.mvcc.log import batches
+from vard_http._base.pb.messages import LeaseGrantRequest, PutRequest
+from vard_http._member.statemachine.mvcc.log import batches
 
 NAME = "liveness"
 ENUMERATED = f"{NAME}:enumerated"
@@ -36,10 +36,10 @@ _HEARTBEATS_MS = (100, 200, 200)
 """The default, and the longest interval that is allowed. With that, reports are older."""
 
 _UNRELATED_INTERVALS = (
-    "replica.maintenance.free_space.CHECK_INTERVAL_SECONDS",
-    "replica.maintenance.indexing.CHECK_INTERVAL_SECONDS",
-    "replica.maintenance.history_erasure.POLL_SECONDS",
-    "web.accounting.recorder.TICK_INTERVAL_SECONDS",
+    "_member.replica.maintenance.free_space.CHECK_INTERVAL_SECONDS",
+    "_member.replica.maintenance.indexing.CHECK_INTERVAL_SECONDS",
+    "_member.replica.maintenance.history_erasure.POLL_SECONDS",
+    "_apis.web.accounting.recorder.TICK_INTERVAL_SECONDS",
 )
 """These jobs would only poll, which takes processor time."""
 

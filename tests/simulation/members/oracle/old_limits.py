@@ -2,8 +2,8 @@
 
 from tests.simulation.model.keys import parts_of
 from tests.simulation.model.state import kind_of, reject_if, selects
-from vard_http.pb import messages as pb
-from vard_http.pb.protobuf import encode
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.protobuf import encode
 
 MAX_KEYS = 12
 MAX_VALUE_BYTES = 100

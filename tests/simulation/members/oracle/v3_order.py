@@ -12,11 +12,11 @@ from tests.simulation.members.oracle.stores import accounts_in, summarize_state,
 from tests.simulation.model import keys, v3
 from tests.simulation.model.state import EMPTY, NO_END, Lease, Rejected, kind_of
 from tests.simulation.system.clock import SECOND
-from tests.unit.statemachine.mvcc.outcomes import finished
-from vard_http.pb.messages import RangeRequest
-from vard_http.pb.protobuf import encode
-from vard_http.statemachine.mvcc.log import batches, commands
-from vard_http.statemachine.mvcc.log.sliced_txn import KIND_TXN
+from tests.unit._member.statemachine.mvcc.outcomes import finished
+from vard_http._base.pb.messages import RangeRequest
+from vard_http._base.pb.protobuf import encode
+from vard_http._member.statemachine.mvcc.log import batches, commands
+from vard_http._member.statemachine.mvcc.log.sliced_txn import KIND_TXN
 
 LOCK_PREFIX = b"lock"
 """Members write these keys themselves, for the Lock and Election services."""

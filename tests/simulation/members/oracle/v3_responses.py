@@ -12,8 +12,8 @@ from tests.simulation.members.oracle.steps import Interval
 from tests.simulation.model import accounts, keys, permissions, v3
 from tests.simulation.model.state import Rejected, kind_of, response, without
 from tests.simulation.system.clock import SECOND
-from vard_http.pb._fences import is_hand_back_fence
-from vard_http.pb.protobuf import encode
+from vard_http._base.pb.fences import is_hand_back_fence
+from vard_http._base.pb.protobuf import encode
 from vard_http.raft import NOBODY
 
 INVALID_TOKEN = "invalid auth token"

@@ -7,8 +7,8 @@ from tests.simulation.members.oracle.plain import key_value
 from tests.simulation.members.oracle.steps import Interval
 from tests.simulation.members.oracle.v3_responses import V3Call
 from tests.simulation.model.state import NO_END, selects
-from vard_http.pb import messages as pb
-from vard_http.pb.protobuf import decode
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.protobuf import decode
 
 _ALL_WATCHERS = -1
 _EMPTY_RANGE = "mvcc: watcher range is empty"

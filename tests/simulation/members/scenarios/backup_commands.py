@@ -15,16 +15,16 @@ from tests.simulation.members.scenarios.timelines import Recording
 from tests.simulation.members.script import suite
 from tests.simulation.system import age
 from tests.simulation.system.disk import flip_a_bit, read_image, write_image
-from vard_http.backup.errors import TransferError
-from vard_http.backup.places.encryption import MAGIC, Recipients
-from vard_http.backup.places.saving import save_backup, save_etcd_snapshot
-from vard_http.backup.places.times import format_time
-from vard_http.backup.recovery.keys import read_keys
-from vard_http.backup.recovery.target import Target
-from vard_http.backup.stopped_member import read_member
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.storage import StorageError
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._features.backup.errors import TransferError
+from vard_http._features.backup.places.encryption import MAGIC, Recipients
+from vard_http._features.backup.places.saving import save_backup, save_etcd_snapshot
+from vard_http._features.backup.places.times import format_time
+from vard_http._features.backup.recovery.keys import read_keys
+from vard_http._features.backup.recovery.target import Target
+from vard_http._features.backup.stopped_member import read_member
+from vard_http._member.storage import StorageError
 
 _BUMP = 1000
 _TWO_HOURS_NS = 7200 * 10**9

@@ -15,10 +15,10 @@ from tests.simulation.members.nemesis import links_between
 from tests.simulation.members.script import PATIENCE_SECONDS, blocked_links, until
 from tests.simulation.members.site import Site
 from tests.simulation.system.disk import read_image
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.replica import start
-from vard_http.replica.disk import snapshotter
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._member.replica import start
+from vard_http._member.replica.disk import snapshotter
 
 _REMEDY = "members_serve_or_advise"
 

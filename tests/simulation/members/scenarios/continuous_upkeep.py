@@ -26,11 +26,11 @@ from tests.simulation.members.scenarios.scenario import BackupScenario
 from tests.simulation.members.scenarios.timelines import Recording, fulls_in, pieces_in, spans_of
 from tests.simulation.members.script import suite, until
 from tests.simulation.system.disk import read_image, write_image
-from vard_http.backup.continuous.pieces import FULL
-from vard_http.backup.errors import TransferError
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.util.units import NANOSECONDS_PER_SECOND
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._features.backup.continuous.pieces import FULL
+from vard_http._features.backup.errors import TransferError
 
 _NOTICE_SECONDS = 2 * AUDIT_SECONDS + 1.5
 """A bucket is listed at every second audit."""

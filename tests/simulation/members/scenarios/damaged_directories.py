@@ -14,8 +14,8 @@ from tests.simulation.members.scenarios.locations import data_in
 from tests.simulation.members.scenarios.scenario import BackupScenario
 from tests.simulation.members.script import suite
 from tests.simulation.system.disk import flip_a_bit, write_image
-from vard_http.backup.errors import TransferError
-from vard_http.storage.drafts import PAGE_SIZE
+from vard_http._features.backup.errors import TransferError
+from vard_http._member.storage.drafts import PAGE_SIZE
 
 _WAL = Path("vard.db-wal")
 

@@ -22,11 +22,11 @@ from tests.simulation.members.scenarios.timelines import (
     spans_of,
 )
 from tests.simulation.members.script import suite
-from vard_http.backup.continuous import backlog
-from vard_http.backup.continuous.pieces import FULL
-from vard_http.backup.errors import TransferError
-from vard_http.backup.places.times import format_time
-from vard_http.util.units import NANOSECONDS_PER_SECOND
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._features.backup.continuous import backlog
+from vard_http._features.backup.continuous.pieces import FULL
+from vard_http._features.backup.errors import TransferError
+from vard_http._features.backup.places.times import format_time
 
 _MICROSECOND_NS = 1000
 _SEGMENT_SECONDS = 2.2

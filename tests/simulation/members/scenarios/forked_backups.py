@@ -15,9 +15,9 @@ from tests.simulation.members.scenarios.scenario import BackupScenario
 from tests.simulation.members.scenarios.timelines import Recording, pieces_in
 from tests.simulation.members.script import suite
 from tests.simulation.system.disk import read_image, write_image
-from vard_http.backup.archive import read_backup
-from vard_http.backup.errors import TransferError
-from vard_http.util.units import NANOSECONDS_PER_SECOND
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._features.backup.archive import read_backup
+from vard_http._features.backup.errors import TransferError
 
 _CONTINUOUS = {"backup_continuous": True, "backup_interval": "1h"}
 

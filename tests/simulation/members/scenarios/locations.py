@@ -19,18 +19,18 @@ from tests.simulation.members.script import until
 from tests.simulation.system import age, threads
 from tests.simulation.system.clock import SECOND
 from tests.simulation.system.disk import flip_a_bit, read_image, write_image
-from tests.unit.statemachine.mvcc.rows import MemoryRows
-from vard_http.backup.errors import TransferError
-from vard_http.backup.places.address import open_place
-from vard_http.backup.places.encryption import MAGIC
-from vard_http.backup.places.times import parse_time
-from vard_http.backup.places.transfer import Destination, Source
-from vard_http.backup.recovery.restore import read_place
-from vard_http.backup.recovery.target import Target
-from vard_http.statemachine import ServerMachine
-from vard_http.statemachine.appliers import chunk_kind
-from vard_http.statemachine.mvcc.log.apply import V3Applier
-from vard_http.statemachine.mvcc.log.commands import KIND_V3
+from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from vard_http._features.backup.errors import TransferError
+from vard_http._features.backup.places.address import open_place
+from vard_http._features.backup.places.encryption import MAGIC
+from vard_http._features.backup.places.times import parse_time
+from vard_http._features.backup.places.transfer import Destination, Source
+from vard_http._features.backup.recovery.restore import read_place
+from vard_http._features.backup.recovery.target import Target
+from vard_http._member.statemachine import ServerMachine
+from vard_http._member.statemachine.appliers import chunk_kind
+from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+from vard_http._member.statemachine.mvcc.log.commands import KIND_V3
 
 AUDIT_SECONDS = 1
 
@@ -43,15 +43,15 @@ class Locations:
         self._numbers = count()
         age.install(world.patch)
         if rng.random() < 0.3:  # As on NFS.
-            world.patch.setattr("vard_http.util.system.open_unnamed", lambda directory: None)
+            world.patch.setattr("vard_http._base.util.system.open_unnamed", lambda directory: None)
         for name, value in {
-            "backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
-            "backup.continuous.segment._CHUNK_BYTES": 200,
-            "backup.places.transfer.BLOCK_BYTES": 500,
-            "backup.background._room.NEGLIGIBLE_BYTES": 0,
-            "backup.continuous.service.POLL_SECONDS": 0.3,
-            "rejoin.supervisor.CHECK_INTERVAL_SECONDS": 10,
-            "server.backups.CHECK_INTERVAL_SECONDS": AUDIT_SECONDS,
+            "_features.backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
+            "_features.backup.continuous.segment._CHUNK_BYTES": 200,
+            "_features.backup.places.transfer.BLOCK_BYTES": 500,
+            "_features.backup.background.room.NEGLIGIBLE_BYTES": 0,
+            "_features.backup.continuous.service.POLL_SECONDS": 0.3,
+            "_features.rejoin.supervisor.CHECK_INTERVAL_SECONDS": 10,
+            "_server.backups.CHECK_INTERVAL_SECONDS": AUDIT_SECONDS,
         }.items():
             world.patch.setattr(f"vard_http.{name}", value)
 
@@ -216,9 +216,9 @@ def nearly_full_disk():
     """Only the backups see this, so that clients can go on writing."""
     usage = SimpleNamespace(free=1000)
     with pytest.MonkeyPatch.context() as patch:
-        for module in ("_room", "preconditions"):
+        for module in ("room", "preconditions"):
             disk = SimpleNamespace(disk_usage=lambda _: usage)
-            patch.setattr(f"vard_http.backup.background.{module}.shutil", disk)
+            patch.setattr(f"vard_http._features.backup.background.{module}.shutil", disk)
         yield
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 from tests.releases import VERSIONS, unpack
 from tests.simulation.durability import require
 from tests.simulation.members.script import Script, suite
-from vard_http.storage.drafts import PAGE_SIZE
-from vard_http.storage.legacy import auto_vacuum
+from vard_http._member.storage.drafts import PAGE_SIZE
+from vard_http._member.storage.legacy import auto_vacuum
 
 _PAGES_PER_MAP = PAGE_SIZE // 5
 """An entry of SQLite's pointer map has five bytes."""

@@ -6,12 +6,12 @@ from tests.simulation.members.scenarios.locations import Locations
 from tests.simulation.members.script import Script
 
 _UNRELATED_INTERVALS = (
-    "replica.maintenance.free_space.CHECK_INTERVAL_SECONDS",
-    "replica.maintenance.history_erasure.POLL_SECONDS",
-    "replica.maintenance.indexing.CHECK_INTERVAL_SECONDS",
-    "v3.backend.backend.TICK_INTERVAL_SECONDS",
-    "v3.leases.lessor.LEASE_CHECK_INTERVAL_SECONDS",
-    "web.accounting.recorder.TICK_INTERVAL_SECONDS",
+    "_member.replica.maintenance.free_space.CHECK_INTERVAL_SECONDS",
+    "_member.replica.maintenance.history_erasure.POLL_SECONDS",
+    "_member.replica.maintenance.indexing.CHECK_INTERVAL_SECONDS",
+    "_apis.v3.backend.backend.TICK_INTERVAL_SECONDS",
+    "_apis.v3.leases.lessor.LEASE_CHECK_INTERVAL_SECONDS",
+    "_apis.web.accounting.recorder.TICK_INTERVAL_SECONDS",
 )
 """The scripts mostly wait, and these jobs would take much of their processor time."""
 

@@ -11,7 +11,7 @@ from tests.simulation.members.scenarios.disks import (
 )
 from tests.simulation.members.scenarios.scenario import StartScenario
 from tests.simulation.members.script import suite, until
-from vard_http.pb import administration as admin
+from vard_http._base.pb import administration as admin
 
 _OUTDATED = "It must not take part under this ID"
 _UNMERGEABLE = "cannot be merged"

@@ -16,7 +16,7 @@ from tests.simulation.members.scenarios.disks import (
 )
 from tests.simulation.members.scenarios.scenario import StartScenario
 from tests.simulation.members.script import blocked_links, suite, until
-from vard_http.pb import administration as admin
+from vard_http._base.pb import administration as admin
 
 _BESIDE_BACKUPS = "what may be its own backup"
 

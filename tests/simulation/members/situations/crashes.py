@@ -9,8 +9,8 @@ from tests.simulation.members.clients.v3 import LONG_TTL
 from tests.simulation.members.clients.watchers import watch_everything
 from tests.simulation.members.script import attempt, suite
 from tests.simulation.members.situations.situation import Situation, repeating
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
 
 _CRASHES = 24
 _WAIT_SECONDS = 0.04

@@ -12,8 +12,8 @@ from tests.simulation.members.oracle.stores import V2_ROOT
 from tests.simulation.members.script import attempt, suite, until
 from tests.simulation.members.situations.situation import Situation
 from tests.simulation.model import v2
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
 from vard_http.raft import NOBODY
 
 _KEY = b"w/a"

@@ -9,8 +9,8 @@ from tests.simulation.members.nemesis import reset_peer_connections
 from tests.simulation.members.script import attempt, suite, until
 from tests.simulation.members.situations.situation import Situation, repeating
 from tests.simulation.system.clock import SECOND
-from vard_http.pb import messages as pb
-from vard_http.v3.leases.lessor import LEASE_CHECK_INTERVAL_SECONDS
+from vard_http._apis.v3.leases.lessor import LEASE_CHECK_INTERVAL_SECONDS
+from vard_http._base.pb import messages as pb
 
 _DISTANCE = SECOND // 25
 _SHORT_TTL = 1

@@ -7,8 +7,8 @@ from tests.simulation.members.api import Api, Failed, method_of
 from tests.simulation.members.oracle import plain
 from tests.simulation.members.script import attempt, suite, until
 from tests.simulation.members.situations.situation import Situation
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
 
 _REACTION_SECONDS = 0.15
 """A follower learns of a commit within a heartbeat."""

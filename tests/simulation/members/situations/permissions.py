@@ -17,8 +17,8 @@ from tests.simulation.members.script import attempt, suite
 from tests.simulation.members.situations.situation import Situation
 from tests.simulation.model.permissions import DENIED
 from tests.simulation.model.state import NO_END
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
 
 _USER = "ann"
 _ROLE = "red"

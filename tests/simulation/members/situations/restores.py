@@ -8,8 +8,8 @@ from tests.simulation.members.drills import backup_age, check_content, read_targ
 from tests.simulation.members.script import attempt, suite, until
 from tests.simulation.members.situations.situation import Situation
 from tests.simulation.system.clock import SECOND
-from vard_http.backup.recovery.target import Target
-from vard_http.pb import messages as pb
+from vard_http._base.pb import messages as pb
+from vard_http._features.backup.recovery.target import Target
 
 _PAUSE_SECONDS = 0.3
 

@@ -9,8 +9,8 @@ from tests.simulation.members.clients.requests import Requests
 from tests.simulation.members.clients.v3 import LONG_TTL
 from tests.simulation.members.script import POLL_SECONDS, Script, attempt, until
 from tests.simulation.model.v3 import NO_SPACE
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
 
 
 @contextlib.asynccontextmanager

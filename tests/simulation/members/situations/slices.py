@@ -12,7 +12,7 @@ from tests.simulation.members.drills import check_copy
 from tests.simulation.members.host import SLICE, STAGED
 from tests.simulation.members.script import attempt, suite
 from tests.simulation.members.situations.situation import Situation, repeating
-from vard_http.pb import messages as pb
+from vard_http._base.pb import messages as pb
 
 _EVERY_KEY = (b"w/", PREFIX_END)
 

@@ -20,8 +20,8 @@ from tests.simulation.members.oracle.stores import V2_ROOT
 from tests.simulation.members.script import attempt, suite, until
 from tests.simulation.members.situations.situation import Situation
 from tests.simulation.model import v2
-from vard_http.pb import messages as pb
-from vard_http.replica.disk import snapshot_sender
+from vard_http._base.pb import messages as pb
+from vard_http._member.replica.disk import snapshot_sender
 
 _DEEP_PATH = f"{V2_ROOT}/ab/a/a"
 

@@ -6,7 +6,7 @@ from tests.simulation.members.clients.requests import PREFIX_END
 from tests.simulation.members.clients.watchers import watching
 from tests.simulation.members.script import attempt, suite
 from tests.simulation.members.situations.situation import Situation, repeating
-from vard_http.pb import messages as pb
+from vard_http._base.pb import messages as pb
 
 _PAUSE_SECONDS = 0.75
 """Two progress notifications are due meanwhile."""

@@ -12,9 +12,9 @@ from tests.simulation.members.api import PASSWORD
 from tests.simulation.members.standby import link
 from tests.simulation.model import accounts as model
 from tests.simulation.model.state import Rejected
-from vard_http.pb import administration as admin
-from vard_http.standby import reconciler
-from vard_http.standby.accounts import Accounts, has_same_passwords
+from vard_http._base.pb import administration as admin
+from vard_http._features.standby import reconciler
+from vard_http._features.standby.accounts import Accounts, has_same_passwords
 
 _USERS = ("ann", "bob", "eve")
 _ROLES = ("red", "blue", "root")

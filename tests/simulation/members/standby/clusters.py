@@ -12,9 +12,9 @@ from tests.simulation.members.standby import link
 from tests.simulation.members.standby.accounts import add_users
 from tests.simulation.members.standby.drill import PATIENCE_SECONDS
 from tests.simulation.members.standby.link import CLIENT_PORT, DROPPED, PEER_PORT, REFUSED
-from vard_http.dial.http import HttpClient, Request
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
+from vard_http._base.dial.http import HttpClient, Request
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
 
 _ELECTION_SECONDS = 15
 

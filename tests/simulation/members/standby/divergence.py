@@ -16,10 +16,10 @@ from tests.simulation.members.standby import link
 from tests.simulation.members.standby.clusters import other_cluster_at
 from tests.simulation.members.standby.drill import PATIENCE_SECONDS
 from tests.simulation.system.disk import read_image
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.pb.protobuf import decode, encode
-from vard_http.standby import takeover, verification
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.protobuf import decode, encode
+from vard_http._features.standby import takeover, verification
 
 # The source's responses differ from the copy.
 

@@ -10,7 +10,7 @@ from tests.simulation.members.clients.v3 import read_everything
 from tests.simulation.members.host import STAGED
 from tests.simulation.members.oracle.standby import differences
 from tests.simulation.members.standby.queries import SHORT_WAIT_SECONDS, ask, copied_writes
-from vard_http.pb import messages as pb
+from vard_http._base.pb import messages as pb
 
 SMALL_MESSAGE_BYTES = 100_000
 """With `small_buffers`, a standby receives no larger message."""

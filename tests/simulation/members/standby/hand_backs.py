@@ -17,18 +17,18 @@ from tests.simulation.members.script import suite
 from tests.simulation.members.site import Site
 from tests.simulation.members.standby import link
 from tests.simulation.members.standby.drill import PATIENCE_SECONDS, Drill, alarm, call
-from vard_http.dial.tls import Tls
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.pb._fences import NOTICE_SECONDS, notice_of_removal
-from vard_http.pb.messages import AlarmType
-from vard_http.standby._hand_back.journal import Journal, Step
-from vard_http.standby._hand_back.members import CALL_ERRORS
-from vard_http.standby._hand_back.move import Move
-from vard_http.standby._hand_back.preparation import prepare, require_no_vard
-from vard_http.standby.errors import Refused
-from vard_http.standby.source import Source
-from vard_http.statemachine.mvcc import snapshot
+from vard_http._base.dial.tls import Tls
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.fences import NOTICE_SECONDS, notice_of_removal
+from vard_http._base.pb.messages import AlarmType
+from vard_http._features.standby.errors import Refused
+from vard_http._features.standby.hand_back.journal import Journal, Step
+from vard_http._features.standby.hand_back.members import CALL_ERRORS
+from vard_http._features.standby.hand_back.move import Move
+from vard_http._features.standby.hand_back.preparation import prepare, require_no_vard
+from vard_http._features.standby.source import Source
+from vard_http._member.statemachine.mvcc import snapshot
 
 ERRORS = (Refused, OSError, *CALL_ERRORS)
 

@@ -14,12 +14,12 @@ from tests.simulation.durability import require
 from tests.simulation.members.nemesis import links_between
 from tests.simulation.members.oracle.steps import running_host
 from tests.simulation.members.script import blocked_links
-from vard_http.dial import dialing
-from vard_http.dial.grpc import Call, CallFailed, Channel, Code
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.pb.protobuf import decode, encode
-from vard_http.standby import source
+from vard_http._base.dial import dialing
+from vard_http._base.dial.grpc import Call, CallFailed, Channel, Code
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.protobuf import decode, encode
+from vard_http._features.standby import source
 
 CLIENT_PORT = 2379
 PEER_PORT = 2380

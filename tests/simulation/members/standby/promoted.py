@@ -15,10 +15,10 @@ from tests.simulation.members.standby.copying import long_txn
 from tests.simulation.members.standby.drill import PATIENCE_SECONDS, alarm, call
 from tests.simulation.members.standby.promotion import conclude, retire
 from tests.simulation.members.standby.queries import ask, copied_writes
-from vard_http.pb import messages as pb
-from vard_http.standby import supervision
-from vard_http.statemachine.mvcc.standby import commands
-from vard_http.statemachine.mvcc.standby.state import Phase
+from vard_http._base.pb import messages as pb
+from vard_http._features.standby import supervision
+from vard_http._member.statemachine.mvcc.standby import commands
+from vard_http._member.statemachine.mvcc.standby.state import Phase
 
 _TAKEOVER_PORT = 2479
 

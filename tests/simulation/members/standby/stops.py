@@ -7,9 +7,9 @@ from tests.simulation.durability import require
 from tests.simulation.members.standby import link
 from tests.simulation.members.standby.link import CLIENT_PORT, DROPPED, PEER_PORT, REFUSED
 from tests.simulation.system.clock import SECOND
-from vard_http.pb import administration as admin
-from vard_http.pb import messages as pb
-from vard_http.standby import probing, takeover
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+from vard_http._features.standby import probing, takeover
 
 _FORWARDER = ("127.0.7.1", CLIENT_PORT)
 

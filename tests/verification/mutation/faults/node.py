@@ -7,16 +7,20 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
+from vard_http._member.replica.cycle.loop import RaftLoop
+from vard_http._member.replica.cycle.ready_handler import ReplicaReadyHandler
+from vard_http._member.replica.disk.snapshotter import Snapshotter
+from vard_http._member.replica.disk.writer import StorageWriter, WrittenCallback
+from vard_http._member.replica.requests.proposals import (
+    PendingProposal,
+    PendingProposals,
+    Proposals,
+)
+from vard_http._member.replica.requests.reads import LinearizableReads, PendingRead
+from vard_http._member.statemachine import ServerMachine, members
+from vard_http._member.statemachine.machine import Command
+from vard_http._member.statemachine.v2 import Store, StoreError, Sync
 from vard_http.raft import Change, InstallSnapshot, Proposal, Raft, Ready
-from vard_http.replica.cycle.loop import RaftLoop
-from vard_http.replica.cycle.ready_handler import ReplicaReadyHandler
-from vard_http.replica.disk.snapshotter import Snapshotter
-from vard_http.replica.disk.writer import StorageWriter, WrittenCallback
-from vard_http.replica.requests.proposals import PendingProposal, PendingProposals, Proposals
-from vard_http.replica.requests.reads import LinearizableReads, PendingRead
-from vard_http.statemachine import ServerMachine, members
-from vard_http.statemachine.machine import Command
-from vard_http.statemachine.v2 import Store, StoreError, Sync
 
 
 def respond_before_the_write(patch: pytest.MonkeyPatch) -> None:

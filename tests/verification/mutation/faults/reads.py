@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from tests.verification.mutation.faults.editing import edit
+from vard_http._member.replica.cycle.loop import RaftLoop
+from vard_http._member.replica.requests.reads import LinearizableReads
+from vard_http._member.replica.requests.waiting import WaitingRequests
 from vard_http.raft import core, dispatch, read_index, replication
 from vard_http.raft.messages import ReadIndex
 from vard_http.raft.progress import Progress
 from vard_http.raft.read_queue import PendingRead, ReadQueue
 from vard_http.raft.state import State
-from vard_http.replica.cycle.loop import RaftLoop
-from vard_http.replica.requests.reads import LinearizableReads
-from vard_http.replica.requests.waiting import WaitingRequests
 
 
 def read_without_round(patch: pytest.MonkeyPatch) -> None:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from vard_http._features.rejoin.detection import LossDetector
+from vard_http._features.rejoin.report import ListedMember
+from vard_http._features.rejoin.start import with_data, without_data
+from vard_http._features.rejoin.supervisor import Supervisor
+from vard_http._member.replica.cluster import reconfiguration
+from vard_http._member.replica.cluster.admission import Admission
 from vard_http.raft import Change
 from vard_http.raft.history import HistoryClaim
-from vard_http.rejoin._start import with_data, without_data
-from vard_http.rejoin.detection import LossDetector
-from vard_http.rejoin.report import ListedMember
-from vard_http.rejoin.supervisor import Supervisor
-from vard_http.replica.cluster import reconfiguration
-from vard_http.replica.cluster.admission import Admission
 
 
 def rejoin_under_the_old_id(patch: pytest.MonkeyPatch) -> None:

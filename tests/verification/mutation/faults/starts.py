@@ -3,14 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
+from vard_http._apis.v3 import assembly
+from vard_http._features.rejoin import detection
+from vard_http._features.rejoin.start import with_data
+from vard_http._features.rejoin.start.facts import NoNewerBackup
+from vard_http._member.storage.mark import Mark
+from vard_http._member.storage.notes import Notes
+from vard_http._server import own_backups
 from vard_http.raft.state import State
-from vard_http.rejoin import detection
-from vard_http.rejoin._start import with_data
-from vard_http.rejoin._start.facts import NoNewerBackup
-from vard_http.server import _own_backups
-from vard_http.storage.mark import Mark
-from vard_http.storage.notes import Notes
-from vard_http.v3 import assembly
 
 
 def take_a_missing_first_run_for_another(patch: pytest.MonkeyPatch) -> None:
@@ -38,7 +38,7 @@ def force_at_every_start(patch: pytest.MonkeyPatch) -> None:
 
 def found_a_cluster_beside_backups(patch: pytest.MonkeyPatch) -> None:
     """After the loss of all volumes, an empty store serves."""
-    patch.setattr(_own_backups, "NewerBackup", lambda *_: NoNewerBackup())
+    patch.setattr(own_backups, "NewerBackup", lambda *_: NoNewerBackup())
 
 
 def write_to_deleted_files(patch: pytest.MonkeyPatch) -> None:

@@ -6,14 +6,19 @@ from typing import Any
 
 import pytest
 
-from vard_http.statemachine.v2 import Event, Store
-from vard_http.statemachine.v2 import event_history as history_module
-from vard_http.statemachine.v2.event_history import EventHistory
-from vard_http.statemachine.v2.keyspace import Keyspace
-from vard_http.statemachine.v2.tree import Directory, Tree
-from vard_http.statemachine.v2.ttl import TTLIndex
-from vard_http.statemachine.v2.watch import Watcher, WatcherHub
-from vard_http.statemachine.vard_sessions import ClientCache, ClientEntry, ClientRequest, handle
+from vard_http._member.statemachine.v2 import Event, Store
+from vard_http._member.statemachine.v2 import event_history as history_module
+from vard_http._member.statemachine.v2.event_history import EventHistory
+from vard_http._member.statemachine.v2.keyspace import Keyspace
+from vard_http._member.statemachine.v2.tree import Directory, Tree
+from vard_http._member.statemachine.v2.ttl import TTLIndex
+from vard_http._member.statemachine.v2.watch import Watcher, WatcherHub
+from vard_http._member.statemachine.vard_sessions import (
+    ClientCache,
+    ClientEntry,
+    ClientRequest,
+    handle,
+)
 
 
 def find_events_after_the_index_only(patch: pytest.MonkeyPatch) -> None:

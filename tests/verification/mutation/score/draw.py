@@ -11,7 +11,15 @@ from typing import NamedTuple
 
 import vard_http
 
-PACKAGES = ("replica", "statemachine", "storage", "v3", "rejoin", "standby", "backup")
+PACKAGES = (
+    "_member/replica",
+    "_member/statemachine",
+    "_member/storage",
+    "_apis/v3",
+    "_features/rejoin",
+    "_features/standby",
+    "_features/backup",
+)
 
 _ROOT = Path(vard_http.__file__).parent
 _FUNCTIONS = ast.FunctionDef | ast.AsyncFunctionDef

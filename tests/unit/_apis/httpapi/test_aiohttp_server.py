@@ -1,0 +1,191 @@
+"""Tests the limits and the listeners of --http-server=aiohttp, and where its parser differs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+import pytest
+from yarl import URL
+
+from tests.harness.waiting import until
+from tests.harness.wire import FORM, request_bytes
+from tests.unit._apis.httpapi.serving import AIOHTTP, BUILTIN, serving
+from vard_http._apis.httpapi import aiohttp_io, aiohttp_server
+from vard_http._member.net import connection as net_connection
+from vard_http._member.net import memory
+from vard_http._member.net.http2 import PREFACE
+from vard_http.embed import Server
+
+VERSION = request_bytes("GET", "/version")
+
+
+@contextlib.asynccontextmanager
+async def connection(api, data):
+    """Sends `data` on a new connection, and yields its reader."""
+    reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
+    writer.write(data)
+    try:
+        yield reader
+    finally:
+        writer.transport.abort()
+
+
+async def status_of(api, data):
+    """Returns the status of the first response to `data`, or None if there is none."""
+    async with connection(api, data) as reader:
+        with contextlib.suppress(ConnectionError):
+            if line := await reader.readline():
+                return int(line.split()[1])
+    return None
+
+
+async def protocol_of(reader):
+    """Returns the server that the first bytes of a response are from, or None without any."""
+    with contextlib.suppress(ConnectionError, asyncio.IncompleteReadError):
+        start = await reader.readexactly(4)
+        if start[3] == 4:  # The fourth byte of a frame is its type, and 4 is SETTINGS.
+            return "http2"
+        return AIOHTTP if b"aiohttp" in await reader.readuntil(b"\r\n\r\n") else BUILTIN
+    return None
+
+
+async def protocol_for(api, data):
+    async with connection(api, data) as reader:
+        return await protocol_of(reader)
+
+
+@pytest.mark.parametrize("first", [VERSION, PREFACE], ids=["http1", "http2"])
+async def test_both_protocols_share_the_limit_on_connections(first, aiohttp_client):
+    async with serving(AIOHTTP, aiohttp_client, max_connections=1) as api:
+        async with connection(api, first) as reader:
+            assert await protocol_of(reader) is not None
+            assert await protocol_for(api, VERSION) is None
+            assert await protocol_for(api, PREFACE) is None
+        while await status_of(api, VERSION) != 200:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+
+
+async def test_a_partial_preface_times_out(aiohttp_client, monkeypatch):
+    monkeypatch.setattr(net_connection, "HEAD_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr(memory, "CHECK_INTERVAL_SECONDS", 0.05)
+    async with serving(AIOHTTP, aiohttp_client) as api:
+        assert await protocol_for(api, PREFACE[:-1]) is None
+
+
+@pytest.mark.parametrize(
+    ("data", "common_bytes", "expected"),
+    [
+        (PREFACE, len(PREFACE) - 1, "http2"),
+        (PREFACE[:-1] + b"x", len(PREFACE) - 1, AIOHTTP),
+        (request_bytes("PUT", "/v2/keys/k", {}, b""), 1, AIOHTTP),
+        (request_bytes("PROPFIND", "/version"), 2, AIOHTTP),
+    ],
+    ids=["preface", "broken preface", "PUT", "PROPFIND"],
+)
+async def test_the_choice_of_server_does_not_depend_on_packets(
+    data, common_bytes, expected, aiohttp_client
+):
+    """`data` begins with `common_bytes` of the preface, and is cut after each of them."""
+    async with serving(AIOHTTP, aiohttp_client) as api:
+        for cut in range(1, common_bytes + 1):
+            await until(lambda: api.member.memory.used_bytes == 0)
+            reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
+            writer.write(data[:cut])
+            await until(lambda: api.member.memory.used_bytes > 0)
+            writer.write(data[cut:])
+            assert await protocol_of(reader) == expected
+            writer.transport.abort()
+
+
+async def test_ports_for_http_alone_are_served_by_aiohttp(aiohttp_client):
+    async with serving(
+        AIOHTTP, aiohttp_client, listen_client_http_urls="http://127.0.0.1:0"
+    ) as api:
+        assert await protocol_for(api, VERSION) is None
+        assert await protocol_for(api, PREFACE) == "http2"
+        api.origin = URL(api.member.config.listen_client_http_urls[0])
+        assert await protocol_for(api, VERSION) == AIOHTTP
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"GET /version HTTP/1.1\r\nX: " + b"x" * 5000,
+        request_bytes("PUT", "/v2/keys/k", {"Content-Type": FORM}, b"x" * 9000)[:-1],
+    ],
+    ids=["head", "body"],
+)
+async def test_a_partial_request_is_counted_and_times_out(data, aiohttp_client, monkeypatch):
+    monkeypatch.setattr(aiohttp_server, "HEAD_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr(aiohttp_io, "BODY_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr(memory, "CHECK_INTERVAL_SECONDS", 0.05)
+    async with serving(AIOHTTP, aiohttp_client) as api:
+        budget = api.member.memory
+        sizes = []
+        reserve = budget.reserve
+
+        def record(owner, size, *arguments, **options):
+            sizes.append(size)
+            return reserve(owner, size, *arguments, **options)
+
+        monkeypatch.setattr(budget, "reserve", record)
+        assert await status_of(api, data) is None
+        assert max(sizes) >= 5000
+        await until(lambda: budget.used_bytes == 0)
+
+
+async def test_a_response_that_is_not_read_is_counted(aiohttp_client):
+    value = "x" * (8 << 20)
+    async with serving(AIOHTTP, aiohttp_client) as api:
+        await api.request("PUT", "/v2/keys/k?noValueOnSuccess=true", data={"value": value})
+        async with connection(api, request_bytes("GET", "/v2/keys/k")):
+            await until(lambda: api.member.memory.used_bytes > len(value))
+        await until(lambda: api.member.memory.used_bytes == 0)
+
+
+@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
+async def test_megabytes_of_chunk_extensions_are_rejected_but_tiny_chunks_are_not(
+    kind, aiohttp_client
+):
+    def put(size, extension):
+        body = b"".join(
+            b"1%b\r\n%c\r\n" % (extension, byte) for byte in b"value=".ljust(size, b"v")
+        )
+        headers = {"Content-Type": FORM, "Transfer-Encoding": "chunked"}
+        return request_bytes("PUT", "/v2/keys/k", headers, body + b"0\r\n\r\n")
+
+    async with serving(kind, aiohttp_client) as api:
+        # The server may close the connection before the client has read its 400.
+        assert await status_of(api, put(1000, b";" + b"e" * 4000)) in (400, None)
+        assert await status_of(api, put(100_000, b"")) == 201
+
+
+DIFFERENCES = [
+    (request_bytes("FOO", "/v2/keys/k"), 405, 400),
+    (b"GET /version HTTP/1.1\nHost: h\n\n", 200, 400),
+    (b"GET /version HTTP/1.1\r\nHost: h\r\nX: a\r\n b\r\n\r\n", 200, 400),
+    (request_bytes("GET", "/version", {f"X-{n}": "" for n in range(200)}), 200, 400),
+    (request_bytes("GET", "/version", {"X": "x" * 70_000}), 200, 400),
+    (request_bytes("GET", "/v2%2Fkeys/"), 200, 404),
+    (request_bytes("PUT", "/none", {"Expect": "100-continue", "Content-Length": "1"}), 404, 100),
+]
+"""Lists requests with their statuses on the built-in listener and on aiohttp's server."""
+
+
+@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
+async def test_the_documented_differences_exist(kind, aiohttp_client):
+    async with serving(kind, aiohttp_client) as api:
+        statuses = [await status_of(api, data) for data, _, _ in DIFFERENCES]
+    assert statuses == [row[1 if kind == BUILTIN else 2] for row in DIFFERENCES]
+
+
+@pytest.mark.parametrize("http_server", [BUILTIN, AIOHTTP])
+async def test_grpc_can_have_a_listener_of_its_own(http_server):
+    settings = {"http_server": http_server, "listen_grpc_urls": "http://127.0.0.1:0"}
+    async with Server(shared_loop=True, **settings) as server:
+        assert [f"http://{server.address}"] != server.endpoints
+        reader, writer = await asyncio.open_connection(*server.address.split(":"))
+        writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        assert (await reader.readexactly(4))[3] == 4  # The fourth byte is the type SETTINGS.
+        writer.transport.abort()

@@ -1,0 +1,1 @@
+"""Tests of vard_http._member.net: HTTP/1, HTTP/2, and the limits on connections and memory."""

@@ -1,0 +1,96 @@
+"""Checks that storage maintenance follows from the stored state, without new writes."""
+
+import asyncio
+import math
+
+import pytest
+
+from tests.harness.waiting import until
+from tests.unit._member.replica.support import (
+    make_replica,
+    make_snapshotter,
+    propose,
+    put,
+    wait_until_ready,
+)
+from vard_http._member.replica.cycle import periodic
+from vard_http._member.replica.disk.snapshotter import RETAINED_LOG_BYTES
+from vard_http._member.statemachine.v2 import Update
+from vard_http._member.storage import open_storage
+
+
+@pytest.fixture(autouse=True)
+def frequent_housekeeping(monkeypatch):
+    monkeypatch.setattr(periodic, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
+
+
+async def test_entries_and_snapshots_left_by_a_crash_are_deleted_after_a_restart(storage, tmp_path):
+    replica = make_replica(storage)
+    replica.start()
+    await wait_until_ready(replica)
+    for _ in range(20):
+        await propose(replica)
+    await replica.stop()
+    storage = open_storage(tmp_path / "data", None)
+    storage.begin_snapshot(replica.raft.applied_position()).write(b"unfinished")
+    complete = storage.begin_snapshot(replica.raft.applied_position())
+    for chunk in replica.machine.freeze():
+        complete.write(chunk)
+    complete.commit()
+    replica = make_replica(storage := reopened(storage, tmp_path), catch_up_entries=2)
+    replica.start()
+    counts = "SELECT (SELECT count(*) FROM snapshot), (SELECT count(*) < 10 FROM log)"
+    database = storage._database
+    await until(
+        lambda: not storage.worker.is_busy_in_other_thread and database.query(counts) == [(1, 1)]
+    )
+    await replica.stop()
+
+
+def reopened(storage, tmp_path):
+    storage.close()
+    return open_storage(tmp_path / "data", None)
+
+
+async def test_no_snapshot_is_due_before_any_entry_is_applied(storage):
+    replica = make_replica(storage)
+    storage.appended_bytes = 2 * RETAINED_LOG_BYTES
+    assert not make_snapshotter(replica, replica.quota).due
+    await replica.stop()
+
+
+async def test_storage_jobs_do_not_postpone_a_snapshot(storage):
+    replica = make_replica(storage)
+    replica.start()
+    await wait_until_ready(replica)
+    snapshotter = make_snapshotter(replica, replica.quota, snapshot_count=1)
+
+    def run_slices_with_a_job_each():
+        for _ in range(20):
+            snapshotter.submit(lambda: None, lambda outcome: None)
+            snapshotter.run_slice()
+
+    await replica.run_storage_job(run_slices_with_a_job_each)
+    assert replica.raft.state.snapshot.index == replica.raft.state.last_delivered
+    await replica.stop()
+
+
+@pytest.mark.parametrize("stored_keys", [0, 200])
+async def test_the_log_stays_small_while_every_cycle_appends_megabytes(
+    storage, stored_keys, monkeypatch
+):
+    # The result must not depend on the machine's speed.
+    monkeypatch.setattr("vard_http._member.replica.disk.snapshotter.MAX_PAUSE_FRACTION", math.inf)
+    replica = make_replica(storage)
+    replica.start()
+    await wait_until_ready(replica)
+    for number in range(stored_keys):
+        await propose(replica, put(b"v" * (32 << 10), b"/1/%d" % number))
+    # This fails, so it enlarges the log but not the snapshot.
+    large = Update(put().now, b"/1/missing", b"v" * (256 << 10))
+    for _ in range(50):
+        await asyncio.gather(*(propose(replica, large) for _ in range(16)))
+    sql = "SELECT sum(length(entries) + value_bytes) FROM log"
+    ((log_bytes,),) = await replica.run_storage_job(lambda: storage._database.query(sql))
+    await replica.stop()
+    assert log_bytes < 4 * RETAINED_LOG_BYTES

@@ -1,1 +1,0 @@
-"""Tests of vard_http.gocompat, which parses and formats values as Go does."""

@@ -1,1 +1,0 @@
-"""Tests of vard_http.peer, the transport between members."""

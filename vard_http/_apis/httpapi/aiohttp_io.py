@@ -1,0 +1,274 @@
+"""Reads request bodies from aiohttp, and writes responses and WebSocket messages to it.
+
+What a request buffers counts towards the member's memory budget, whichever server runs the
+application.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing, suppress
+from typing import Final, Literal, Self, cast
+
+from aiohttp import StreamReader, WSCloseCode, WSMsgType, web
+from aiohttp.http import HttpProcessingError, StreamWriter
+from multidict import CIMultiDict
+
+from vard_http._apis.httpapi.routing import subprotocol_of
+from vard_http._apis.httpapi.service import Service
+from vard_http._apis.httpapi.streaming import chunks_of, is_streamed, send_timeout_seconds
+from vard_http._apis.web.request import Request
+from vard_http._apis.web.route_table import WebSocketHandler
+from vard_http._base.util.logger import Logger
+from vard_http._member.net.addresses import unmapped
+from vard_http._member.net.body import BrokenBodyError
+from vard_http._member.net.handler import BODY_TIMEOUT_SECONDS, LARGE_WRITE_BYTES, WRITE_SLICE_BYTES
+from vard_http._member.net.http1 import FIELD_OVERHEAD_BYTES
+from vard_http._member.net.render import frame_part
+from vard_http._member.net.responses import REASON_PHRASES, Response
+
+log = Logger("api")
+
+SERVICE: Final = web.AppKey("service", Service)
+
+CORS_HEADERS: Final = web.RequestKey("cors_headers", tuple)
+"""Holds the CORS headers that the response gets, unless it opts out."""
+
+ON_FRAME: Final[web.RequestKey[Callable[[], None]]] = web.RequestKey("on_frame")
+"""A server may set this function, to learn that aiohttp no longer buffers a WebSocket frame."""
+
+CLOSE_TIMEOUT_SECONDS: Final = 1.0
+"""A WebSocket client has this long to acknowledge a close frame."""
+
+
+def encode(text: str) -> bytes:
+    """Returns the bytes that aiohttp has decoded to `text`."""
+    return text.encode("utf-8", "surrogateescape")
+
+
+def _decode(raw: bytes) -> str:
+    return raw.decode("utf-8", "surrogateescape")
+
+
+class RequestReservation:
+    """Counts the bytes that one request buffers, for the duration of a `with` block."""
+
+    def __init__(self, request: web.Request) -> None:
+        self._request = request
+        self._memory = request.app[SERVICE].memory
+        self._address = unmapped(request.remote or "")
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._memory.release(self)
+
+    def update(self, size: int, timeout: float | None = None) -> None:
+        """Records progress. The connection is closed if there is none for `timeout` seconds."""
+        self._memory.reserve(
+            self, size, timeout, restart_timeout=True, progressed=True, address=self._address
+        )
+
+    def hold(self, size: int) -> None:
+        """Records bytes that wait for this member, not for the client."""
+        self._memory.reserve(self, size, None, server_bytes=size, address=self._address)
+
+    def abort(self) -> None:
+        """Closes the connection. The budget calls this to free memory, or after the timeout."""
+        _abort(self._request)
+
+
+def _abort(request: web.Request) -> None:
+    if request.transport is not None:
+        request.transport.abort()
+
+
+def head_size(request: web.Request) -> int:
+    """Estimates the memory of a head, which aiohttp keeps as bytes and as text."""
+    sizes = (len(name) + len(value) + FIELD_OVERHEAD_BYTES for name, value in request.raw_headers)
+    return 2 * (len(request.raw_path) + sum(sizes))
+
+
+async def read_body(request: web.Request, limit: int, head_bytes: int = 0) -> bytes | None:
+    """Returns the first `limit` bytes of the body, or None if its framing is invalid.
+
+    Raises ConnectionError if the client leaves, or is disconnected for sending too slowly.
+    """
+    content = request.content
+    body = bytearray()
+    with RequestReservation(request) as reservation:
+        while len(body) < limit and not content.at_eof():
+            if not content.is_eof():
+                reservation.update(head_bytes + len(body), BODY_TIMEOUT_SECONDS)
+            try:
+                body += await content.read(limit - len(body))
+            except (web.RequestPayloadError, HttpProcessingError):
+                return None
+    return bytes(body)
+
+
+async def read_part(content: StreamReader) -> bytes:
+    """Implements `net.body.ReadPart` for the body of a duplex request."""
+    try:
+        return await content.readany()
+    except (web.RequestPayloadError, HttpProcessingError, ConnectionError):
+        # aiohttp's own message may quote the input.
+        raise BrokenBodyError("malformed chunked encoding") from None
+
+
+async def respond(request: web.Request, response: Response) -> web.StreamResponse:
+    """Converts a response for aiohttp. A streamed or long one is sent before this returns."""
+    pairs = (*request.get(CORS_HEADERS, ()), *response.pairs) if response.cors else response.pairs
+    headers = CIMultiDict((_decode(name), _decode(value)) for name, value in pairs)
+    if response.sniffed_type:
+        headers["Content-Type"] = _decode(response.sniffed_type)
+    status = response.status
+    reason = REASON_PHRASES[status].decode()
+    result: web.StreamResponse
+    if is_streamed(response):
+        result = web.StreamResponse(status=status, reason=reason, headers=headers)
+        chunks = chunks_of(request.app[SERVICE], response)
+        await _stream(request, result, chunks, send_timeout_seconds(response))
+    elif len(response.body) > LARGE_WRITE_BYTES and request.method != "HEAD":
+        # aiohttp would keep the body of an ordinary response while the connection is idle.
+        result = web.StreamResponse(status=status, reason=reason, headers=headers)
+        result.content_length = len(response.body)
+        await _stream(request, result, _slices(request, response.body), None)
+    else:
+        result = web.Response(status=status, reason=reason, headers=headers, body=response.body)
+    if response.close:
+        result.force_close()
+    return result
+
+
+async def _slices(request: web.Request, body: bytes | bytearray) -> AsyncGenerator[bytes, None]:
+    """Yields a long body in slices, so that writing it does not block the event loop."""
+    with RequestReservation(request) as reservation:
+        for start in range(0, len(body), WRITE_SLICE_BYTES):
+            reservation.update(len(body))
+            yield bytes(body[start : start + WRITE_SLICE_BYTES])
+            await asyncio.sleep(0)
+
+
+async def _stream(
+    request: web.Request,
+    response: web.StreamResponse,
+    chunks: AsyncGenerator[bytes, None],
+    timeout: float | None,
+) -> None:
+    """Sends the headers and `chunks`. The client may take `timeout` seconds to read each chunk.
+
+    If the body fails, the status has already been sent. The connection is then aborted, so that the
+    client cannot mistake the body for a complete one.
+    """
+    # A generator cleans up only once it has started, so it runs even if the client has left.
+    with suppress(ConnectionError):
+        await response.prepare(request)
+    # aiohttp would make a chunk of each write, so the framing is done here until the last chunk.
+    writer = cast(StreamWriter, request.writer)
+    is_chunked = writer.chunked
+    writer.chunked = False
+    missing_bytes = 0
+    try:
+        async with aclosing(chunks):
+            async for chunk in chunks:
+                if is_chunked:
+                    chunk, missing_bytes = frame_part(chunk, missing_bytes)
+                await writer.write(chunk, drain=False)
+                del chunk  # A stream that waits must not keep its last chunk.
+                async with asyncio.timeout(timeout):
+                    await writer.drain()
+    except Exception as error:
+        if not isinstance(error, ConnectionError):
+            log.warning("aborted a streamed response", error=repr(error))
+        _abort(request)
+    finally:
+        writer.chunked = is_chunked
+
+
+async def serve_websocket(
+    request: web.Request, call: Request, handle: WebSocketHandler, max_message_bytes: int
+) -> web.StreamResponse:
+    """Accepts a valid upgrade request, runs `handle`, and closes the WebSocket."""
+    subprotocol = subprotocol_of(call.headers)
+    response: web.WebSocketResponse[Literal[False]] = web.WebSocketResponse(
+        timeout=CLOSE_TIMEOUT_SECONDS,
+        protocols=(subprotocol.decode(),) if subprotocol else (),
+        autoping=False,
+        compress=False,
+        max_msg_size=max_message_bytes,
+        decode_text=False,
+    )
+    await response.prepare(request if subprotocol else _without_subprotocols(request))
+    try:
+        await response.close(code=await _run_websocket(request, call, handle, response))
+    finally:
+        if (error := response.exception()) is not None:
+            error.__traceback__ = None  # It makes a cycle with the response.
+    return response
+
+
+async def _run_websocket(
+    request: web.Request,
+    call: Request,
+    handle: WebSocketHandler,
+    response: web.WebSocketResponse[Literal[False]],
+) -> WSCloseCode:
+    with RequestReservation(request) as reservation:
+        try:
+            await handle(call, _WebSocket(request, response, reservation))
+        except ConnectionError:
+            _abort(request)
+        except Exception:
+            log.exception("a request failed")
+            return WSCloseCode.INTERNAL_ERROR
+    return WSCloseCode.OK
+
+
+def _without_subprotocols(request: web.Request) -> web.Request:
+    """Hides the offer from aiohttp, which logs one that it declines. It may hold a token."""
+    # aiohttp cannot clone a header that is not UTF-8.
+    headers = CIMultiDict(
+        (name, encode(value).decode("utf-8", "replace")) for name, value in request.headers.items()
+    )
+    headers.popall("Sec-WebSocket-Protocol", None)
+    return request.clone(headers=headers)
+
+
+class _WebSocket:
+    """Implements `net.websocket.WebSocket` with aiohttp, which sends only whole messages."""
+
+    def __init__(
+        self,
+        request: web.Request,
+        response: web.WebSocketResponse[Literal[False]],
+        reservation: RequestReservation,
+    ) -> None:
+        self._on_frame = request.get(ON_FRAME, lambda: None)
+        self._response = response
+        self._reservation = reservation
+        self._message = bytearray()
+
+    async def receive(self) -> bytes | None:
+        while True:
+            message = await self._response.receive()
+            self._on_frame()
+            if message.type in (WSMsgType.TEXT, WSMsgType.BINARY):
+                return bytes(message.data)
+            if message.type is WSMsgType.PING:
+                await self._response.pong(message.data)
+            elif message.type is not WSMsgType.PONG:
+                return None
+
+    async def send(self, part: bytes, *, last: bool) -> None:
+        if self._response.closed:
+            raise ConnectionResetError("the WebSocket is closed")
+        if self._message or not last:
+            self._message += part
+            self._reservation.hold(len(self._message))
+            if not last:
+                return
+            part = bytes(self._message)
+            self._message = bytearray()
+            self._reservation.hold(0)
+        await self._response.send_frame(part, WSMsgType.TEXT)

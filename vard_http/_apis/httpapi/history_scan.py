@@ -1,0 +1,105 @@
+"""Lists the versions of many v3 keys between two revisions, in pages.
+
+A Kubernetes namespace is a small part of the keys under many prefixes, so the member filters them.
+"""
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from vard_http._apis.httpapi.history_queries import (
+    HistoryQuery,
+    Scan,
+    key_range,
+    prefixes_without_history,
+)
+from vard_http._member.replica import ServerReplica
+from vard_http._member.statemachine.mvcc.keys.key_index import Item, bounds
+from vard_http._member.statemachine.mvcc.keys.keyvalue import fields_of
+from vard_http._member.statemachine.mvcc.keys.revisions import FIRST_REVISION
+from vard_http._member.statemachine.mvcc.keys.rows import Row
+from vard_http._member.statemachine.mvcc.keys.stamps import (
+    is_deletion,
+    number_of,
+    revision_of,
+    start_of,
+)
+
+# A page is one step of the event loop. Reading a row costs as much as this many more bytes.
+PAGE_KEYS: Final = 10_000
+PAGE_BYTES: Final = 1 << 20
+_ROW_COST_BYTES: Final = 4 << 10
+
+_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
+
+
+def scan_history(replica: ServerReplica, query: HistoryQuery, scan: Scan) -> dict[str, Any]:
+    """Returns the body of the response. It is not `complete` if the history begins too late."""
+    revisions = replica.mvcc.revisions
+    begins_at = revisions.history_start_time()
+    wanted = query.then or 0
+    is_dated = True
+    if query.then is None and query.at is not None:
+        time_ns = query.at * _NANOSECONDS_PER_MILLISECOND
+        wanted = revisions.revision_at(time_ns)
+        # Rows that were copied from etcd have no times, so they seem older than any time.
+        is_dated = wanted == FIRST_REVISION or time_ns >= begins_at
+    first = min(max(wanted, revisions.obsolete.history_start), revisions.revision)
+    last = min(scan.until or revisions.revision, revisions.revision) if scan.changes else first
+    rows, after = _read_page(replica, query, scan, first, last)
+    return {
+        "versions": [_row_to_json(row) for row in rows],
+        "after": after,
+        "then": first,
+        "until": last,
+        "complete": is_dated and first <= wanted,
+        "begins_at": begins_at // _NANOSECONDS_PER_MILLISECOND,
+        "unknown": prefixes_without_history(replica, query) if first < revisions.compacted else (),
+    }
+
+
+def _read_page(
+    replica: ServerReplica, query: HistoryQuery, scan: Scan, first: int, last: int
+) -> tuple[list[Row], tuple[bytes, int] | None]:
+    """Returns rows, and the key and the revision after which to continue."""
+    revisions = replica.mvcc.revisions
+    rules = replica.v3.history_rules
+    start, end = bounds(*key_range(query))
+    after_key, after_revision = scan.after or (start, 0)
+    items, next_key = revisions.visit(max(start, after_key), end, 0, PAGE_KEYS)
+    rows = []
+    cost = 0
+    for item in items:
+        if scan.contains not in item.key or not item.key.endswith(scan.suffix):
+            continue
+        if scan.changes and revision_of(item.last) <= first:
+            continue
+        for stamp in _stamps(item, first, last, after_revision if item.key == after_key else 0):
+            row = revisions.rows.row(number_of(stamp))
+            if not revisions.is_hidden(row, revisions.compacted, rules):
+                rows.append(row)
+            cost += row.size + _ROW_COST_BYTES
+            if cost >= PAGE_BYTES:
+                return rows, (item.key, row.revision)
+    return rows, None if next_key is None else (next_key, 0)
+
+
+def _stamps(item: Item, first: int, last: int, after: int) -> Iterator[int]:
+    """Yields a key's state at `first` and after each revision up to `last`, beyond `after`."""
+    stamp = item.before(start_of(max(first, after) + 1))
+    if not is_deletion(stamp) and revision_of(stamp) > after:
+        yield stamp
+    while (following := item.after(stamp)) and revision_of(following) <= last:
+        stamp = item.before(start_of(revision_of(following) + 1))
+        yield stamp
+
+
+def _row_to_json(row: Row) -> dict[str, Any]:
+    fields = None if row.deleted else fields_of(row.kv)
+    return {
+        "key": row.key,
+        "revision": row.revision,
+        "at": row.at // _NANOSECONDS_PER_MILLISECOND,
+        "by": row.by,
+        "value": fields.value if fields else None,
+        "created": fields.created if fields else 0,
+    }

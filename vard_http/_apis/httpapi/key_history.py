@@ -1,0 +1,180 @@
+"""Serves POST /vard/history and /ui/history: who changed a key, when, and to what.
+
+Once a request is parsed and authorized, history_queries.py reads the history.
+"""
+
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from vard_http._apis.httpapi.history_queries import (
+    HistoryQuery,
+    HistoryUnavailable,
+    key_range,
+    list_changes,
+    read_past,
+)
+from vard_http._apis.httpapi.history_scan import scan_history
+from vard_http._apis.httpapi.history_summary import summarize
+from vard_http._apis.httpapi.object_history import list_object_changes, render_revisions
+from vard_http._apis.httpapi.service import Service
+from vard_http._apis.httpapi.undo_plan import undo_plan
+from vard_http._apis.httpapi.undo_space import check_space
+from vard_http._apis.web.request import CONTENT_JSON, Request, Response, message_response, not_found
+from vard_http._apis.web.scans import flush_history
+from vard_http._base.undo import OldKey
+from vard_http._member.replica import await_callback
+from vard_http._member.statemachine.mvcc.keys.key_history import V2, V3
+from vard_http._member.statemachine.v2 import StoreError, errors
+
+_RANGE_PATH: Final = b"/v3/kv/range"
+_HEADERS: Final = ((b"Cache-Control", b"no-store"), CONTENT_JSON)
+_NOT_STORED: Final = (
+    "This member cannot write to its disk, so its history lacks the latest v2 changes:"
+    " ask another member, or free some space"
+)
+
+
+async def history(service: Service, request: Request) -> Response:
+    """Responds to a `HistoryQuery`. A client that may not read the key gets a read's error.
+
+    The list of a key's changes, newest first, has this form:
+
+        {"changes": [{"revision": 7, "at": MILLISECONDS SINCE 1970, "by": "USER@ADDRESS",
+                      "action": "set", "version": 1, "bytes": 3, "value": BASE64}, ...],
+         "more": false, "compacted": 0}
+
+    - `by` may also be just an address, or empty.
+    - A deletion has "deleted": true instead of a value.
+    - `value` is cut to 160 bytes unless the query has `whole`. `bytes` is its full length.
+    - Of the oldest change, only the value may be known. Its `at` is then 0.
+    - `version` is the v3 version, or 0. v3 itself cannot read revisions before `compacted`.
+
+    A query with `then` or `at` gets the values at that time, with null for a key that was absent:
+
+        {"keys": [{"key": BASE64, "value": BASE64 or null}, ...]}
+
+    With `leases`, each also has "lease", the "ttl" that would be left by now, and "recreated".
+    Keys whose history is excluded or purged are omitted, and "unknown" lists their prefixes. The
+    status is 404 if the history does not go back far enough. With `undo`, the response is a plan
+    (undo_plan.py), and nothing is written. With `start`, it has the last three fields of a Past, as
+    "expired", "deletions_start" and "next".
+    """
+    query = _parse_query(request.body)
+    if query is None:
+        return message_response(400, 'The body must be JSON: {"key": "IN BASE64", "api": 2 or 3}')
+    if query.api == V2:
+        if not service.v2:
+            return not_found()
+        rejection = await _check_v2_read(service, request, query)
+    else:
+        rejection = await _check_v3_read(service, request, query)
+    if rejection is not None:
+        return rejection
+    async with service.history_lock.hold(request.address):
+        is_stored = await flush_history(service.replica)
+        # v2's changes are read only from the disk. Without the latest, values would be wrong.
+        if query.api == V2 and not is_stored:
+            return message_response(503, _NOT_STORED)
+        try:
+            result = await _run_query(service, query)
+        except HistoryUnavailable as error:
+            return message_response(404, str(error))
+    # orjson cannot encode bytes. msgspec writes them in base64.
+    return Response(200, _HEADERS, msgspec.json.encode(result), cors=False)
+
+
+def _parse_query(body: bytes) -> HistoryQuery | None:
+    """Returns the query with a normalized key, or None if it is invalid."""
+    try:
+        query = msgspec.json.decode(body, type=HistoryQuery)
+    except (msgspec.DecodeError, RecursionError, ValueError):
+        return None
+    if query.api == V2:
+        query.key = b"/" + query.key.strip(b"/")
+        # v2's permissions must not open v3's keys.
+        return None if query.scan or query.space else query
+    is_plan_of_a_page = query.undo and query.start is not None
+    return query if query.api == V3 and not is_plan_of_a_page else None
+
+
+async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
+    """Returns the body of the response. Raises HistoryUnavailable."""
+    if query.scan:
+        return scan_history(service.replica, query, query.scan)
+    if query.summary:
+        return await summarize(service.replica, query, query.summary)
+    if query.space:
+        return await check_space(service, query, query.space)
+    if query.render:
+        return await render_revisions(service, query)
+    if query.then is None and query.at is None:
+        return await (list_object_changes if query.objects else list_changes)(service, query)
+    past = await read_past(service.replica, query)
+    if query.undo:
+        return await undo_plan(service.replica, query.api, past)
+    keys = [
+        {"key": key, "value": old.value, **(_expiry_to_json(old) if query.leases else {})}
+        for key, old in past.keys.items()
+    ]
+    result: dict[str, Any] = {"keys": keys}
+    if query.leases:
+        replica = service.replica
+        is_v2 = query.api == V2
+        result["revision"] = replica.store.index if is_v2 else replica.mvcc.revisions.revision
+    if past.unknown_prefixes:
+        result["unknown"] = past.unknown_prefixes
+    if query.start is not None:
+        result["next"] = past.next_key
+        result["expired"] = past.expired_keys
+        result["deletions_start"] = past.deletions_start
+    return result
+
+
+def _expiry_to_json(old: OldKey) -> dict[str, Any]:
+    return {
+        "lease": str(old.lease) if old.lease else None,  # JavaScript's numbers have only 53 bits.
+        "ttl": old.ttl,
+        "recreated": old.is_recreated,
+    }
+
+
+async def _check_v2_read(
+    service: Service, request: Request, query: HistoryQuery
+) -> Response | None:
+    """Returns the error that a v2 GET of the same keys would get, or None if it is allowed."""
+    if not service.v2_api.authorizer.accounts.enabled_uncounted:
+        return None
+    authorize = partial(
+        service.v2_api.authorizer.authorize, b"GET", query.key, recursive=query.below
+    )
+    try:
+        allowed = await await_callback(
+            lambda callback: authorize(credentials=request.credentials, on_decision=callback)
+        )
+    except StoreError as error:
+        return service.v2_api.error_response(error)
+    if allowed:
+        return None
+    return service.v2_api.error_response(
+        StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0)
+    )
+
+
+async def _check_v3_read(
+    service: Service, request: Request, query: HistoryQuery
+) -> Response | None:
+    """Runs a counting v3 Range of the same keys. Returns its error, or None if it succeeds."""
+    route = service.routes.find(b"POST", _RANGE_PATH)
+    if route is None:
+        return not_found()
+    range_end = key_range(query)[1] if query.below else b""
+    options = {"count_only": True, "serializable": service.replica.is_standby}
+    # v3 has no empty key, so the range of all keys starts at a zero byte.
+    first = b"\0" if query.below and not query.key else query.key
+    body = msgspec.json.encode({"key": first, "range_end": range_end, **options})
+    range_request = msgspec.structs.replace(request, path=_RANGE_PATH, body=body)
+    # The route's guard would reject a certificate that names a user.
+    response = await route.handler(service, range_request)
+    return None if response.status == 200 else response

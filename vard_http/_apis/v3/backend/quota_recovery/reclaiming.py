@@ -1,0 +1,141 @@
+"""Compacts the oldest revisions when they take the store beyond a capacity."""
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
+
+from vard_http._apis.v3.backend.proposals import Proposer
+from vard_http._apis.v3.backend.quota_recovery.monitor import ResourceMonitor
+from vard_http._apis.v3.backend.quota_recovery.policy import (
+    LOCK_LEVEL,
+    RESERVE,
+    Resource,
+    Usage,
+    bytes_to_compact,
+)
+from vard_http._base.pb.messages import AlarmType, CompactionRequest
+from vard_http._base.util.logger import Logger
+from vard_http._member.replica import ReplicaError, ServerReplica, await_callback
+from vard_http._member.statemachine.mvcc.auth.auth_store import ROOT
+from vard_http._member.statemachine.mvcc.errors import StatusError
+from vard_http._member.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
+from vard_http._member.statemachine.mvcc.keys.stamps import is_deletion, size_of
+from vard_http._member.statemachine.mvcc.store import MvccStore
+
+log = Logger("quota")
+
+MIN_REVISION_AGE_SECONDS: Final = 5.0
+"""A revision stays readable this long, for paged lists and for watchers that lag."""
+
+_MAX_COMPACTED_ROWS: Final = 100_000
+"""Counting more rows would stall the event loop, and a step of this size is cheap enough."""
+
+_LOG_INTERVAL_SECONDS: Final = 600
+
+_PROPOSER_ADDRESS: Final = "quota"
+"""With an address, a compaction is applied as a client's: not on a standby, nor behind a fence."""
+
+
+def _can_compact(replica: ServerReplica) -> bool:
+    """Returns False in the states in which every write fails when it is applied."""
+    return not (replica.is_standby or replica.mvcc.alarms.has(AlarmType.CORRUPT))
+
+
+class Reclaimer:
+    """Proposes the compactions for one resource. Every member does, as their limits may differ."""
+
+    def __init__(
+        self,
+        replica: ServerReplica,
+        proposer: Proposer,
+        monitor: ResourceMonitor,
+        update_size: Callable[[], Awaitable[ReplicaError | None]],
+    ) -> None:
+        self._replica = replica
+        self._proposer = proposer
+        self._monitor = monitor
+        self._update_size = update_size
+        self._revisions: deque[tuple[float, int]] = deque()
+        """The time and the revision of each recent tick."""
+        self._old_enough = 0
+        """The last revision that may be compacted."""
+        self._peaks: deque[tuple[int, float]] = deque()
+        """Has revisions, each with the most live data up to it. The sizes fall."""
+        self._live: float = 0
+        """The live data at the last look."""
+        self._store: MvccStore | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._next_log_at = 0.0
+
+    def close(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+    def tick(self) -> None:
+        """Starts a compaction if one is due. After a failure, the next tick tries again."""
+        now = self._replica.clock.monotonic()
+        self._revisions.append((now, self._replica.mvcc.revisions.revision))
+        while self._revisions[0][0] <= now - MIN_REVISION_AGE_SECONDS:
+            _, self._old_enough = self._revisions.popleft()
+        if (self._task is None or self._task.done()) and self._revision_to_compact():
+            self._task = asyncio.create_task(self._compact())
+
+    def bytes_due(self) -> float:
+        """Returns how many bytes of old values should be freed, once they are old enough."""
+        usage = self._monitor.usage()
+        baseline = self._update_baseline(usage)
+        return bytes_to_compact(usage, baseline) if _can_compact(self._replica) else 0
+
+    def _revision_to_compact(self) -> int:
+        """Returns 0 unless a compaction is due, and the revisions for a whole step are old."""
+        revisions = self._replica.mvcc.revisions
+        if not (wanted := self.bytes_due()):
+            return 0
+        is_quota = self._monitor.resource is Resource.QUOTA
+        revision = freed = 0
+        for count, row in enumerate(revisions.obsolete.readable()):
+            if freed >= wanted or count == _MAX_COMPACTED_ROWS:
+                return revision
+            if row.revision > self._old_enough:
+                break
+            revision = row.revision
+            if not is_deletion(row.stamp):
+                freed += size_of(row.stamp) if is_quota else ROW_OVERHEAD_BYTES
+        return revision if freed >= min(wanted, RESERVE * self._monitor.usage().capacity) else 0
+
+    def _update_baseline(self, usage: Usage) -> float:
+        """Records the live data, and returns the most that any readable revision has."""
+        replica = self._replica
+        revisions = replica.mvcc.revisions
+        peaks = self._peaks
+        if replica.mvcc is not self._store:
+            # After a start or a snapshot, any old value may be a deleted key's.
+            peaks.clear()
+            self._live = min(usage.live + usage.old, LOCK_LEVEL * usage.capacity)
+            # Until the member has published itself, it may still be replaying its log.
+            self._store = replica.mvcc if replica.published.done() else None
+        if usage.live < self._live:
+            while peaks and peaks[-1][1] <= self._live:
+                peaks.pop()
+            peaks.append((revisions.current, self._live))
+        self._live = usage.live
+        while peaks and peaks[0][0] <= revisions.compacted:
+            peaks.popleft()
+        return peaks[0][1] if peaks else usage.live
+
+    async def _compact(self) -> None:
+        """Decides again by the up-to-date size, because another member may just have compacted."""
+        if await self._update_size() is not None or not (revision := self._revision_to_compact()):
+            return
+        request = CompactionRequest(revision=revision)
+        with contextlib.suppress(StatusError):
+            await await_callback(
+                partial(self._proposer.propose, request, _PROPOSER_ADDRESS, user=ROOT)
+            )
+            now = self._replica.clock.monotonic()
+            if now >= self._next_log_at:
+                self._next_log_at = now + _LOG_INTERVAL_SECONDS
+                log.info("compacting the oldest revisions to make room", revision=revision)

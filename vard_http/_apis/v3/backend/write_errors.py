@@ -1,0 +1,26 @@
+"""Translates the replica's error for a failed proposal into a gRPC status."""
+
+from vard_http._member.replica import DiskFull, ReplicaError, ServerReplica
+from vard_http._member.statemachine.mvcc import errors
+from vard_http._member.statemachine.mvcc.errors import StatusError
+from vard_http.raft import NOBODY
+
+
+def status_of_failed_write(replica: ServerReplica, error: ReplicaError) -> StatusError:
+    """Returns `errors.DEADLINE` (code Unknown) if no leader is known, or else Unavailable.
+
+    A full disk is always Unavailable.
+    """
+    if replica.leader == NOBODY and not isinstance(error, DiskFull):
+        return errors.DEADLINE.error()
+    return StatusError(errors.UNAVAILABLE, error.cause.decode())
+
+
+def is_outcome_unknown(error: StatusError) -> bool:
+    """Returns True for those of `status_of_failed_write`, whose write may still be applied."""
+    return error.code == errors.UNAVAILABLE or error.status == errors.DEADLINE
+
+
+def not_capable(replica: ServerReplica) -> StatusError:
+    """Returns the error for a request that an older member of the cluster could not apply."""
+    return errors.NOT_CAPABLE.error_with_code(replica.settings.claim.unsupported_code)

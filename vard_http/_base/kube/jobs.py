@@ -1,0 +1,26 @@
+"""What the time since their deletion means for Jobs and CronJobs."""
+
+from datetime import UTC, datetime
+
+from vard_http._base.kube.decoding import dig_list
+from vard_http._base.kube.editing import with_field
+from vard_http._base.kube.objects import Object, parse_time
+
+
+def has_expired(job: Object, now: float) -> bool:
+    """Its controller would delete it as soon as it is back."""
+    seconds = job.get("spec", "ttlSecondsAfterFinished")
+    if not job.is_finished_job or not isinstance(seconds, int):
+        return False
+    conditions = dig_list(job.document, "status", "conditions")
+    finished = max(parse_time(condition.get("lastTransitionTime")) for condition in conditions)
+    return finished > 0 and finished + seconds <= now
+
+
+def can_skip_missed_runs(each: Object) -> bool:
+    return each.resource == "cronjobs" and each.get("apiVersion") == "batch/v1"
+
+
+def without_missed_runs(cron_job: Object, now: float) -> bytes:
+    """Its controller would start the last one at once, before the application is up."""
+    return with_field(cron_job, ("status", "lastScheduleTime"), datetime.fromtimestamp(now, UTC))

@@ -1,0 +1,30 @@
+"""What 0.7.0 had for assembling v3's services."""
+
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from vard_http._apis.v3.backend.authorizer import Authorizer
+from vard_http._apis.v3.backend.backend import V3Backend
+from vard_http._apis.v3.rpc.calls import Method, Methods, OnLearner, Streaming
+from vard_http._apis.v3.services.health import HealthService
+from vard_http._apis.v3.services.range_stream import RangeStreamCall
+
+
+class MemberHost(V3Backend):
+    def when_compacted(self, done: Callable[[], None]) -> None:
+        """Calls `done` once the rows freed by all compactions so far have been swept."""
+        self._compactor.when_done(done)
+
+
+def service_methods(service: str, methods: Mapping[str, Method]) -> Methods:
+    """Returns the methods of a service, such as "etcdserverpb.KV", keyed by their gRPC paths."""
+    return {f"/{service}/{name}".encode(): method for name, method in methods.items()}
+
+
+def health_methods() -> Methods:
+    return HealthService().methods()
+
+
+def range_stream_methods(member: V3Backend, authorizer: Authorizer) -> Methods:
+    method = Streaming(partial(RangeStreamCall, member, authorizer), OnLearner.SERVE)
+    return service_methods("etcdserverpb.KV", {"RangeStream": method})

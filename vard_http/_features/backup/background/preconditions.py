@@ -1,0 +1,32 @@
+"""Keeps a backup from harming its member, or from replacing good backups with bad ones."""
+
+import errno
+import shutil
+from pathlib import Path
+
+from vard_http._base.pb.messages import AlarmType
+from vard_http._features.backup.background.room import min_free_bytes, shares_space
+from vard_http._features.backup.errors import TransferError
+from vard_http._features.backup.history_tag import tag_of
+from vard_http._member.replica import ServerReplica
+
+
+def require_space(replica: ServerReplica, directory: Path, size: int) -> None:
+    """Raises OSError if `size` more bytes would bring the member close to rejecting writes."""
+    data_dir = Path(replica.settings.data_dir)
+    is_short = shutil.disk_usage(data_dir).free - size < min_free_bytes(replica)
+    if is_short and shares_space(data_dir, directory):
+        raise OSError(errno.ENOSPC, "the member needs the space that is left on the disk")
+
+
+async def require_current_data(replica: ServerReplica) -> None:
+    """Waits for every write acknowledged so far. Raises ReplicaError and TransferError."""
+    await replica.read_barrier()
+    if (AlarmType.CORRUPT, replica.me) in replica.mvcc.alarms.raised:
+        # Backups of wrong data would replace the good ones.
+        raise TransferError("this member has the CORRUPT alarm")
+
+
+def history_tag(replica: ServerReplica) -> int:
+    """Before `replica.history_guard` has settled, a new cluster would pass for an upgraded one."""
+    return tag_of(replica.history_guard.claim().history)

@@ -1,0 +1,142 @@
+"""Imports from one running server into another: `vard-http import --from --to`.
+
+It finds out which of the v2 and v3 APIs each server has, and runs copy_v2.py and copy_v3.py.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from vard_http._features.backup.copy_accounts import copy_accounts
+from vard_http._features.backup.copy_leases import LeaseCopier
+from vard_http._features.backup.copy_v2 import BulkWriter, V2Copier, V2Missing
+from vard_http._features.backup.copy_v3 import V3Copier
+from vard_http._features.backup.errors import TransferError
+from vard_http._features.backup.etcd.apply_rules import (
+    OPEN_RPCS_WARNING,
+    has_open_rpcs,
+    parse_release,
+)
+from vard_http._features.backup.follow import follow_changes
+from vard_http._features.backup.options import ConnectionOptions
+from vard_http._features.backup.status import print_status
+from vard_http._features.backup.tree import path_of
+from vard_http._features.backup.v3_server import V3Server
+from vard_http.client import Client, v3
+from vard_http.client.v3.messages import PERMISSION_DENIED, Refused, V3Missing
+
+
+def import_online(
+    source_url: str,
+    source_options: ConnectionOptions,
+    target_url: str,
+    target_options: ConnectionOptions,
+    *,
+    hidden: Sequence[str],
+    overwrite: bool,
+    follow: bool,
+) -> None:
+    """Copies the data of both APIs, or with `follow` only the v2 keys and their changes.
+
+    Either server may lack either API. Raises TransferError if the source has data for an API that
+    the target lacks, but only after it has copied everything else.
+    """
+    source_login = source_options.read_login()
+    target_login = target_options.read_login()
+    source = source_options.make_client(Client, source_url, source_login)
+    target = target_options.make_client(Client, target_url, target_login)
+    if follow:
+        import_v2(source, target, hidden=hidden, overwrite=overwrite, follow=True)
+        return
+    try:
+        source_v3 = V3Server(source_options.make_client(v3.Client, source_url, source_login))
+    except V3Missing:
+        import_v2(source, target, hidden=hidden, overwrite=overwrite)
+        return
+
+    v2_copier = None
+    target_lacks_v2 = False
+    try:
+        v2_copier = import_v2(source, target, hidden=hidden, overwrite=overwrite)
+    except V2Missing as missing:
+        print_status(str(missing))
+        target_lacks_v2 = missing.url == target.endpoints[0]
+
+    try:
+        # The import copies the source's users, so their login also works when it is repeated.
+        login = target_login or source_login
+        target_v3 = V3Server(target_options.make_client(v3.Client, target_url, login))
+    except V3Missing as missing:
+        if source_v3.is_authenticated or any(source_v3.all_keys()):
+            raise TransferError(
+                f"the v3 data of {source_v3.url} was left out: {missing}. If that is a gateway,"
+                " import into the etcd behind it"
+            ) from missing
+    else:
+        with LeaseCopier(source_v3, target_v3) as leases:
+            for line in V3Copier(source_v3, target_v3, leases, overwrite=overwrite).copy():
+                print_status(line)
+            if v2_copier is not None and v2_copier.paths_due_for_ttl_check():
+                # These v2 keys may have been refreshed in the source, and expired in the target.
+                list(v2_copier.copy())
+            _import_accounts(source_v3, target_v3, overwrite=overwrite)
+        _report_alarms(source_v3)
+        _report_open_rpcs(source_v3)
+    if target_lacks_v2:
+        raise TransferError(f"v2's keys were left out: {target_url} does not serve the v2 API")
+
+
+def import_v2(
+    source: Client,
+    target: Client,
+    *,
+    hidden: Sequence[str],
+    overwrite: bool,
+    follow: bool = False,
+    bulk_writer: BulkWriter | None = None,
+) -> V2Copier:
+    """Copies the v2 keys, and returns the copier. With `follow` it copies changes until Ctrl-C."""
+
+    def show_progress(done: int, total: int) -> None:
+        print_status(f"{done} of {total} nodes", transient=True)
+
+    hidden_paths = [path_of(key) for key in hidden]
+    copier = V2Copier(
+        source, target, hidden_paths, show_progress, overwrite=overwrite, bulk_writer=bulk_writer
+    )
+    report = follow_changes(copier) if follow else copier.copy()
+    for line in report:
+        print_status(line)
+    return copier
+
+
+def _report_alarms(source: V3Server) -> None:
+    """Names the source's alarms. Copying them would block the other clients of the target."""
+    try:
+        alarms = source.rpc("maintenance/alarm").get("alarms", ())
+    except Refused as error:
+        print_status(f"the alarms of {source.url} could not be read: {error}")
+        return
+    if names := sorted({str(alarm.get("alarm", "NONE")) for alarm in alarms}):
+        print_status(f"{source.url} has alarms, which are not copied: {', '.join(names)}")
+
+
+def _report_open_rpcs(source: V3Server) -> None:
+    if not source.is_authenticated:
+        return
+    with suppress(
+        Refused, ValueError
+    ):  # The warning names the versions, so it fits an unknown one.
+        if not has_open_rpcs(parse_release(source.rpc("maintenance/status").get("version", ""))):
+            return
+    print_status(f"warning: {OPEN_RPCS_WARNING}")
+
+
+def _import_accounts(source: V3Server, target: V3Server, *, overwrite: bool) -> None:
+    """Copies the v3 users and roles, if the login is permitted to."""
+    try:
+        for line in copy_accounts(source, target, overwrite=overwrite):
+            print_status(line)
+    except Refused as error:
+        if error.code != PERMISSION_DENIED:
+            raise
+        print_status(f"users and roles were left out, as only role root may copy them: {error}")

@@ -1,0 +1,133 @@
+"""Finds the position of a time in the log.
+
+The log's order is certain, but its times come from several clocks, any of which can jump. Where the
+two disagree, nothing shows which clock was right, so such a time selects no state.
+"""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._features.backup.continuous.segment import Record
+from vard_http._member.statemachine import (
+    REQUEST_NUMBER_BYTES,
+    ApplierCommand,
+    ServerMachine,
+    backup_progress,
+    history_id,
+)
+from vard_http._member.statemachine.key_history import AuthoredCommand
+from vard_http._member.statemachine.mvcc.lease.checkpoints import KIND_CHECKPOINTS
+from vard_http._member.statemachine.mvcc.log import commands
+from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH, decode_batch
+from vard_http._member.statemachine.mvcc.log.sliced_txn import KIND_TXN
+from vard_http._member.statemachine.mvcc.standby import commands as standby
+from vard_http.raft import NORMAL
+
+PRECISION_NANOSECONDS: Final = NANOSECONDS_PER_SECOND
+"""The time of a write may be uncertain by this much."""
+
+MAX_DISORDER_NANOSECONDS: Final = 2 * PRECISION_NANOSECONDS
+"""Times that are out of order by more than this show a wrong clock."""
+
+_KINDS_WITHOUT_DATA: Final = (KIND_CHECKPOINTS, backup_progress.KIND, history_id.KIND)
+
+
+class WriteTime(NamedTuple):
+    time_ns: int
+    is_exact: bool
+    """If not, the write was only noticed at that time, and may have been made long before."""
+
+
+class Cut(msgspec.Struct, frozen=True):
+    """The state after the entry `index`, whose last write was at or before `time_ns`."""
+
+    index: int
+    time_ns: int
+    is_exact: bool
+    """The next write, if the segment has one, has an exact time."""
+    is_witnessed: bool
+    """The leader lacked no write at the wanted time, not even one of a standby's source."""
+
+
+def write_time(machine: ServerMachine, record: Record) -> WriteTime | None:
+    """Returns when a write was made, as the key history shows it, or None for other entries."""
+    if record.kind != NORMAL:
+        return None
+    command = machine.decode(record.data[REQUEST_NUMBER_BYTES:])
+    proposed_ns = 0
+    if isinstance(command, AuthoredCommand):
+        proposed_ns = command.command.now
+    elif not isinstance(command, ApplierCommand):
+        proposed_ns = command.now
+    elif command.kind in (KIND_BATCH, KIND_TXN):
+        proposed_ns = decode_batch(command.body).at
+    elif command.kind in (commands.KIND_V3, commands.KIND_ACCESS, commands.KIND_BOUNDED):
+        proposed_ns = commands.proposal_time(command.body, command.kind)
+    elif command.kind in _KINDS_WITHOUT_DATA:
+        return None
+    elif command.kind == standby.KIND_STANDBY:
+        copied = standby.decode_standby_command(command.body)
+        if isinstance(copied, standby.Append):
+            return WriteTime(min(copied.at_ns, record.seen_ns), is_exact=False)
+        if isinstance(copied, standby.SetState | standby.Stage | standby.Discard):
+            return None
+    if not proposed_ns:
+        return WriteTime(record.seen_ns, is_exact=False)
+    # What the leader has observed bounds the error of the proposer's clock.
+    if proposed_ns < record.not_before_ns - PRECISION_NANOSECONDS:
+        proposed_ns = record.not_before_ns
+    return WriteTime(min(proposed_ns, record.seen_ns), is_exact=True)
+
+
+def count_until(times_ns: Sequence[int], wanted_ns: int, now_ns: int) -> int | None:
+    """Returns how many of `times_ns`, which are in the log's order, lead up to `wanted_ns`.
+
+    Returns None if a time next to that position is out of order. One that is still in the future is
+    plainly the wrong one, and casts no doubt on the others.
+    """
+    future_ns = now_ns + MAX_DISORDER_NANOSECONDS
+    positions = (at for at, each in enumerate(times_ns) if wanted_ns < each <= future_ns)
+    count = next(positions, len(times_ns))
+    earlier = times_ns[:count]
+    later = times_ns[count:]
+    if earlier:
+        limit_ns = earlier[-1] + MAX_DISORDER_NANOSECONDS
+        if earlier[-1] > future_ns or any(limit_ns < each <= future_ns for each in earlier):
+            return None
+    if later and min(later) < later[0] - MAX_DISORDER_NANOSECONDS:
+        return None
+    return count
+
+
+def cut_records(
+    machine: ServerMachine,
+    records: Sequence[Record],
+    span_ns: tuple[int, int],
+    wanted_ns: int,
+    now_ns: int,
+) -> Cut | None:
+    """Returns the state before the first write after `wanted_ns`, or None as `count_until` does.
+
+    `span_ns` has the times of the states before and after `records`, which enclose `wanted_ns`.
+    """
+    start_ns, end_ns = span_ns
+    # The end of the segment counts as a further write, so that there always is a next one.
+    writes = [(records[-1].index + 1, WriteTime(end_ns, is_exact=True))]
+    for record in reversed(records):
+        if write := write_time(machine, record):
+            if not write.is_exact:  # After a restart, it is noticed long after the next was made.
+                _, following = writes[-1]
+                write = write._replace(time_ns=min(write.time_ns, following.time_ns))
+            writes.append((record.index, write))
+    writes.reverse()
+    times_ns = [start_ns, *(write.time_ns for _, write in writes)]
+    count = count_until(times_ns, wanted_ns, now_ns)
+    if not count or count == len(times_ns):
+        return None
+    next_index, following = writes[count - 1]
+    complete_ns = max(record.not_before_ns for record in records if record.index <= next_index)
+    is_witnessed = complete_ns >= min(wanted_ns, following.time_ns - PRECISION_NANOSECONDS)
+    return Cut(next_index - 1, times_ns[count - 1], following.is_exact, is_witnessed)

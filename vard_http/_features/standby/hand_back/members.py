@@ -1,0 +1,162 @@
+"""Reads members of both sides, which may follow each other at the same addresses."""
+
+import asyncio
+import tempfile
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from http import HTTPStatus
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from msgspec import structs
+
+from vard_http._base.dial.grpc import CallFailed
+from vard_http._base.pb import administration as admin
+from vard_http._features.standby.errors import Interrupted
+from vard_http._features.standby.hand_back.decision import Endpoint, Side
+from vard_http._features.standby.hand_back.journal import AuthState, Fingerprint
+from vard_http._features.standby.messages import PATH
+from vard_http._features.standby.probing import failed_probe
+from vard_http._features.standby.snapshot import Snapshot, receive_database
+from vard_http._features.standby.source import Source, SourceConnection, header_of
+from vard_http._features.standby.tasks import all_of
+
+CALL_ERRORS: Final = (CallFailed, Interrupted)
+
+_SIDE_BY_STATUS: Final[dict[int | None, Side]] = {
+    HTTPStatus.OK: Side.OLD,
+    HTTPStatus.UNAUTHORIZED: Side.OLD,
+    HTTPStatus.FORBIDDEN: Side.OLD,
+    HTTPStatus.NOT_FOUND: Side.ETCD,
+}
+"""How each program responds to a route that only vard_http has."""
+
+_SAME_ID: Final = "it serves only gRPC; if it is etcd, restore with another --initial-cluster-token"
+
+
+class Members:
+    def __init__(self, source: Source, old_id: int = 0) -> None:
+        """Without `old_id`, any vard_http counts as the old cluster."""
+        self._source = source
+        self._old_id = old_id
+
+    async def survey(self) -> list[Endpoint]:
+        """Visits the source's URLs, and then those that the members there advertise."""
+        found = await all_of(map(self._visit, self._source.urls))
+        advertised = (url for each in found for one in each.members for url in one.client_urls)
+        cluster_ids = {0, *(each.cluster_id for each in found)}
+        others = await all_of(map(self._visit, self._unvisited(advertised, found)))
+        return found + [each for each in others if each.cluster_id in cluster_ids]
+
+    def _unvisited(self, urls: Iterable[str], found: list[Endpoint]) -> list[str]:
+        """Skips further URLs of an etcd member that was reached: a silent one costs a timeout."""
+        skipped = set(self._source.urls)
+        for each in found:
+            for member in each.members:
+                if each.side is Side.ETCD and member.id == each.member_id:
+                    skipped.update(member.client_urls)
+        return [
+            url for url in dict.fromkeys(urls) if url not in skipped and self._source.trusts(url)
+        ]
+
+    @asynccontextmanager
+    async def connect(self, url: str, side: Side) -> AsyncIterator[SourceConnection]:
+        """The member has applied every write so far. Raises CALL_ERRORS, also for another side."""
+        async with self._without_tokens().connect(url) as connection:
+            if await self._side_of(connection, await self._program_at(url)) is not side:
+                raise Interrupted(f"another server has taken the place of {url}")
+            yield connection
+
+    def _without_tokens(self) -> Source:
+        """etcd may hang on a token that the old cluster has issued at the same URL."""
+        return replace(self._source, tokens={})
+
+    async def _visit(self, url: str) -> Endpoint:
+        side = Side.NOBODY
+        try:
+            async with self._without_tokens().connect(url) as connection:
+                side = await self._program_at(url)
+                side = await self._side_of(connection, side)
+                if side is Side.UNKNOWN:
+                    return Endpoint(url, side, _SAME_ID)
+                header = await connection.header()
+                return Endpoint(
+                    url,
+                    side,
+                    cluster_id=header.cluster_id,
+                    member_id=header.member_id,
+                    alarms=frozenset(await connection.alarms()),
+                    members=await connection.members(),
+                )
+        except CallFailed as error:
+            if side in (Side.NOBODY, Side.UNKNOWN):
+                found = failed_probe(url, error, is_connected=side is Side.UNKNOWN)
+                side = Side.UNKNOWN if found.responds else Side.NOBODY
+            return Endpoint(url, side, str(error))
+
+    async def _program_at(self, url: str) -> Side:
+        status, _ = await self._source.anonymous().try_get(url, PATH)
+        return _SIDE_BY_STATUS.get(status, Side.UNKNOWN)
+
+    async def _side_of(self, connection: SourceConnection, program: Side) -> Side:
+        """`program` decides between equal IDs, which the same peer URLs and token give etcd.
+
+        That was asked while this connection was open, so the read shows that it is of this process.
+        """
+        cluster_id = (await connection.header()).cluster_id
+        return program if self._old_id in (0, cluster_id) else Side.ETCD
+
+
+async def save_snapshot(connection: SourceConnection, file: BinaryIO) -> AuthState:
+    """Writes what `etcdctl snapshot save` would. Raises CALL_ERRORS and OSError."""
+    file.write(await receive_database(connection, file.write))
+    file.flush()
+    accounts = await asyncio.to_thread(lambda: Snapshot(file).accounts())
+    return AuthState(accounts.enabled, accounts.revision)
+
+
+async def read_auth(connection: SourceConnection, scratch: Path) -> AuthState:
+    """etcd 3.4 without /metrics shows its auth revision only in a snapshot."""
+    if status := await connection.auth_status():
+        return AuthState(status.enabled, status.authRevision)
+    if revision := await connection.exported_auth_revision():
+        return AuthState(await connection.accepts_logins(), revision)
+    with tempfile.TemporaryFile(dir=scratch) as file:
+        return await save_snapshot(connection, file)
+
+
+async def _read_hash(connection: SourceConnection, revision: int = 0) -> admin.HashKVResponse:
+    timeout = await connection.scan_seconds()
+    request = admin.HashKVRequest(revision=revision)
+    return await connection.call("Maintenance/HashKV", request, admin.HashKVResponse, timeout)
+
+
+async def has_history(connection: SourceConnection, saved: Fingerprint) -> bool | None:
+    """Returns whether it has the revisions up to `saved`, or None if a compaction may hide that."""
+    if (await connection.header()).revision < saved.revision:
+        return False
+    try:
+        hashed = await _read_hash(connection, saved.revision)
+    except CallFailed:
+        return None
+    return None if hashed.compact_revision > saved.compact_revision else hashed.hash == saved.hash
+
+
+async def read_fingerprint(connection: SourceConnection, scratch: Path) -> Fingerprint:
+    hashed = await _read_hash(connection)
+    return Fingerprint(
+        revision=header_of(hashed).revision,
+        compact_revision=hashed.compact_revision,
+        hash=hashed.hash,
+        lease_count=len(await connection.lease_ids()),
+        auth=await read_auth(connection, scratch),
+    )
+
+
+async def save_with_fingerprint(
+    connection: SourceConnection, file: BinaryIO, scratch: Path
+) -> Fingerprint:
+    """The hash is the member's own, so that a comparison with it covers the file's writer too."""
+    fingerprint = await read_fingerprint(connection, scratch)
+    return structs.replace(fingerprint, auth=await save_snapshot(connection, file))

@@ -1,0 +1,140 @@
+"""The one source of `vardctl standby status` and the metrics, and through those of the findings."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from vard_http._apis.httpapi.metrics import family
+from vard_http._base.util.formatting import printable_path
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._features.standby.messages import Status
+from vard_http._features.standby.phases import FENCED
+from vard_http._features.standby.progress import Progress, stored_bound_ns
+from vard_http._features.standby.tasks import now
+from vard_http._member.replica import ServerReplica
+from vard_http._member.statemachine.mvcc.standby.state import Phase, StandbyState
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
+
+MAX_HEALTHY_LAG_SECONDS: Final = 10.0
+
+_TAKEOVER_PROBLEMS: Final = {
+    Phase.FENCING: "a takeover is draining the source, which rejects writes",
+    Phase.DRAINED: "a takeover waits for the stop of the source, which rejects writes",
+    Phase.ABORTING: "an aborted takeover has not removed its fence from the source yet",
+}
+
+_HASH_COVERS: Final = "the hash of all keys and their uncompacted revisions; not leases or users"
+_KEYS_COVER: Final = "each current key, at that revision or later; not old values, leases or users"
+
+_SOURCE_IS_DOWN: Final = (
+    "start the source or repair the link; only if it is lost, run `vardctl standby promote --force`"
+)
+
+
+def status_of(replica: ServerReplica, progress: Progress | None, caught_up_ns: int = 0) -> Status:
+    """`progress` is the leader's, and None on a member that cannot reach a leader."""
+    store = replica.mvcc
+    revision = store.revisions.revision
+    if not replica.is_standby:
+        name = Phase.PROMOTED.value if store.standby else "none"
+        status = Status(state=name, healthy=store.standby is not None, revision=revision)
+        return with_old_source(status, progress.old_source_url if progress else "")
+    state = store.standby or StandbyState()
+    if progress is None:
+        progress = Progress(replica.clock.time_ns, stored_bound_ns(replica))
+        progress.inherit(caught_up_ns)
+        progress.problem = "the standby's leader cannot be reached"
+    problem = _problem(state, progress, has_alarm=bool(store.alarms.raised))
+    source_revision = max(revision, progress.source_revision)
+    age = max(0, replica.clock.time_ns() - state.verified_at_ns) / NANOSECONDS_PER_SECOND
+    covers = _KEYS_COVER if state.has_compared_keys_only else _HASH_COVERS
+    remaining = max(0, state.deadline_ns - replica.clock.time_ns()) / NANOSECONDS_PER_SECOND
+    is_waiting = progress.obstacle and not state.is_paused
+    return Status(
+        state=_name(state, progress),
+        healthy=not problem,
+        problem=problem,
+        source=progress.url,
+        revision=revision,
+        source_revision=source_revision,
+        lag_revisions=source_revision - revision,
+        lag_seconds=round(progress.lag_seconds, 3),
+        verified_revision=state.verified_revision,
+        verified_seconds_ago=round(age, 3) if state.verified_at_ns else None,
+        different_keys=[*map(printable_path, state.different_keys)],
+        attempt=state.attempt,
+        abort_reason=state.abort_reason,
+        advice=_advice(state, progress) if problem else "",
+        verified_covers=covers if state.verified_revision else "",
+        retry_seconds=round(max(0.0, progress.next_snapshot_at - now()), 3) if is_waiting else None,
+        deadline_seconds=round(remaining, 3) if state.phase in FENCED and state.wait_ns else None,
+    )
+
+
+def with_old_source(status: Status, url: str) -> Status:
+    """Adds to the status of a promoted cluster that its source serves at `url`, if there is one."""
+    if not url:
+        return status
+    problem = f"the old source serves again at {url}, with outdated data"
+    advice = "stop it, and keep it from starting"
+    return replace(status, healthy=False, problem=problem, advice=advice, old_source=url)
+
+
+def _advice(state: StandbyState, progress: Progress) -> str:
+    if state.phase in FENCED:
+        return "unless it is still running, repeat `vardctl standby takeover` with its options"
+    if state.phase is Phase.ABORTING:
+        disarm = "if this lasts, run `etcdctl alarm disarm` on the source, as root"
+        return _SOURCE_IS_DOWN if progress.is_source_stopped else disarm
+    if state.stop_reason:
+        return "if the original source is back, run `vardctl standby resume`"
+    if state.is_paused:
+        return "run `vardctl standby resume`"
+    if progress.is_source_unreachable and state.is_seeded:
+        return _SOURCE_IS_DOWN
+    obstacle = progress.obstacle
+    return f"{obstacle.remedy}; `vardctl standby resume` tries again at once" if obstacle else ""
+
+
+def _name(state: StandbyState, progress: Progress) -> str:
+    if state.phase is Phase.FOLLOWING:
+        if state.stop_reason:
+            return "stopped"
+        if state.is_paused:
+            return "paused"
+        if progress.is_seeding or not state.is_seeded:
+            return "seeding"
+    return state.phase.value
+
+
+def _problem(state: StandbyState, progress: Progress, *, has_alarm: bool) -> str:
+    if state.is_paused and not state.stop_reason:
+        return "the operator has paused the standby"
+    found = (
+        _TAKEOVER_PROBLEMS.get(state.phase),
+        state.stop_reason or progress.problem or progress.hash_problem,
+        "new users or passwords wait for a snapshot" if progress.lacks_passwords else "",
+        str(progress.obstacle or ""),
+    )
+    if any(found):
+        return "; ".join(filter(None, found))
+    if has_alarm:
+        return "the standby has an alarm, which would stop writes after a promotion"
+    if progress.lag_seconds > MAX_HEALTHY_LAG_SECONDS:
+        return f"the standby is more than {MAX_HEALTHY_LAG_SECONDS:.0f} s behind"
+    return "" if state.verified_at_ns else "the copy has not been verified yet"
+
+
+def metrics_of(status: Status) -> Iterator["Metric"]:
+    if status.state == "none":
+        return
+    yield family("vard_standby_state", {(status.state,): 1}, "state")
+    yield family("vard_standby_failing", {(status.problem,): int(not status.healthy)}, "reason")
+    yield family("vard_standby_old_source_serves", int(bool(status.old_source)))
+    if status.state != Phase.PROMOTED:
+        yield family("vard_standby_lag_revisions", status.lag_revisions)
+        yield family("vard_standby_lag_seconds", status.lag_seconds)
+        yield family("vard_standby_verified_revision", status.verified_revision)

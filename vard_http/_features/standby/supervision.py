@@ -1,0 +1,113 @@
+"""What the leader does whether or not it can follow the source, and without a `vardctl`."""
+
+import asyncio
+import contextlib
+from typing import Final
+
+from vard_http._base.dial.grpc import CallFailed
+from vard_http._base.pb.messages import AlarmAction
+from vard_http._base.util.logger import Logger
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._features.standby.errors import Diverged
+from vard_http._features.standby.fence import Fence, abort, fence_id, with_changed_accounts
+from vard_http._features.standby.liveness import WITHOUT_QUORUM, Liveness, survey
+from vard_http._features.standby.local import TRANSIENT_ERRORS, LocalCopy
+from vard_http._features.standby.phases import FENCED, is_overdue
+from vard_http._features.standby.probing import serves
+from vard_http._features.standby.reconciler import Reconciler
+from vard_http._features.standby.source import Source, is_denial
+from vard_http._features.standby.tasks import all_of, now
+from vard_http._member.statemachine.mvcc.standby.state import Phase
+
+log = Logger("standby")
+
+POLL_SECONDS: Final = 0.25
+OLD_SOURCE_POLL_SECONDS: Final = 5.0
+
+
+async def enforce_deadline(local: LocalCopy, source: Source) -> None:
+    """Aborts a takeover that is overdue, unless its source has stopped and it can still finish."""
+    deadline_ns = 0
+    known_since = 0.0
+
+    def is_late() -> bool:
+        nonlocal deadline_ns, known_since
+        if deadline_ns != local.state.deadline_ns:
+            deadline_ns, known_since = local.state.deadline_ns, now()
+        observed_ns = int((now() - known_since) * NANOSECONDS_PER_SECOND)
+        return is_overdue(local.state, local.now_ns(), observed_ns)
+
+    while True:
+        await local.until(lambda: local.state.phase in FENCED)
+        with contextlib.suppress(*TRANSIENT_ERRORS):
+            # The deadline may be extended while the source is asked.
+            if is_late() and await can_abort(local, source) and is_late():
+                step = "drained" if local.state.phase is Phase.FENCING else "stopped"
+                seconds = local.state.wait_ns / NANOSECONDS_PER_SECOND
+                await abort(local, f"the source was not {step} within {seconds:g} s")
+        await asyncio.sleep(POLL_SECONDS)
+
+
+async def can_abort(local: LocalCopy, source: Source) -> bool:
+    """Once a drained source has lost its quorum, an abort would leave no cluster that serves."""
+    if local.state.phase is not Phase.DRAINED:
+        return True
+    return (await survey(local, source)).liveness is Liveness.SERVING
+
+
+async def remove_fences(local: LocalCopy, source: Source) -> None:
+    """Completes each abort, through any member that can be reached."""
+    while True:
+        await local.until(lambda: local.state.phase is Phase.ABORTING)
+        for url in source.urls_in(local.state):
+            with contextlib.suppress(Diverged, *TRANSIENT_ERRORS):
+                await _remove_fence(local, source, url)
+                break
+        else:
+            await asyncio.sleep(POLL_SECONDS)
+
+
+async def _remove_fence(local: LocalCopy, source: Source, url: str) -> None:
+    try:
+        async with source.connect(url) as connection:
+            if not local.state.stop_reason:
+                await local.observe(connection)  # Another cluster would confirm the removal too.
+            await Fence(local, connection, Reconciler(local, connection)).remove()
+    except CallFailed as error:
+        if not is_denial(error) or url not in local.state.fence_urls:
+            raise
+        # The standby's own account has changed. Before 3.4.42 and 3.5.28, alarms need none.
+        async with source.anonymous().connect(url) as connection, local.fence_lock:
+            fence = fence_id(local.replica.cluster_id, local.state.attempt)
+            await connection.set_fence(AlarmAction.DEACTIVATE, fence)
+        reason = with_changed_accounts(local.state.abort_reason)
+        await local.transition(to=Phase.FOLLOWING, only_from=(Phase.ABORTING,), reason=reason)
+
+
+async def detect_stopped_source(local: LocalCopy, source: Source) -> None:
+    """Lets the status tell a source that has stopped from one that is fenced and cut off."""
+    while True:
+        await local.until(lambda: local.state.phase is Phase.ABORTING)
+        with contextlib.suppress(*TRANSIENT_ERRORS):
+            verdict = await survey(local, source, known_urls_only=True)
+            local.progress.is_source_stopped = verdict.liveness in WITHOUT_QUORUM
+        await asyncio.sleep(POLL_SECONDS)
+
+
+async def detect_old_source(local: LocalCopy, source: Source) -> None:
+    """Reports a source that serves again after the promotion: its clients would see old data."""
+    progress = local.progress
+    while True:
+        await local.until(lambda: local.state.phase is Phase.PROMOTED)
+        await asyncio.sleep(OLD_SOURCE_POLL_SECONDS)
+        with contextlib.suppress(*TRANSIENT_ERRORS):
+            # A member advertises an address of the source only once it listens there.
+            own = {
+                url for each in local.replica.cluster.members.values() for url in each.client_urls
+            }
+            urls = [url for url in source.urls_in(local.state) if url not in own]
+            found = await all_of(serves(source, url, local.state.source_id) for url in urls)
+            url = urls[found.index(True)] if any(found) else ""
+            if url and not progress.old_source_url:
+                log.error("the old source serves again: stop it", url=url)
+            progress.old_source_url = url

@@ -1,0 +1,157 @@
+"""Gives the cluster's history its ID, and keeps out the peers of any other (raft/history.py)."""
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from functools import partial
+from http import HTTPStatus
+from typing import Final
+
+from vard_http._base.util.logger import Logger
+from vard_http._base.util.randomness import rng
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._member.peer import Handshake, HandshakeRejected
+from vard_http._member.replica.callbacks import await_callback
+from vard_http._member.replica.cluster.logged import read_logged
+from vard_http._member.replica.cluster.succession import rejoining
+from vard_http._member.replica.errors import ReplicaError
+from vard_http._member.replica.replica import Replica
+from vard_http._member.statemachine import ApplierCommand, ServerMachine, history_id
+from vard_http.raft.history import History, HistoryClaim
+
+log = Logger("start")
+
+POLL_SECONDS: Final = 0.01
+IDLE_POLL_SECONDS: Final = 0.2
+
+START_WAIT_SECONDS: Final = 1.0
+"""A leader waits this long for members that have never started, and may run an older version."""
+
+
+def random_id() -> int:
+    return rng.randrange(1, 1 << 62)
+
+
+def describe_history(history: History | None) -> str:
+    """Users read "incarnation", because "history" means the key history to them."""
+    if history is None:
+        return "an incarnation that has no ID yet"
+    date = datetime.fromtimestamp(history.time_ns // NANOSECONDS_PER_SECOND, UTC)
+    event = "begun before" if history.origin == "continued" else history.origin
+    return f"incarnation {history.id:x} ({event} {date:%Y-%m-%d %H:%M:%S} UTC)"
+
+
+def describe_peers(histories: Mapping[str, History | None]) -> str:
+    return " and ".join(
+        f"the member at {url} has {describe_history(history)}" for url, history in histories.items()
+    )
+
+
+class HistoryGuard:
+    """A member belongs to one history for life: forcing a cluster removes all other members."""
+
+    def __init__(self, replica: Replica[ServerMachine]) -> None:
+        """The replica must not have been started."""
+        self.settled = asyncio.Event()
+        """Is set once the history has an ID, or cannot get one for now.
+
+        Clients wait for it, so that a log with one of their writes has the ID too.
+        """
+        self._replica = replica
+        self._applier = replica.machine.history_id
+        logged = read_logged(replica)
+        self._members_at_start = logged.members
+        has_whole_log = not any(member.has_started for member in replica.cluster.members.values())
+        self._is_founder = bool(logged.members) and has_whole_log and not logged.has_old_version
+        """If so, no client can have written yet."""
+        self._has_started_on_snapshot = bool(replica.applied)
+        self.is_restored = bool(replica.machine.first_run and replica.applied)
+        """True if this process has started on a restored directory that had never been used."""
+        self._claim = HistoryClaim(first_run=replica.machine.first_run)
+        self.claim()
+
+    @property
+    def is_claim_final(self) -> bool:
+        """If so, the result of `check_peer` depends only on the handshake and the members."""
+        return self._claim.history is not None
+
+    def claim(self) -> HistoryClaim:
+        replica = self._replica
+        if self._claim.history is not None:
+            return self._claim
+        # Until a new member has received its own addition, its log may end in an earlier history.
+        is_member = replica.me in replica.voters + replica.learners
+        if not is_member or replica.applied < replica.raft.snapshot_index:
+            return self._claim
+        logged = read_logged(replica)
+        lacks_id = logged.history is None and not logged.has_proposed_history
+        started = (member for member in logged.members.values() if member.has_started)
+        self._claim = HistoryClaim(
+            logged.history,
+            committed_without_id=replica.commit_index if lacks_id else 0,
+            predates_ids=lacks_id and any(history_id.KIND not in each.commands for each in started),
+            first_run=replica.machine.first_run,
+        )
+        return self._claim
+
+    def check_peer(self, handshake: Handshake) -> None:
+        """Raises HandshakeRejected. It can run for every read, so it avoids the log."""
+        theirs = handshake.claim
+        ours = self._claim if theirs.history is None else self.claim()
+        cluster = self._replica.cluster
+        is_removed = handshake.source in cluster.removed
+        if ours.conflicts_with(theirs):
+            if is_removed and ours.history is not None and ours.history.origin == "forced":
+                return  # As in etcd, it is rejected as a removed member.
+            raise HandshakeRejected(
+                HTTPStatus.PRECONDITION_FAILED.value,
+                f"member {handshake.source:x} has data of {describe_history(theirs.history)}, but"
+                f" member {self._replica.me:x} of {describe_history(ours.history)}",
+            )
+        if theirs.first_run and not is_removed:
+            # Such members can elect a leader, which would overwrite this log before it has an ID.
+            for members in (cluster.members, self._members_at_start):
+                known = members.get(handshake.source)
+                if known is not None and known.has_started and known.first_run != theirs.first_run:
+                    raise HandshakeRejected(
+                        HTTPStatus.PRECONDITION_FAILED.value,
+                        f"member {known.id:x} has run before, but its directory is new or restored",
+                    )
+
+    async def establish(self) -> None:
+        """Returns once the history has an ID, and proposes one whenever this member leads."""
+        replica = self._replica
+        await asyncio.shield(replica.published)
+        while not self._applier.is_confirmed:
+            if replica.quota.disk_full or self._may_have_old_members():
+                self.settled.set()
+                self._is_founder = False
+                await asyncio.sleep(IDLE_POLL_SECONDS)
+                continue
+            if replica.is_current_leader and self._knows_all_versions():
+                body = history_id.encode(self._applier.history or self._new_history())
+                command = ApplierCommand(history_id.KIND, body)
+                with contextlib.suppress(ReplicaError):
+                    await await_callback(partial(replica.propose_as_leader, command))
+                    continue
+            await asyncio.sleep(POLL_SECONDS)
+        self.settled.set()
+        log.info(f"the data belongs to {describe_history(self.claim().history)}")
+
+    def _may_have_old_members(self) -> bool:
+        """A member that repairs itself has no published version for a while."""
+        replica = self._replica
+        is_unknown = any(not member.has_started for member in rejoining(replica.cluster))
+        return is_unknown or not replica.machine.supports(history_id.KIND)
+
+    def _knows_all_versions(self) -> bool:
+        replica = self._replica
+        has_waited = replica.clock.monotonic() - replica.leadership.elected_at > START_WAIT_SECONDS
+        return has_waited or all(member.has_started for member in replica.cluster.members.values())
+
+    def _new_history(self) -> History:
+        draw = partial(History, random_id(), max(0, self._replica.clock.time_ns()))
+        if not self._is_founder:
+            return draw("continued")
+        return draw("restored" if self._has_started_on_snapshot else "created")

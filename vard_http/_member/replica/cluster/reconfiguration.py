@@ -1,0 +1,207 @@
+"""Executes the requests of clients to add, remove, update and promote members."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from vard_http._base.config.identity import format_id, member_id
+from vard_http._base.util.logger import Logger
+from vard_http._base.util.randomness import rng
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._member.replica.cluster.admission import Admission
+from vard_http._member.replica.cluster.membership import (
+    check_add,
+    check_remove,
+    missing_promotion,
+    validate,
+)
+from vard_http._member.replica.cluster.succession import rejoining, successor_id
+from vard_http._member.replica.context import ReplicaContext
+from vard_http._member.replica.errors import MembershipError, MemberUnknown, ReplicaError
+from vard_http._member.statemachine import (
+    ChangeContext,
+    Member,
+    decode_change_context,
+    encode_change_context,
+)
+from vard_http.raft import Change, ChangeRejected, Configuration, Operation
+
+log = Logger("membership")
+
+HEALTH_INTERVAL_SECONDS: Final = 5.0
+"""A member counts as healthy once it has been connected for this long (etcd's HealthInterval)."""
+
+RETRY_SECONDS: Final = 0.2
+"""A change that is not applied within this time is validated and proposed again."""
+
+PROMOTE_TIMEOUT_SECONDS: Final = 3.0
+"""A promotion fails after this long: a remote leader silently drops it while the learner lags."""
+
+_NOT_IN_SYNC: Final = "etcdserver: can only promote a learner member which is in sync with leader"
+_REQUEST_ID_BITS: Final = 63
+
+
+class Reconfiguration:
+    """Changes the membership of the cluster. It works on followers as well as on the leader.
+
+    A change is validated against the membership after a linearizable read, and the proposal records
+    which membership that was. The leader drops the change if the membership has changed since, or
+    if another change is in progress. It is then validated and proposed again.
+
+    `add`, `remove`, `update` and `promote` raise MemberConflict, MemberRemoved or MemberUnknown.
+    They raise a plain MembershipError after a timeout, or if the strict reconfiguration check
+    rejects the change (v2 contract 13.2, step 3).
+    """
+
+    def __init__(
+        self,
+        context: ReplicaContext,
+        admission: Admission,
+        read_barrier: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._me = context.me
+        self._settings = context.settings
+        self._strict = context.settings.strict_reconfig_check
+        self._clock = context.clock
+        self._raft = context.raft
+        self._machine = context.machine
+        self._transport = context.transport
+        self._admission = admission
+        self._read_barrier = read_barrier
+        self.reconciled: Configuration | None = None
+        """While this object is Raft's configuration, `auto_promote` has nothing to do."""
+        self._waiting: dict[int, asyncio.Future[None]] = {}
+        """Maps request ids to the futures that complete when their changes are applied."""
+        self._own_removal: asyncio.Future[None] | None = None
+        """The future of a request to remove this member itself."""
+
+    async def add(self, peer_urls: tuple[str, ...], *, learner: bool = False) -> Member:
+        """Adds a member that has not started yet, and returns it.
+
+        It always joins as a learner, which no quorum counts, so that the existing members can
+        commit the change. The leader then promotes it immediately, unless `learner` is true.
+        """
+        seconds = self._clock.time_ns() // NANOSECONDS_PER_SECOND
+        added = Member(member_id(peer_urls, str(seconds)), peer_urls, learner=learner)
+        if self._strict:
+            check_add(self._machine.cluster, self._connected, learner=learner)
+        await self._change("learn", added.id, peer_urls, learner=learner)
+        return added
+
+    async def remove(self, member: int) -> None:
+        """Removes a member permanently. It may be this member."""
+        if self._strict:
+            reachable = self._transport.active_since(member) is not None or member == self._me
+            check_remove(self._machine.cluster, member, self._connected, reachable=reachable)
+        await self._change("remove", member, ())
+
+    async def add_successor(self, lost: int) -> None:
+        """Adds a learner at the URLs of a member that has lost its data."""
+        cluster = self._machine.cluster
+        old = cluster.members.get(lost)
+        if old is None:
+            raise MemberUnknown("membership: ID not found")
+        if lost == self._me or self._transport.active_since(lost) is not None:
+            raise MembershipError(f"member {format_id(lost)} is still connected to the leader")
+        will_vote = not old.learner or old in rejoining(cluster)
+        successor = successor_id(lost, will_vote=will_vote)
+        await self._change("learn", successor, old.peer_urls, learner=True)
+
+    async def remove_predecessor(self, member: int) -> None:
+        """Needs no strict check: a quorum without `member` has just added its successor."""
+        await self._change("remove", member, ())
+
+    async def update(self, member: int, peer_urls: tuple[str, ...]) -> None:
+        """Replaces the peer URLs of a member."""
+        await self._change("update", member, peer_urls)
+
+    async def promote(self, member: int) -> None:
+        """Makes a learner a voter, if it catches up with the leader in PROMOTE_TIMEOUT_SECONDS."""
+        await self._change("add", member, ())
+
+    def on_applied(self, change: Change) -> None:
+        """Completes the request that proposed `change`, if it is waiting on this member."""
+        if not change.context:
+            return  # No client requested it; see `auto_promote`.
+        future = self._waiting.get(decode_change_context(change.context).request_id)
+        if future is not None and not future.done():
+            future.set_result(None)
+
+    def on_removed(self) -> None:
+        """Completes a request to remove this member, after a peer has reported the removal."""
+        if self._own_removal is not None and not self._own_removal.done():
+            self._own_removal.set_result(None)
+
+    def on_snapshot_installed(self) -> None:
+        """Fails all waiting requests, because a snapshot does not show which changes it covers."""
+        for future in self._waiting.values():
+            if not future.done():
+                future.set_exception(MembershipError("etcdserver: overtaken by a snapshot"))
+
+    def auto_promote(self) -> bool:
+        """On the leader, completes a promotion that only Raft or only the member list has.
+
+        Returns whether it proposed a change.
+        """
+        raft = self._raft
+        if not raft.is_leader or self._admission.has_unapplied_change:
+            return False
+        change = missing_promotion(self._machine.cluster, raft.configuration)
+        if change is None:
+            self.reconciled = raft.configuration
+            return False
+        try:
+            raft.propose_change(change)
+        except ChangeRejected:
+            return False
+        return True
+
+    def _connected(self, member: int) -> bool:
+        """Returns whether `member` has been connected for long enough to count as healthy."""
+        if member == self._me:
+            return True
+        since = self._transport.active_since(member)
+        return since is not None and self._clock.monotonic() - since > HEALTH_INTERVAL_SECONDS
+
+    async def _change(
+        self, operation: Operation, member: int, peer_urls: tuple[str, ...], learner: bool = False
+    ) -> None:
+        """Proposes a change repeatedly, until this member has applied it."""
+        is_promotion = operation == "add"  # Raft's "add" makes a voter, and "learn" a learner.
+        timeout = PROMOTE_TIMEOUT_SECONDS if is_promotion else self._settings.request_timeout
+        request_id = rng.getrandbits(_REQUEST_ID_BITS) + 1  # 0 means that there is no request.
+        applied: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting[request_id] = applied
+        if operation == "remove" and member == self._me:
+            self._own_removal = applied
+        try:
+            async with asyncio.timeout(timeout):
+                await self._read_barrier()
+                while not applied.done():
+                    cluster = self._machine.cluster
+                    existing = cluster.members.get(member)
+                    if existing is not None:
+                        # The context replaces the member's record, so it repeats what is unchanged.
+                        learner = existing.learner and not is_promotion
+                        if is_promotion:
+                            peer_urls = existing.peer_urls
+                    context = ChangeContext(peer_urls, cluster.changed_at, request_id, learner)
+                    change = Change(operation, member, encode_change_context(context))
+                    validate(cluster, change, self._settings.max_learners)
+                    self._admission.check_disks(change)
+                    lags = self._raft.is_leader and not self._raft.is_in_sync(member)
+                    if is_promotion and lags:
+                        raise MembershipError(_NOT_IN_SYNC)
+                    self._admission.propose_change(change)
+                    await asyncio.wait((applied,), timeout=RETRY_SECONDS)
+                applied.result()
+        except TimeoutError:
+            if is_promotion:
+                raise MembershipError(_NOT_IN_SYNC) from None
+            raise MembershipError("etcdserver: request timed out") from None
+        except ReplicaError as error:
+            raise MembershipError(str(error)) from None
+        finally:
+            applied.cancel()
+            del self._waiting[request_id]
+        log.info("applied a membership change", change=operation, member=format_id(member))

@@ -1,0 +1,31 @@
+"""What all components of a replica share."""
+
+import asyncio
+
+import msgspec
+
+from vard_http._member.peer import Transport
+from vard_http._member.replica.clock import Clock
+from vard_http._member.replica.leadership import Leadership
+from vard_http._member.replica.metrics import Metrics, Traffic
+from vard_http._member.replica.scheduler import CycleScheduler
+from vard_http._member.replica.settings import ReplicaSettings
+from vard_http._member.statemachine import Machine
+from vard_http.raft import Raft
+
+
+class ReplicaContext(msgspec.Struct, frozen=True, kw_only=True):
+    """None of these is replaced while the replica runs, so a component may keep those it uses."""
+
+    me: int
+    settings: ReplicaSettings
+    clock: Clock
+    raft: Raft
+    machine: Machine
+    transport: Transport
+    scheduler: CycleScheduler
+    leadership: Leadership
+    metrics: Metrics
+    traffic: Traffic
+    finished: asyncio.Future[None]
+    """Completed by the component that ends the replica; see `Replica`."""

@@ -1,0 +1,174 @@
+"""Tracks the commands that this member's clients propose, until they are applied.
+
+Each command gets a request number, which is stored at the start of its log entry. When the entry is
+applied, the number leads back to the client's callback.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
+from typing import Any, Final
+
+import msgspec
+
+from vard_http._base.util.randomness import rng
+from vard_http._member.replica.callbacks import Callback, run_callback
+from vard_http._member.replica.context import ReplicaContext
+from vard_http._member.replica.errors import NotLeader
+from vard_http._member.statemachine import REQUEST_NUMBER_BYTES
+from vard_http.raft import NORMAL, Proposal
+from vard_http.raft.log import find_batch_end
+
+COUNTER_BITS: Final = 48
+_MEMBER_ID_MASK: Final = 0xFFFF
+
+BatchSource = Callable[[], Iterable[tuple[Any, Callback]]]
+"""A BatchSource returns the commands that it has batched since the last call, with callbacks."""
+
+
+class PendingProposal(msgspec.Struct, gc=False):
+    """Waits to be applied. `started` is in monotonic() seconds."""
+
+    command: Any
+    done: Callback
+    started: float
+    size: int
+
+
+class _LeaderProposal(msgspec.Struct):
+    """A _LeaderProposal may be appended only by this member, in `term`, and while it is `valid`."""
+
+    proposal: Proposal
+    term: int
+    valid: Callable[[], bool] | None
+
+
+class PendingProposals(dict[bytes, PendingProposal]):
+    """Maps request numbers to the proposals that wait to be applied, oldest first.
+
+    A request number is unique across the cluster and across restarts. It consists of 16 bits of the
+    member's id and a 48-bit counter.
+    """
+
+    __slots__ = ("_numbers",)
+
+    def __init__(self, me: int, first: int) -> None:
+        """The counter starts at `first`, which must be chosen at random on every start.
+
+        A timestamp would not work. A host without a real-time clock boots with the same date each
+        time, and the member would mistake entries of its previous run for its current requests.
+        """
+        prefix = (me & _MEMBER_ID_MASK) << COUNTER_BITS
+        numbers = range(prefix, prefix + (1 << COUNTER_BITS))
+        self._numbers = chain(numbers[first + 1 :], numbers)
+
+    def add(self, command: Any, done: Callback, now: float, size: int = 0) -> bytes:
+        """Registers a proposal and returns its request number."""
+        number = next(self._numbers).to_bytes(REQUEST_NUMBER_BYTES)
+        self[number] = PendingProposal(command, done, now, size)
+        return number
+
+    def total_bytes(self) -> int:
+        """The storage thread calls this too, while the event loop adds and expires proposals."""
+        return sum([proposal.size for proposal in self.copy().values()])
+
+    def pop_expired(self, before: float) -> Iterator[PendingProposal]:
+        """Removes and yields the proposals that started no later than `before`."""
+        while self:
+            number, proposal = next(iter(self.items()))
+            if proposal.started > before:
+                return
+            del self[number]
+            yield proposal
+
+
+class Proposals:
+    """Queues proposals until a leader is reachable, then passes them to the Raft core."""
+
+    def __init__(self, context: ReplicaContext) -> None:
+        self.pending = PendingProposals(context.me, rng.getrandbits(COUNTER_BITS))
+        self.queued: list[Proposal] = []
+        """These proposals have not been passed to the Raft core yet."""
+        self._leader_only: list[_LeaderProposal] = []
+        self._batch_source: BatchSource = tuple  # This returns no commands.
+        self._clock = context.clock
+        self._raft = context.raft
+        self._machine = context.machine
+        self._transport = context.transport
+        self._leadership = context.leadership
+        self._schedule = context.scheduler.schedule
+
+    def register_batch_source(self, source: BatchSource) -> None:
+        """Proposes the commands that `source` returns in each cycle, replacing any earlier source.
+
+        The v3 API uses this to combine all writes that arrive between two cycles into few entries.
+        """
+        self._batch_source = source
+
+    def propose(self, command: Any, done: Callback) -> None:
+        """Proposes `command`. `done` receives its outcome once it is applied, or a ReplicaError.
+
+        Raises UnsupportedByCluster if some member could not apply the command.
+        """
+        self.queued.append(self._register(command, done))
+        self._schedule()
+
+    def propose_as_leader(
+        self, command: Any, done: Callback, valid: Callable[[], bool] | None = None
+    ) -> None:
+        """Proposes a decision of the current leader. Unlike `propose`, it is never forwarded.
+
+        `done` receives NotLeader unless this member appends the command itself in the current term,
+        and `valid` returns true immediately before that.
+        """
+        proposal = self._register(command, done)
+        self._leader_only.append(_LeaderProposal(proposal, self._raft.term, valid))
+        self._schedule()
+
+    def flush(self) -> None:
+        """Passes the queued proposals to the Raft core, if it can accept them now."""
+        self._collect_batches()
+        if self.queued and self._leadership.leader_reachable:
+            count = len(self.queued)
+            if not self._raft.state.is_leader:
+                # What a slow link cannot carry now waits here, where it can still time out.
+                count = find_batch_end(self.queued, 0, self._transport.room(self._raft.leader_id))
+            if self._raft.propose(self.queued[:count]):
+                self.queued = self.queued[count:]
+        if self._leader_only:
+            self._flush_leader_only()
+
+    def pop_expired(self, before: float) -> list[PendingProposal]:
+        """Removes and returns the proposals that started no later than `before`."""
+        self._collect_batches()
+        expired = list(self.pending.pop_expired(before))
+        if expired:
+            # A proposal that timed out in the queue must not be sent later.
+            self.queued = [
+                proposal
+                for proposal in self.queued
+                if proposal.data[:REQUEST_NUMBER_BYTES] in self.pending
+            ]
+        return expired
+
+    def _collect_batches(self) -> None:
+        for command, done in self._batch_source():
+            self.queued.append(self._register(command, done))
+
+    def _register(self, command: Any, done: Callback) -> Proposal:
+        """Adds `command` to `pending`, and returns it encoded behind its request number."""
+        data = self._machine.encode(command)
+        number = self.pending.add(command, done, self._clock.monotonic(), len(data))
+        return Proposal(NORMAL, number + data)
+
+    def _flush_leader_only(self) -> None:
+        raft = self._raft
+        queue = self._leader_only
+        self._leader_only = []
+        for item in queue:
+            number = item.proposal.data[:REQUEST_NUMBER_BYTES]
+            if number not in self.pending:
+                continue  # It timed out in the queue.
+            still_leader = raft.is_leader and raft.term == item.term
+            may_append = still_leader and (item.valid is None or item.valid())
+            if not (may_append and raft.propose((item.proposal,))):
+                run_callback(self.pending.pop(number).done, NotLeader())

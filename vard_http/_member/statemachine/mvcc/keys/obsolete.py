@@ -1,0 +1,333 @@
+"""Decides when the rows that later writes have made obsolete are dropped.
+
+A row is obsolete once a later row of its key exists. The row of a deletion is obsolete from the
+start. Each obsolete row passes two boundaries, and stays where it is on disk until the second:
+
+| the row is | until | it counts toward | it is read by |
+| --- | --- | --- | --- |
+| readable | a compaction passes it | the quota | Range and Watch |
+| retained | the key history exceeds its size or age | --history-bytes | the key history |
+
+The last value of a deleted key and the row of its deletion are *protected* for a day: they have
+limits of their own (deletions.py). Then they are retained like the others.
+
+A row whose history is excluded or purged is dropped right after the first boundary. All of this
+works on queues in memory, without reading any row.
+
+A dropped row takes all older rows of its key with it, even protected ones. So what remains of a key
+has no gaps, and a deletion is never dropped first, which would bring the key back after a restart.
+
+A row is the stored form of one change of one v3 key (rows.py).
+"""
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from heapq import heappop, heappush
+from itertools import chain, takewhile
+from operator import attrgetter
+from typing import Final
+
+import msgspec
+
+from vard_http._member.statemachine.mvcc.keys.deletion_gaps import DeletionGaps
+from vard_http._member.statemachine.mvcc.keys.deletions import (
+    DELETED_KEY_MEMORY_BYTES,
+    ProtectedRows,
+)
+from vard_http._member.statemachine.mvcc.keys.key_history import DeletionLimits, HistoryRules, Purge
+from vard_http._member.statemachine.mvcc.keys.key_index import Item
+from vard_http._member.statemachine.mvcc.keys.ranked_rows import DeletedRow
+from vard_http._member.statemachine.mvcc.keys.stamps import (
+    DELETION,
+    REVISION_SHIFT,
+    SIZE_BITS,
+    SIZE_SHIFT,
+    size_of,
+    total_size,
+)
+
+ROW_OVERHEAD_BYTES: Final = 200
+"""A retained row counts with this much more than its size, for the memory that its index takes."""
+
+
+class ObsoleteRow(msgspec.Struct, gc=False):
+    """Identifies a row of `item`. A compaction at `revision` or later makes it unreadable."""
+
+    revision: int
+    item: Item
+    stamp: int
+    created_at: int = 0
+    """The create revision in a value. The item forgets it when the key is deleted."""
+
+    @property
+    def changed_at(self) -> int:
+        """Returns the revision of the change that made the row obsolete."""
+        return self.revision - (self.stamp & DELETION)
+
+    @property
+    def belongs_to_deletion(self) -> bool:
+        """Returns whether this is a deletion, or the value that one has removed."""
+        return bool((self.stamp | (self.item.after(self.stamp) or 0)) & DELETION)
+
+    def as_deleted(self) -> DeletedRow:
+        # A subtraction would give each row an int object of its own, even that of 0.
+        deleted_at = self.revision - 1 if self.stamp & DELETION else self.revision
+        return DeletedRow(deleted_at, self.item.key, self.stamp, self.item, self.created_at)
+
+
+def _memory_of(row: ObsoleteRow) -> int:
+    """Assumes the worst case, that each value is a deleted key's, and counts for both its rows."""
+    return 0 if row.stamp & DELETION else DELETED_KEY_MEMORY_BYTES + len(row.item.key)
+
+
+def _as_obsolete(row: DeletedRow) -> ObsoleteRow:
+    return ObsoleteRow(row.revision, row.item, row.stamp, row.created_at)
+
+
+def _trimmed(
+    protected: ProtectedRows, limits: DeletionLimits, unprotected: int
+) -> Iterator[ObsoleteRow | None]:
+    """Removes and yields all rows beyond the limits. It also yields None after each step."""
+    while (rows := protected.trim(limits, unprotected)) is not None:
+        yield from map(_as_obsolete, rows)
+        yield None
+
+
+class ObsoleteRows:
+    """Holds all obsolete rows, ordered by the revision at which a compaction passes them."""
+
+    def __init__(self) -> None:
+        self._readable: deque[ObsoleteRow] = deque()
+        self._next_revision: list[ObsoleteRow] = []
+        """These rows of the write in progress are needed by a watch that starts at its revision."""
+        self.readable_bytes = 0
+        """The size of the rows in those two queues."""
+        # The part of those rows that are deletions, not values.
+        self.deletion_bytes = 0
+        self.deletion_count = 0
+        self._unchecked: deque[ObsoleteRow] = deque()
+        """These are retained, but may turn out to be excluded or purged."""
+        self._unchecked_bytes = 0
+        self.unswept_memory_bytes = 0
+        """The memory of the rows that compactions have freed, and the sweep has yet to reach."""
+        self._overwritten: deque[ObsoleteRow] = deque()
+        self._protected = ProtectedRows()
+        self._deleted: list[DeletedRow] = []
+        """A heap of the rows that belong to deletions, but are not protected any more."""
+        self._checked_purges: Sequence[Purge] = ()
+        self._retained_bytes = 0
+        self._history_start = 0
+        self.deletion_gaps = DeletionGaps()
+        self.has_expired = False
+        """True once a row has been dropped because of the history's limits."""
+
+    @property
+    def history_start(self) -> int:
+        """The rows show every state from this revision on, except for excluded or purged keys."""
+        return self._history_start
+
+    @history_start.setter
+    def history_start(self, revision: int) -> None:
+        self._history_start = revision
+        self.deletion_gaps = DeletionGaps(revision)
+
+    @property
+    def retained_bytes(self) -> int:
+        """Returns the size of the key history that the rows hold."""
+        count = self._unprotected_count + len(self._protected)
+        return self._retained_bytes + count * ROW_OVERHEAD_BYTES
+
+    @property
+    def protected_bytes(self) -> int:
+        """Returns what counts toward --history-deleted-bytes."""
+        return self._protected.value_bytes
+
+    @property
+    def unprotected_bytes(self) -> int:
+        """Returns the part of `retained_bytes` that counts toward --history-bytes."""
+        size = self._retained_bytes - self._protected.row_bytes
+        return size + self._unprotected_count * ROW_OVERHEAD_BYTES
+
+    @property
+    def _unprotected_count(self) -> int:
+        return len(self._unchecked) + len(self._overwritten) + len(self._deleted)
+
+    @property
+    def readable_count(self) -> int:
+        return len(self._readable)
+
+    def readable(self) -> Iterator[ObsoleteRow]:
+        """Yields the rows in the order in which compactions free them."""
+        return iter(self._readable)
+
+    def after_compaction(
+        self, rules: HistoryRules, unprotected: int
+    ) -> Iterator[ObsoleteRow | None]:
+        """Yields the rows that would be unprotected if all were compacted, without changing any.
+
+        It works on copies, and yields None for a step without a row, so the caller can pause.
+        """
+        protected = self._protected.copy()
+        upcoming = [*self._unchecked, *self._readable]
+        yield from chain(self._overwritten.copy(), map(_as_obsolete, self._deleted.copy()))
+        yield from _trimmed(protected, rules.deletions, unprotected)
+        for row in upcoming:
+            if row.belongs_to_deletion and not rules.hides(row.item.key, row.changed_at):
+                protected.add(row.as_deleted())
+                yield None
+                yield from _trimmed(protected, rules.deletions, unprotected)
+            else:
+                yield row
+
+    def bytes_after(self, compacted: int) -> int:
+        """Returns what a compaction at this revision would leave of `readable_bytes`."""
+        rows = takewhile(lambda row: row.revision > compacted, reversed(self._readable))
+        return total_size(row.stamp for row in rows)
+
+    def load(self, rows: Sequence[ObsoleteRow]) -> None:
+        """Appends the rows of completed writes, which must be in order."""
+        self._readable += rows
+        self.readable_bytes += total_size([row.stamp for row in rows])
+        deletions = [row.stamp for row in rows if row.stamp & DELETION]
+        self.deletion_bytes += total_size(deletions)
+        self.deletion_count += len(deletions)
+
+    def forget(self, limit: int) -> bool:
+        """Frees up to `limit` rows of a discarded store, and returns whether it found any."""
+        queue = self._deleted or self._overwritten or self._unchecked or self._readable
+        count = min(limit, len(queue or self._protected))
+        for _ in range(count):
+            if queue:
+                queue.pop()
+            else:
+                self._protected.trim(DeletionLimits(), 0)
+        return count > 0
+
+    def supersede(self, item: Item, revision: int) -> None:
+        """Records that a row of `revision` is about to follow the last row of a live key."""
+        self.readable_bytes += (item.last & SIZE_BITS) >> SIZE_SHIFT  # Saves each put a call.
+        if item.last >> REVISION_SHIFT == revision:
+            self._next_revision.append(ObsoleteRow(revision + 1, item, item.last, item.created))
+        else:
+            self._readable.append(ObsoleteRow(revision, item, item.last, item.created))
+
+    def add_deletion(self, item: Item, next_revision: int) -> None:
+        """Records that the last row of `item` is a deletion of the write in progress."""
+        size = size_of(item.last)
+        self.readable_bytes += size
+        self.deletion_bytes += size
+        self.deletion_count += 1
+        self._next_revision.append(ObsoleteRow(next_revision, item, item.last))
+
+    def end_write(self) -> None:
+        """Must be called between the rows of two revisions."""
+        if self._next_revision:
+            self._readable += self._next_revision
+            self._next_revision = []
+
+    def has_readable(self, compacted: int) -> bool:
+        """Returns whether `retain` has work left for a compaction at this revision."""
+        return bool(self._readable) and self._readable[0].revision <= compacted
+
+    def retain(self, compacted: int, limit: int) -> int:
+        """Moves up to `limit` rows past the first boundary, and returns their total size."""
+        readable = self._readable
+        size = 0
+        while limit and readable and readable[0].revision <= compacted:
+            row = readable.popleft()
+            size += size_of(row.stamp)
+            if row.stamp & DELETION:
+                self.deletion_bytes -= size_of(row.stamp)
+                self.deletion_count -= 1
+            self._unchecked.append(row)
+            self.unswept_memory_bytes += _memory_of(row)
+            limit -= 1
+        self.readable_bytes -= size
+        self._retained_bytes += size
+        self._unchecked_bytes += size
+        return size
+
+    def has_checked(self, rules: HistoryRules) -> bool:
+        """Returns whether `take_droppable` has begun to look for the rows of the latest purge."""
+        return rules.purges == self._checked_purges
+
+    def take_droppable(
+        self, rules: HistoryRules, boundary: int, expired: int, limit: int, unprotected: int = 0
+    ) -> tuple[list[ObsoleteRow], bool]:
+        """Examines up to `limit` rows. Returns those to drop, and whether more may follow.
+
+        Rows that a compaction at `boundary` would leave are still needed. Those that one at
+        `expired` would free are too old for the history. Deletions up to the revision
+        `unprotected` are too old to be protected.
+        """
+        if not self.has_checked(rules):
+            self._checked_purges = rules.purges
+            self._check_again()
+        unchecked = self._unchecked
+        droppable: list[ObsoleteRow] = []
+        may_have_excess = True
+        for _ in range(limit):
+            if may_have_excess and self._trim_protected(rules, unprotected):
+                continue
+            may_have_excess = False
+            if row := self._take_expired(rules, boundary, expired):
+                self._history_start = max(self._history_start, row.changed_at)
+                self.has_expired = True
+            elif unchecked and unchecked[0].revision <= boundary:
+                row = unchecked.popleft()
+                self._unchecked_bytes -= size_of(row.stamp)
+                # The rows that are checked again, after a load or a purge, were not counted.
+                self.unswept_memory_bytes = max(0, self.unswept_memory_bytes - _memory_of(row))
+                if not rules.hides(row.item.key, row.changed_at):
+                    may_have_excess = self._keep(row, rules)
+                    continue
+            else:
+                return droppable, False
+            self._retained_bytes -= size_of(row.stamp)
+            droppable.append(row)
+        return droppable, True
+
+    def _trim_protected(self, rules: HistoryRules, unprotected: int) -> bool:
+        """Takes a step of making excess deleted keys ordinary history, or returns False."""
+        excess = self._protected.trim(rules.deletions, unprotected)
+        for row in excess or ():
+            heappush(self._deleted, row)
+        return excess is not None
+
+    def _check_again(self) -> None:
+        deleted = map(_as_obsolete, chain(self._deleted, self._protected))
+        rows = chain(deleted, self._overwritten, self._unchecked)
+        self._unchecked = deque(sorted(rows, key=attrgetter("revision")))
+        self._unchecked_bytes = self._retained_bytes
+        self._overwritten.clear()
+        self._deleted.clear()
+        self._protected = ProtectedRows()
+
+    def _keep(self, row: ObsoleteRow, rules: HistoryRules) -> bool:
+        """Adds a row to the history, and returns whether it is protected."""
+        if not row.belongs_to_deletion:
+            self._overwritten.append(row)
+        elif rules.deletions.max_bytes:
+            self._protected.add(row.as_deleted())
+            return True
+        else:
+            heappush(self._deleted, row.as_deleted())
+        return False
+
+    def _take_expired(self, rules: HistoryRules, boundary: int, expired: int) -> ObsoleteRow | None:
+        """Removes the oldest unprotected row, if that is beyond a limit of the history."""
+        deleted = self._deleted
+        overwritten = self._overwritten
+        is_deleted = deleted and (not overwritten or deleted[0].revision <= overwritten[0].revision)
+        rows = deleted if is_deleted else overwritten
+        if not rows or (revision := rows[0].revision) > boundary:
+            return None
+        # An unchecked row may be dropped anyway, so it must not push another one out.
+        count = len(deleted) + len(overwritten)
+        size = self._retained_bytes - self._protected.row_bytes - self._unchecked_bytes
+        if revision > expired and rules.holds(size + count * ROW_OVERHEAD_BYTES, count):
+            return None
+        if not is_deleted:
+            return overwritten.popleft()
+        self.deletion_gaps.add(deleted[0].key, deleted[0].deleted_at)
+        return _as_obsolete(heappop(deleted))

@@ -1,0 +1,291 @@
+"""Sends stored events to unsynced watchers, in slices.
+
+A slice reads a window of consecutive revisions, and sends each watcher all its events among them in
+one response. So the further a watcher is behind, the larger and cheaper its responses are.
+
+Most windows start at the oldest watcher, so that the others join it and share its reads. The
+rest start at the watcher that has waited longest, so that none waits for another's whole backlog.
+
+Current watchers are unsynced too for a moment, for example while their prev_kv is read. Further
+windows serve only them, so they wait for at most one window of a replay.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from itertools import chain, cycle, islice
+from operator import attrgetter
+from typing import Final
+
+from vard_http._member.statemachine.mvcc.keys.readers import Fetch, Pause
+from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
+from vard_http._member.statemachine.mvcc.keys.rows import Row
+from vard_http._member.statemachine.mvcc.keys.stamps import numbers_of, total_size
+from vard_http._member.statemachine.mvcc.watch.delivery import (
+    MAX_BUFFERED_BYTES,
+    RESPONSE_COST_BYTES,
+    RESPONSES_PER_SLICE,
+    EventEncoder,
+    buffered_revisions,
+    split_into_sends,
+)
+from vard_http._member.statemachine.mvcc.watch.events import LargeRevision
+from vard_http._member.statemachine.mvcc.watch.watcher import EventSink, RangeWatcher
+from vard_http._member.statemachine.mvcc.watch.watcher_groups import WatcherGroup, WatcherGroups
+from vard_http._member.statemachine.mvcc.watch.watcher_index import WatcherIndex
+
+WATCHERS_PER_SLICE: Final = 1000
+"""A slice considers about this many watchers. Most of them may have no event in its window."""
+
+_MAX_COPIED_BYTES: Final = RESPONSES_PER_SLICE * RESPONSE_COST_BYTES
+"""A window ends when the copies of its events for further watchers reach this size."""
+
+_MATCH_COST_BYTES: Final = 256
+"""Matching a row with one more group takes about as long as sending this many bytes."""
+
+_CURRENT_WINDOWS: Final = 4
+"""After this many windows in a row for current watchers, one is for all.
+
+A write ends the series sooner, or a replay could fall behind faster than it reads.
+"""
+
+_MAX_CURRENT_LAG_REVISIONS: Final = 10_000
+
+_Ready = dict[WatcherGroup, list[RangeWatcher]]
+"""Has the first unsynced watchers of each group whose clients are ready for events."""
+
+
+class CatchUp:
+    """Decides which watchers each slice serves. It is replaced together with the store."""
+
+    def __init__(self, revisions: Revisions, groups: WatcherGroups) -> None:
+        self._revisions = revisions
+        self._groups = groups
+        self._current_windows = 0
+        self._current_revision = 0
+        """The store's revision when the latest window for current watchers began."""
+        self._prefers_oldest = cycle((True, False, True, True))
+        self._prefers_oldest_current = cycle((True, False))
+        self._unfinished: Iterator[Pause] = iter(())
+        self.is_replay = False
+        """True if no current watcher was ready when the latest window began."""
+        self.pause: Pause | None = None
+        """What an unfinished window waits for."""
+
+    def run_slice(self) -> bool:
+        """Returns whether it should be called again."""
+        if self.pause is None:
+            ready = self._choose_ready()
+            if not ready:
+                return False
+            self.is_replay = all(each.is_replaying for each in chain(*ready.values()))
+            self._unfinished = self._serve(ready)
+        self.pause = next(self._unfinished, None)
+        return self.pause is not None or bool(self._groups.unsynced)
+
+    def _choose_ready(self) -> _Ready:
+        revision = self._revisions.revision
+        limit = _CURRENT_WINDOWS if revision == self._current_revision else 1
+        if self._current_windows < limit and (ready := self._find_ready(self._current())):
+            self._current_revision = revision
+            self._current_windows += 1
+            return ready
+        self._current_windows = 0
+        return self._find_ready((group, group.unsynced) for group in self._groups.unsynced)
+
+    def _current(self) -> Iterator[tuple[WatcherGroup, Iterable[RangeWatcher]]]:
+        """Yields the unsynced watchers that are not replaying, and unlists groups without any."""
+        oldest = self._revisions.revision - _MAX_CURRENT_LAG_REVISIONS
+        for group in list(self._groups.current):
+            watchers = (
+                each
+                for each in group.unsynced
+                if not each.is_replaying and each.next_revision > oldest
+            )
+            if first := next(watchers, None):
+                yield group, chain([first], watchers)
+            else:
+                del self._groups.current[group]
+
+    def _find_ready(self, groups: Iterable[tuple[WatcherGroup, Iterable[RangeWatcher]]]) -> _Ready:
+        """Also includes compacted watchers, which are cancelled even if their client is busy."""
+        compacted = self._revisions.compacted
+        ready: _Ready = {}
+        count = 0
+        for group, candidates in groups:
+            watchers = []
+            for watcher in candidates:
+                stream = watcher.stream
+                stream.is_blocked = stream.is_blocked or stream.client.busy
+                if not stream.is_blocked or watcher.next_revision < compacted:
+                    watchers.append(watcher)
+                    if len(watchers) == RESPONSES_PER_SLICE:
+                        break
+            if watchers:
+                ready[group] = watchers
+                count += len(watchers)
+                if count >= WATCHERS_PER_SLICE:
+                    break
+        return ready
+
+    def _serve(self, ready: _Ready) -> Iterator[Pause]:
+        if self._cancel_compacted(ready):
+            return
+        starts = self._choose_starts(ready)
+        window = _Window(self._revisions, self._groups, starts)
+        if first := window.read(ready):
+            yield from self._send_large_revision(ready, min(starts.values()), first)
+        else:
+            yield from window.send(ready)
+
+    def _cancel_compacted(self, ready: _Ready) -> bool:
+        """Returns whether there was a watcher to cancel."""
+        compacted = self._revisions.compacted
+        late = [
+            each for group in ready.values() for each in group if each.next_revision < compacted
+        ]
+        for watcher in filter(self._groups.is_unsynced, late[:RESPONSES_PER_SLICE]):
+            self._groups.remove(watcher)
+            watcher.stream.compacted(watcher, compacted)
+        return bool(late)
+
+    def _choose_starts(self, ready: _Ready) -> dict[WatcherGroup, int]:
+        """Returns the groups of the next window, and the revision at which each joins it."""
+        if next(self._prefers_oldest_current if self._current_windows else self._prefers_oldest):
+            next_revision = attrgetter("next_revision")
+            return {group: min(map(next_revision, each)) for group, each in ready.items()}
+        starts = {group: watchers[0].next_revision for group, watchers in ready.items()}
+        first = next(iter(starts.values()))
+        return {group: start for group, start in starts.items() if start >= first}
+
+    def _send_large_revision(self, ready: _Ready, start: int, first: Row) -> Iterator[Pause]:
+        """Sends the revision of `first`, which is the first row from revision `start` on."""
+        index: WatcherIndex[RangeWatcher] = WatcherIndex()
+        for watchers in ready.values():
+            for watcher in watchers:
+                if start <= watcher.next_revision <= first.revision:
+                    index.add(watcher, watcher.key, watcher.range_end)
+        large = LargeRevision(self._revisions, index, first)
+        while large.measure():
+            yield Pause.SLICE
+            if not large.reader.is_open:
+                return  # The reader was evicted, and the watchers stay unsynced.
+        for watcher, responses in large.responses.items():
+            # A watcher that is no longer unsynced was cancelled in the meantime.
+            if self._groups.is_unsynced(watcher):
+                watcher.stream.deliver_large(watcher, large.revision, responses)
+        synced = large.revision == self._revisions.revision
+        for group, watchers in ready.items():
+            if served := [watcher for watcher in watchers if watcher in index]:
+                self._groups.advance(group, served, large.revision, synced=synced)
+        large.reader.close()
+
+
+class _Window:
+    """Reads consecutive revisions, and sends their events to as many watchers as a slice allows."""
+
+    def __init__(
+        self, revisions: Revisions, groups: WatcherGroups, starts: dict[WatcherGroup, int]
+    ) -> None:
+        self._revisions = revisions
+        self._groups = groups
+        self._starts = starts
+        self._last_revision = revisions.revision
+        self._newest_revision = revisions.revision
+        self._rows: dict[WatcherGroup, list[Row]] = {group: [] for group in starts}
+        self._encoder = EventEncoder(revisions)
+        self._accepting: set[EventSink] = set()
+        self._spare_bytes = MAX_BUFFERED_BYTES
+        self._spare_responses = RESPONSES_PER_SLICE
+
+    def read(self, ready: _Ready) -> Row | None:
+        """Finds each group's rows. If the first revision is too large, it returns its first row."""
+        index: WatcherIndex[WatcherGroup] = WatcherIndex()
+        for group in self._starts:
+            index.add(group, group.subscription.key, group.subscription.range_end)
+        start = min(self._starts.values())
+        rows: list[Row] = []
+        copied_bytes = 0
+        for rows in buffered_revisions(self._revisions, self._revisions.since(start)):
+            for row in rows:
+                copied_bytes += self._match(row, index, ready)
+            self._last_revision = rows[0].revision
+            if copied_bytes >= _MAX_COPIED_BYTES:
+                break
+        return None if rows else next(self._revisions.since(start), None)
+
+    def _match(self, row: Row, index: WatcherIndex[WatcherGroup], ready: _Ready) -> int:
+        """Adds a row to the groups that want it. Returns the cost of its copies, in bytes."""
+        cost = 0
+        for group in index.watchers_of(row.key):
+            if row.revision >= self._starts[group] and group.subscription.passes_filters(row):
+                self._rows[group].append(row)
+                cost += _MATCH_COST_BYTES + len(row.kv) * len(ready[group])
+        if not cost:
+            return 0
+        # Otherwise a window with many keys would be read again for every few of their watchers.
+        self._spare_responses += 1
+        return cost - len(row.kv)
+
+    def send(self, ready: _Ready) -> Iterator[Pause]:
+        """Sends the events. Groups that need a prev_kv from the disk get theirs after a Fetch."""
+        uncached = [group for group in self._starts if not self._send_to_group(group)]
+        if not uncached:
+            return
+        revisions = self._revisions
+        stamps = self._encoder.uncached.values()
+        fetch = Fetch(numbers_of(stamps), total_size(stamps))
+        # Writes continue during a Fetch, so a watcher that always needs one never becomes synced.
+        if not any(each.stream.awaits_progress for group in uncached for each in ready[group]):
+            compacted = revisions.compacted
+            yield fetch
+            if fetch.kvs is None and revisions.compacted != compacted:
+                return  # The rows may be gone.
+        self._encoder.supply(fetch.kvs or revisions.rows.kvs(fetch.numbers))
+        for group in uncached:
+            self._send_to_group(group)
+
+    def _send_to_group(self, group: WatcherGroup) -> bool:
+        """Serves the group's first watchers in the window. Returns False if it lacks a prev_kv."""
+        rows = self._rows[group]
+        start = self._starts[group]
+        last = self._last_revision
+        if start > last or (rows and min(self._spare_bytes, self._spare_responses) <= 0):
+            return True
+        events = self._encoder.encode(rows, group.subscription.prev_kv)
+        if events is None:
+            return False
+        waiting = (
+            watcher
+            for watcher in group.unsynced
+            if start <= watcher.next_revision <= last and not watcher.stream.is_blocked
+        )
+        by_revision: dict[int, list[RangeWatcher]] = {}
+        for watcher in islice(waiting, RESPONSES_PER_SLICE if rows else WATCHERS_PER_SLICE):
+            by_revision.setdefault(watcher.next_revision, []).append(watcher)
+        served: list[RangeWatcher] = []
+        for revision, watchers in by_revision.items():
+            missed = events[bisect_left(rows, revision, key=attrgetter("revision")) :]
+            served += self._send_events(watchers, missed) if missed else watchers
+        if last == self._newest_revision:
+            for watcher in served:
+                watcher.is_replaying = False
+        self._groups.advance(group, served, last, synced=last == self._revisions.revision)
+        return True
+
+    def _send_events(self, watchers: list[RangeWatcher], events: list[bytes]) -> list[RangeWatcher]:
+        """Returns the watchers that got the events."""
+        size = sum(map(len, events))
+        served = []
+        for sharing in split_into_sends(watchers, size):
+            if self._spare_bytes <= 0:
+                break
+            stream = sharing[0].stream
+            # A stream that has accepted one send gets the others without further checks.
+            # Otherwise most of its events would be encoded and discarded repeatedly.
+            if stream in self._accepting or stream.client.accepts(size):
+                self._accepting.add(stream)
+                stream.deliver(sharing, self._revisions.revision, events)
+                served += sharing
+                self._spare_bytes -= size * len(sharing)
+                self._spare_responses -= 1
+        return served

@@ -1,0 +1,134 @@
+"""Builds the server's state from a snapshot while that arrives; see `protocol.Restoration`."""
+
+from collections.abc import Callable, Sequence
+
+from vard_http._member.statemachine import appliers
+from vard_http._member.statemachine.appliers import Applier
+from vard_http._member.statemachine.key_history import HistoryApplier, decode_changes
+from vard_http._member.statemachine.mvcc.builder import StoreBuilder
+from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+from vard_http._member.statemachine.mvcc.snapshot import (
+    begin_section,
+    continue_section,
+    snapshot_applied_index,
+)
+from vard_http._member.statemachine.protocol import Restoration, Staging
+from vard_http._member.statemachine.v2.snapshot import DecodedStoreSnapshot, StoreSnapshotDecoder
+
+
+class ServerRestoration:
+    """Routes each chunk to the restoration of its component."""
+
+    def __init__(
+        self,
+        components: Sequence[Applier],
+        staging: Staging,
+        adopt_v2: Callable[[DecodedStoreSnapshot], None],
+    ) -> None:
+        self._v2 = StoreSnapshotDecoder()
+        self._v2_content: DecodedStoreSnapshot | None = None
+        self._adopt_v2 = adopt_v2
+        self._histories = [each for each in components if isinstance(each, HistoryApplier)]
+        self._sections = {
+            next(iter(applier.kinds)): _section_of(applier, staging) for applier in components
+        }
+
+    def add(self, chunk: bytes) -> None:
+        kind = appliers.chunk_kind(chunk)
+        if not kind:
+            self._v2.add(chunk)
+        elif kind in self._sections:
+            self._sections[kind].add(appliers.decode_chunk(chunk))
+        else:
+            raise appliers.unknown_kind_error(kind)
+
+    def finish(self) -> None:
+        self._v2_content = self._v2.finish()
+        for section in self._sections.values():
+            section.finish()
+
+    def adopt(self) -> None:
+        assert self._v2_content is not None
+        self._adopt_v2(self._v2_content)
+        for section in self._sections.values():
+            section.adopt()
+        for history in self._histories:
+            history.resume(self._v2_content.index)
+
+    def abandon(self) -> None:
+        for section in self._sections.values():
+            section.abandon()
+
+
+def _section_of(applier: Applier, staging: Staging) -> Restoration:
+    if isinstance(applier, V3Applier):
+        return _V3Section(applier, staging)
+    if isinstance(applier, HistoryApplier):
+        return _HistorySection(applier, staging)
+    return _SmallSection(applier)
+
+
+class _SmallSection:
+    """Collects the chunks of an applier that can restore all of them in one short step."""
+
+    def __init__(self, applier: Applier) -> None:
+        self._applier = applier
+        self._chunks: list[bytes] = []
+
+    def add(self, chunk: bytes) -> None:
+        self._chunks.append(chunk)
+
+    def finish(self) -> None:
+        pass
+
+    def adopt(self) -> None:
+        self._applier.restore(self._chunks)
+
+    def abandon(self) -> None:
+        self._chunks.clear()
+
+
+class _HistorySection(_SmallSection):
+    """Passes the changes to the staging, so the applier's `restore` gets none."""
+
+    def __init__(self, applier: HistoryApplier, staging: Staging) -> None:
+        super().__init__(applier)
+        self._is_older_than = applier.is_older_than
+        self._staging = staging
+        self._is_needed: bool | None = None
+
+    def add(self, chunk: bytes) -> None:
+        if self._is_needed is None:
+            self._is_needed = self._is_older_than(decode_changes(chunk))
+        elif self._is_needed:
+            self._staging.add_history(decode_changes(chunk))
+
+
+class _V3Section:
+    """Builds a second store, unless the running one is as recent as the section."""
+
+    def __init__(self, applier: V3Applier, staging: Staging) -> None:
+        self._applier = applier
+        self._staging = staging
+        self._has_header = False
+        self._builder: StoreBuilder | None = None
+
+    def add(self, chunk: bytes) -> None:
+        if self._builder is not None:
+            continue_section(chunk, self._builder)
+        elif not self._has_header and snapshot_applied_index(chunk) > self._applier.store.applied:
+            self._builder = begin_section(chunk, self._staging.replace_rows())
+            self._applier.staged = self._builder.store
+        self._has_header = True
+
+    def finish(self) -> None:
+        if self._builder is not None:
+            self._builder.finish()
+
+    def adopt(self) -> None:
+        if self._builder is not None:
+            self._applier.adopt()
+
+    def abandon(self) -> None:
+        if self._builder is not None:
+            self._applier.abandon_staged()

@@ -1,0 +1,125 @@
+"""Lists and changes the members through either API.
+
+Both APIs show the same members. So unless the user has chosen one, a request that finds v2 disabled
+is repeated through v3.
+"""
+
+from collections.abc import Callable, Container, Mapping, Sequence
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Any, Final, TypeVar
+
+from vard_http._programs.ctl.output.console import CommandError, ExitCode, explain, is_v2_disabled
+from vard_http._programs.ctl.session import V2, V3, Session
+from vard_http.client import Client, ClientError, Member, cluster
+from vard_http.client.requests import Call
+from vard_http.client.v3 import maintenance
+from vard_http.client.v3.messages import rpc_call
+
+T = TypeVar("T")
+
+_DETAILED_STATUSES: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT)
+"""v2 responses with these statuses explain what is wrong with an ID or a URL."""
+
+
+class Membership:
+    """Sends the requests of `vardctl member`. Its methods raise CommandError."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._uses_v3 = session.options.api == V3
+
+    def members(self, error_prefix: str = "") -> Sequence[Member]:
+        return self._call(
+            cluster.members,
+            lambda: maintenance.members().returning(tuple),
+            error_prefix=error_prefix,
+        )
+
+    def leader_id(self) -> str | None:
+        """Returns the leader's ID. During an election, v3 returns None and v2 fails."""
+
+        def v2_call() -> Call[str | None]:
+            return cluster.leader().returning(lambda leader: leader.id)
+
+        return self._call(v2_call, maintenance.leader_id, error_prefix="Failed to get leader:  ")
+
+    def voters(self) -> list[Member]:
+        """Only v3 tells learners apart. If it does not say, all members count."""
+
+        def read_learners(response: Mapping[str, Any]) -> set[int]:
+            return {int(each["ID"]) for each in response["members"] if each.get("isLearner")}
+
+        members = self.members()
+        learners: set[int] = set()
+        if len(members) > 1:
+            with suppress(ClientError):
+                call = rpc_call("cluster/member/list", {}).returning(read_learners)
+                learners = self._session.v3.call(call)
+        return [member for member in members if int(member.id, 16) not in learners]
+
+    def responds(self, member: Member) -> bool:
+        """Sends no password, because the user has not chosen the advertised URLs."""
+        with self._session.new_client(_anonymous_client) as client:
+            for url in member.client_urls:
+                with suppress(ClientError, ValueError):
+                    client.call(cluster.version(url))
+                    return True
+        return False
+
+    def add(self, peer_urls: Sequence[str]) -> Member:
+        return self._call(
+            lambda: cluster.add_member(peer_urls),
+            lambda: maintenance.add_member(peer_urls),
+            _DETAILED_STATUSES,
+        )
+
+    def add_learner(self, peer_urls: Sequence[str]) -> Member:
+        """Uses v3 whatever was chosen, because v2 has no learners."""
+        return self._call(None, lambda: maintenance.add_member(peer_urls, learner=True))
+
+    def promote(self, id: str) -> None:
+        self._call(None, lambda: maintenance.promote_member(id))
+
+    def update(self, id: str, peer_urls: Sequence[str]) -> None:
+        """Changes a member's peer URLs."""
+        self._call(
+            lambda: cluster.update_member(id, peer_urls),
+            lambda: maintenance.update_member(id, peer_urls),
+            _DETAILED_STATUSES,
+        )
+
+    def remove(self, id: str) -> None:
+        self._call(
+            lambda: cluster.remove_member(id),
+            lambda: maintenance.remove_member(id),
+            error_prefix=f"Received an error trying to remove member {id}: ",
+        )
+
+    def _call(
+        self,
+        v2_call: Callable[[], Call[T]] | None,
+        v3_call: Callable[[], Call[T]],
+        detailed_statuses: Container[int] = (),
+        error_prefix: str = "",
+    ) -> T:
+        """Builds and sends one of the calls. See `Session.admin_call` for the other arguments."""
+        session = self._session
+        try:
+            if v2_call is not None and not self._uses_v3:
+                try:
+                    return session.admin_call(v2_call(), detailed_statuses, error_prefix)
+                except CommandError as error:
+                    if session.options.api == V2 or not is_v2_disabled(error.__cause__):
+                        raise
+                self._uses_v3 = True
+            return session.v3.call(v3_call())
+        except ClientError as error:
+            raise CommandError(ExitCode.BAD_ARGUMENTS, error_prefix + explain(error)) from error
+        except ValueError as error:  # a malformed ID
+            raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error
+
+
+def _anonymous_client(endpoints: Sequence[str], **options: Any) -> Client:
+    options.update(username=None, password=None)
+    return Client(endpoints, **options)

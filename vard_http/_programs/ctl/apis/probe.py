@@ -1,0 +1,32 @@
+"""Connects `status`, `check` and `top` to the polling code in `monitoring.diagnosis`."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from vard_http._features.monitoring.diagnosis.poll import Observer, Prober
+from vard_http._features.monitoring.diagnosis.snapshot import ClusterSnapshot
+from vard_http._programs.ctl.output.console import ExitCode, command_error
+from vard_http._programs.ctl.session import Session
+from vard_http.client import AsyncClient
+
+T = TypeVar("T")
+
+
+def run_with_prober(session: Session, function: Callable[[Prober], Awaitable[T]]) -> T:
+    """Runs `function` in a new event loop, with a Prober that uses the session's options."""
+
+    async def run() -> T:
+        async with session.new_client(AsyncClient) as client:
+            timeout = session.options.timeout or session.options.total_timeout
+            return await function(Prober(client, timeout))
+
+    return asyncio.run(run())
+
+
+def poll_once(session: Session) -> ClusterSnapshot:
+    """Polls all members once. Raises CommandError if no endpoint responds."""
+    snapshot = run_with_prober(session, lambda prober: Observer(prober, session.endpoints).poll())
+    if snapshot.unreachable_message:
+        raise command_error(ExitCode.BAD_CONNECTION, snapshot.unreachable_message)
+    return snapshot

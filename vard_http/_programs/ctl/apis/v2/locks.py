@@ -1,0 +1,39 @@
+"""`Locks` with the v2 API."""
+
+from vard_http._programs.ctl.api import needs_api
+from vard_http._programs.ctl.apis.hints import print_hint, v3_lock_hint
+from vard_http._programs.ctl.apis.lock_api import Locks
+from vard_http._programs.ctl.output.console import ExitCode, command_error, echo
+from vard_http._programs.ctl.session import V3
+from vard_http.client import ApiError, Election, Lock
+
+
+class V2Locks(Locks):
+    """Keeps its queues in the hidden directories /_locks and /_elections."""
+
+    def lock(self, name: str, ttl: int) -> Lock:
+        return self._session.client.lock(_normalize_name(name), ttl=ttl)
+
+    def election(self, name: str, ttl: int) -> Election:
+        return self._session.client.election(_normalize_name(name), ttl=ttl)
+
+    def show(self, name: str) -> None:
+        try:
+            holder = self.lock(name, ttl=1).holder()  # the TTL is unused, as nothing is written
+        except ApiError:  # the server may have no v2 API
+            print_hint(v3_lock_hint(self._session, name))
+            raise
+        echo(holder.value if holder else "-")
+        if holder is None:
+            print_hint(v3_lock_hint(self._session, name))
+
+    def revoke(self, name: str, *, confirmed: bool) -> None:
+        raise needs_api(V3, "--revoke")
+
+
+def _normalize_name(name: str) -> str:
+    """Removes redundant slashes from a lock or election name. Raises CommandError if invalid."""
+    segments = [segment for segment in name.split("/") if segment]
+    if not segments or "." in segments or ".." in segments:
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"{name!r} is not a valid name")
+    return "/".join(segments)

@@ -1,0 +1,120 @@
+"""`Transfer` with the v3 API: it reads dumps and plans loads."""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from vard_http._base.util.formatting import pluralize, printable_path
+from vard_http._features.backup.plan import Mode, PathConflict, Plan, Step
+from vard_http._features.backup.tree import TreeEntry
+from vard_http._programs.ctl.api import needs_api
+from vard_http._programs.ctl.apis.dump_format import DumpFile, FileFormat, current_time
+from vard_http._programs.ctl.apis.hints import v2_key_hint
+from vard_http._programs.ctl.apis.subtree import Source
+from vard_http._programs.ctl.apis.transfer import Dump, Load, Transfer
+from vard_http._programs.ctl.apis.v3.dump_format import (
+    DumpedKey,
+    DumpedLease,
+    V3Document,
+    v3_document_of,
+    write_v3_document,
+)
+from vard_http._programs.ctl.apis.v3.leases import LeaseTtls
+from vard_http._programs.ctl.apis.v3.loader import Loader
+from vard_http._programs.ctl.apis.v3.ranges import Snapshot, directory_of
+from vard_http._programs.ctl.output.console import ExitCode, command_error
+from vard_http._programs.ctl.session import V2
+from vard_http.client import KeyNotFound, v3
+from vard_http.client.requests import raw
+
+
+class V3Transfer(Transfer):
+    """Copies keys byte for byte, with their leases."""
+
+    def dump(
+        self, key: str, file_format: FileFormat, source: Source, hidden: Sequence[str]
+    ) -> Dump:
+        if hidden or source != "auto":
+            raise needs_api(V2, "--hidden" if hidden else "--source")
+        root = raw(key)
+        snapshot = Snapshot(self._session.v3)
+        ttls = LeaseTtls(self._session.v3)
+        keys = {}
+        for kv in snapshot.subtree(root):
+            if not kv.lease:
+                keys[kv.key] = DumpedKey(kv.value)
+            elif ttl := ttls.of(kv.lease):  # otherwise the key has just expired
+                keys[kv.key] = DumpedKey(kv.value, DumpedLease(kv.lease, ttl))
+        if not keys and root not in (b"", b"/"):
+            error = KeyNotFound(100, "Key not found", printable_path(root), snapshot.revision)
+            raise command_error(ExitCode.SERVER_ERROR, f"{error}{v2_key_hint(self._session, key)}")
+        document = V3Document(root, keys, snapshot.revision)
+        content = write_v3_document(document, current_time(), file_format)
+        summary = pluralize(len(keys), "key", "keys")
+        if root:
+            summary += f" of {printable_path(root)}"
+        # In v2 the root has all keys, so a user may take this for a complete dump.
+        warning = "This dump has only the keys that begin with /; omit KEY to dump all v3 keys"
+        return Dump(content, summary, [warning] if root == b"/" else [])
+
+    def plan_load(self, file: DumpFile, to: str | None, mode: Mode) -> Load:
+        document = v3_document_of(file)
+        root = document.root if to is None else raw(to)
+        wanted = _relocate(document, root)
+        plan = make_plan(wanted, Snapshot(self._session.v3).subtree(root), mode)
+        return Load(plan, [], lambda: Loader(self._session.v3, wanted).execute(list(plan.steps)))
+
+
+def _relocate(document: V3Document, root: bytes) -> dict[bytes, DumpedKey]:
+    """Returns the document's keys, moved below `root`. Raises CommandError."""
+    old_directory = directory_of(document.root)
+    new_directory = directory_of(root)
+    moved = {}
+    for key, entry in document.keys.items():
+        if key.startswith(old_directory):
+            new_key = new_directory + key[len(old_directory) :]
+        else:  # this is the dumped key itself, which cannot become a prefix
+            new_key = b"" if root == new_directory else root
+        if not new_key:
+            reason = f"the file holds the key {printable_path(key)} itself: --to must name a key"
+            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+        moved[new_key] = entry
+    return moved
+
+
+def make_plan(wanted: Mapping[bytes, DumpedKey], found: Iterable[v3.KeyValue], mode: Mode) -> Plan:
+    """Returns the steps that make `found`, the subtree in the cluster, contain `wanted`.
+
+    A step's `existing.modified` is the mod revision on which the step is conditional.
+    """
+    missing = dict(wanted)
+    changes = []
+    removals = []
+    conflicts = []
+    unchanged = []
+    extra = 0
+    for kv in found:
+        entry = missing.pop(kv.key, None)
+        existing = TreeEntry(b"", modified=kv.revision)  # the old value is not needed any more
+        if entry is None:
+            if mode == "replace":
+                removals.append(Step("remove", kv.key, existing, existing))
+            else:
+                extra += 1
+        elif not (difference := _describe_difference(entry, kv)):
+            unchanged.append(kv.key)
+        elif mode == "create":
+            conflicts.append(PathConflict(kv.key, difference))
+        else:
+            changes.append(Step("change", kv.key, TreeEntry(entry.value), existing))
+    creations = [Step("create", key, TreeEntry(entry.value)) for key, entry in missing.items()]
+    return Plan([creations + changes, removals], conflicts, unchanged, extra)
+
+
+def _describe_difference(wanted: DumpedKey, existing: v3.KeyValue) -> str:
+    """Returns how a key in the cluster differs from the file, or an empty string."""
+    if wanted.value != existing.value:
+        return "has another value"
+    if wanted.lease is None:
+        return "has a lease" if existing.lease else ""
+    if not existing.lease:
+        return "has no lease"
+    return "" if wanted.lease.id in (0, existing.lease) else "has another lease"

@@ -1,0 +1,259 @@
+"""The commands `auth`, `user` and `role`, with etcdctl's v2 syntax."""
+
+from collections.abc import Callable, Sequence
+
+import click
+
+from vard_http._base.util.terminal import escape_name
+from vard_http._programs.ctl.api import api_flags, pass_backend
+from vard_http._programs.ctl.apis.accounts import Accounts
+from vard_http._programs.ctl.apis.hints import print_hint
+from vard_http._programs.ctl.apis.v2.accounts import V2Accounts
+from vard_http._programs.ctl.apis.v3.accounts import V3Accounts
+from vard_http._programs.ctl.commands.cluster.auth_setup import setup
+from vard_http._programs.ctl.goflags import GoGroup
+from vard_http._programs.ctl.options import exact_arguments, no_arguments, positional
+from vard_http._programs.ctl.output.console import CommandError, ExitCode, echo, prompt_new_password
+
+_pass_accounts = pass_backend(V2Accounts, V3Accounts)
+_parse_user_name = exact_arguments("Please provide a username")
+_parse_role_name = exact_arguments("Please provide a role name")
+
+_roles_option = click.option(
+    "--roles", metavar="ROLE", multiple=True, help="Name of a role. May be repeated."
+)
+_path_option = click.option(
+    "--path", metavar="PATH", default="", help="The key; /dir/* means all keys below /dir."
+)
+_read_option = click.option("--read", is_flag=True, help="Read permission only.")
+_write_option = click.option("--write", is_flag=True, help="Write permission only.")
+_readwrite_option = click.option(
+    "--readwrite", "--rw", is_flag=True, help="Read and write permission."
+)
+
+auth = api_flags(GoGroup("auth", help="Enable or disable authentication."))
+user = api_flags(GoGroup("user", help="Add, show, change and remove users."))
+role = api_flags(GoGroup("role", help="Add, show, change and remove roles."))
+auth.add_command(setup)
+
+
+@auth.command("enable")
+@no_arguments
+@_pass_accounts
+def enable_auth(accounts: Accounts) -> None:
+    """Enable authentication. The user root must exist."""
+    accounts.enable()
+    echo("Authentication Enabled")
+
+
+@auth.command("disable")
+@no_arguments
+@_pass_accounts
+def disable_auth(accounts: Accounts) -> None:
+    """Disable authentication, which gives every client full access."""
+    accounts.disable()
+    echo("Authentication Disabled")
+
+
+@auth.command("status")
+@no_arguments
+@_pass_accounts
+def auth_status(accounts: Accounts) -> None:
+    """Show whether authentication is enabled."""
+    if accounts.is_enabled():
+        echo("Authentication Enabled")
+    else:
+        echo("Authentication Disabled")
+        print_hint(accounts.absence_hint("auth"))
+
+
+@user.command("list")
+@no_arguments
+@_pass_accounts
+def list_users(accounts: Accounts) -> None:
+    """List the users."""
+    names = accounts.users()
+    if not names:
+        print_hint(accounts.absence_hint("user"))
+    for name in names:
+        echo(escape_name(name))
+
+
+@user.command("get")
+@positional("USER", _parse_user_name, "name")
+@_pass_accounts
+def get_user(accounts: Accounts, name: str) -> None:
+    """Show a user's roles."""
+    roles = " ".join(map(escape_name, accounts.roles_of(name)))
+    echo(f"User: {escape_name(name)}\nRoles: {roles}")
+
+
+@user.command("add")
+@positional("USER[:PASSWORD]", _parse_user_name, "credentials")
+@_pass_accounts
+def add_user(accounts: Accounts, credentials: str) -> None:
+    """Add a user. Prompts for the password if it is omitted."""
+    name, colon, password = credentials.partition(":")
+    if not colon:
+        password = prompt_new_password(name)
+    accounts.add_user(name, password)
+    echo(f"User {name} created")
+
+
+@user.command("remove")
+@positional("USER", _parse_user_name, "name")
+@_pass_accounts
+def remove_user(accounts: Accounts, name: str) -> None:
+    """Remove a user."""
+    accounts.remove_user(name)
+    echo(f"User {name} removed")
+    _warn_of_namesake(accounts, name)
+
+
+@user.command("passwd")
+@positional("USER", _parse_user_name, "name")
+@_pass_accounts
+def change_password(accounts: Accounts, name: str) -> None:
+    """Prompt for a user's new password and set it."""
+    accounts.change_password(name, prompt_new_password(name))
+    echo("Password updated")
+    _warn_of_namesake(accounts, name)
+
+
+def _warn_of_namesake(accounts: Accounts, name: str) -> None:
+    """`auth setup` creates each user twice, so a leaked key or password would stay valid."""
+    if hint := accounts.namesake_hint(name):
+        print_hint(f"This changed only {accounts.name}, and {hint} too")
+
+
+@user.command("grant")
+@_roles_option
+@positional("USER")
+@_pass_accounts
+def grant_roles(accounts: Accounts, roles: tuple[str, ...], arguments: Sequence[str]) -> None:
+    """Grant roles to a user."""
+    _change_roles(accounts.grant_roles, roles, arguments)
+
+
+@user.command("revoke")
+@_roles_option
+@positional("USER")
+@_pass_accounts
+def revoke_roles(accounts: Accounts, roles: tuple[str, ...], arguments: Sequence[str]) -> None:
+    """Revoke roles from a user."""
+    _change_roles(accounts.revoke_roles, roles, arguments)
+
+
+def _change_roles(
+    change: Callable[[str, Sequence[str]], None], roles: Sequence[str], arguments: Sequence[str]
+) -> None:
+    # etcdctl checks the flag before the argument.
+    if not roles:
+        raise CommandError(ExitCode.BAD_ARGUMENTS, "No roles specified; please use `--roles`")
+    name = _parse_user_name(arguments)
+    change(name, roles)
+    echo(f"User {name} updated")
+
+
+@role.command("list")
+@no_arguments
+@_pass_accounts
+def list_roles(accounts: Accounts) -> None:
+    """List the roles."""
+    names = accounts.roles()
+    if set(names) <= {"root"}:  # v2 has this role built in
+        print_hint(accounts.absence_hint("role"))
+    for name in names:
+        echo(escape_name(name))
+
+
+@role.command("get")
+@positional("ROLE", _parse_role_name, "name")
+@_pass_accounts
+def get_role(accounts: Accounts, name: str) -> None:
+    """Show a role's permissions."""
+    details = accounts.role(name)
+    echo(f"Role: {escape_name(details.name)}")
+    echo("\n\t".join(["KV Read:", *map(escape_name, details.read)]))
+    echo("\n\t".join(["KV Write:", *map(escape_name, details.write)]))
+
+
+@role.command("add")
+@positional("ROLE", _parse_role_name, "name")
+@_pass_accounts
+def add_role(accounts: Accounts, name: str) -> None:
+    """Add a role without permissions."""
+    accounts.add_role(name)
+    echo(f"Role {name} created")
+
+
+@role.command("remove")
+@positional("ROLE", _parse_role_name, "name")
+@_pass_accounts
+def remove_role(accounts: Accounts, name: str) -> None:
+    """Remove a role."""
+    accounts.remove_role(name)
+    echo(f"Role {name} removed")
+
+
+@role.command("grant")
+@_path_option
+@_read_option
+@_write_option
+@_readwrite_option
+@positional("ROLE")
+@_pass_accounts
+def grant_permission(
+    accounts: Accounts,
+    path: str,
+    read: bool,
+    write: bool,
+    readwrite: bool,
+    arguments: Sequence[str],
+) -> None:
+    """Allow a role to read or write keys."""
+    read, write = _parse_permission(accounts, path, read, write, readwrite)
+    name = _parse_role_name(arguments)
+    changed = accounts.grant(name, path, read=read, write=write)
+    _report_permission_change(name, changed, "granted")
+
+
+@role.command("revoke")
+@_path_option
+@_read_option
+@_write_option
+@_readwrite_option
+@positional("ROLE")
+@_pass_accounts
+def revoke_permission(
+    accounts: Accounts,
+    path: str,
+    read: bool,
+    write: bool,
+    readwrite: bool,
+    arguments: Sequence[str],
+) -> None:
+    """Revoke a role's permission to read or write keys."""
+    read, write = _parse_permission(accounts, path, read, write, readwrite)
+    name = _parse_role_name(arguments)
+    changed = accounts.revoke(name, path, read=read, write=write)
+    _report_permission_change(name, changed, "revoked")
+
+
+def _parse_permission(
+    accounts: Accounts, path: str, read: bool, write: bool, readwrite: bool
+) -> tuple[bool, bool]:
+    """Validates the flags, and returns whether they are about reading and about writing."""
+    if not path:
+        raise CommandError(ExitCode.BAD_ARGUMENTS, "No path specified; please use `--path`")
+    accounts.check_pattern(path)
+    if [read, write, readwrite].count(True) != 1:
+        reason = "Please specify exactly one of --read, --write or --readwrite"
+        raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
+    return read or readwrite, write or readwrite
+
+
+def _report_permission_change(name: str, changed: bool, past_tense: str) -> None:
+    if not changed:
+        echo(f"Role unchanged; already {past_tense}", end="")  # etcdctl omits the newline too
+    echo(f"Role {name} updated")

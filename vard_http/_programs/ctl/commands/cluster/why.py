@@ -1,0 +1,72 @@
+"""`vardctl why`, which explains a user's permissions on a key."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import click
+
+from vard_http._programs.ctl.api import api_flags
+from vard_http._programs.ctl.apis.accounts import Accounts, Grant
+from vard_http._programs.ctl.apis.v2.accounts import V2Accounts
+from vard_http._programs.ctl.apis.v3.accounts import V3Accounts
+from vard_http._programs.ctl.completion import complete_key
+from vard_http._programs.ctl.output.console import ExitCode, echo, explain, is_v2_disabled
+from vard_http._programs.ctl.session import Session, pass_session
+from vard_http.client import ClientError
+from vard_http.client.v3 import V3Missing
+
+_OPERATIONS: Final = ("read", "write")
+_AUTH_DISABLED: Final = "yes  auth is disabled, so all clients have full access"
+
+
+@click.command()
+@click.argument("key", shell_complete=complete_key)
+@click.option(
+    "--user",
+    metavar="USER",
+    default="",
+    help="The user to check. [default: an unauthenticated client]",
+)
+@api_flags
+@pass_session
+def why(session: Session, key: str, user: str) -> int:
+    """Show which permission, if any, lets USER read and write KEY.
+
+    v2 and v3 have separate users and roles, and both are shown unless one API is chosen. With auth
+    enabled, only root can see all of them, so run `vardctl -u root why ...`. The exit status is 4
+    if every lookup fails.
+    """
+    explained = False
+    backends: list[Accounts] = session.select_all(V2Accounts(session), V3Accounts(session))
+    for accounts in backends:
+        try:
+            access = accounts.access(user, key)
+        except ClientError as error:
+            is_absent = isinstance(error, V3Missing) or is_v2_disabled(error)
+            if not is_absent or len(backends) == 1:
+                echo(f"{accounts.name}  {explain(error)}")
+            continue
+        for line in [_AUTH_DISABLED] if access is None else _format_verdicts(user, *access):
+            echo(f"{accounts.name}  {line}")
+        explained = True
+    return ExitCode.SUCCESS if explained else ExitCode.SERVER_ERROR
+
+
+def _format_verdicts(
+    user: str, roles: Sequence[str], permissions: Sequence[Grant]
+) -> Iterator[str]:
+    """Yields one line for reading and one for writing."""
+    subject = user or "an unauthenticated client"
+    for operation in _OPERATIONS:
+        relevant = [granted for granted in permissions if operation in granted.operations]
+        matching = [granted for granted in relevant if granted.matches]
+        if matching:
+            verdict = f"yes  role {matching[0].role}: {matching[0].keys}"
+        elif relevant:
+            allowed = ", ".join(f"{granted.keys} (role {granted.role})" for granted in relevant)
+            verdict = f"no   {subject} may {operation} only {allowed}"
+        else:
+            verdict = (
+                f"no   {subject} may {operation} nothing (roles: {', '.join(roles) or 'none'})"
+            )
+        yield f"{operation:<5}  {verdict}"

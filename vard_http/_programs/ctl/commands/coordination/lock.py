@@ -1,0 +1,199 @@
+"""`vardctl lock` and `vardctl elect` on top of the client's locks."""
+
+import contextlib
+import os
+import shutil
+import sys
+import threading
+from collections.abc import Sequence
+from enum import IntEnum
+
+import click
+
+from vard_http._programs.ctl.api import pass_backend
+from vard_http._programs.ctl.apis.lock_api import Locks
+from vard_http._programs.ctl.apis.v2.locks import V2Locks
+from vard_http._programs.ctl.apis.v3.locks import V3Locks
+from vard_http._programs.ctl.commands.coordination.processes import SignalForwarder, Signalled
+from vard_http._programs.ctl.options import optional_value_option, yes_option
+from vard_http._programs.ctl.output.console import ExitCode, command_error, echo, echo_error
+from vard_http.client import ClientError, Leader, Lock
+from vard_http.client.runtime.sync import SIGNAL_CHECK_INTERVAL_SECONDS
+
+
+class LockExitCode(IntEnum):
+    """Lists the exit statuses that do not come from COMMAND. Shells use the last two as well."""
+
+    LOST = 75
+    TIMED_OUT = 124
+    NOT_EXECUTABLE = 126
+    NOT_FOUND = 127
+
+
+_pass_locks = pass_backend(V2Locks, V3Locks)
+_ttl_option = click.option(
+    "--ttl",
+    type=click.IntRange(min=1),
+    metavar="SECONDS",
+    default=10,
+    show_default=True,
+    help="How long after the last keep-alive the next waiter takes over.",
+)
+_timeout_option = optional_value_option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    metavar="SECONDS",
+    help="How long to wait before exiting with status 124. [default: no limit]",
+)
+
+
+@click.command()
+@click.argument("name")
+@click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
+@_ttl_option
+@_timeout_option
+@click.option(
+    "--grace",
+    type=click.FloatRange(min=0),
+    metavar="SECONDS",
+    default=3.0,
+    show_default=True,
+    help="Delay between SIGTERM and SIGKILL when the lock is lost. Also how long to wait for"
+    " COMMAND's children when it exits after a signal.",
+)
+@click.option(
+    "--who",
+    is_flag=True,
+    help="Print the holder without taking the lock. In v3, also its time left and the waiters.",
+)
+@click.option("--revoke", is_flag=True, help="Revoke the holder's lease (v3 only).")
+@yes_option
+@_pass_locks
+def lock(
+    locks: Locks,
+    name: str,
+    command: Sequence[str],
+    ttl: int,
+    timeout: float | None,
+    grace: float,
+    who: bool,
+    revoke: bool,
+    yes: bool,
+) -> int:
+    """Run COMMAND while holding the lock NAME, and exit with its status.
+
+    Put -- before COMMAND. It receives the fencing index, which increases with every holder, in
+    VARD_LOCK_INDEX, and the lock's key in VARD_LOCK_KEY. Any system that it changes should reject
+    an index lower than one it has seen. Signals are forwarded to COMMAND. If the lock is lost,
+    COMMAND is terminated and the exit status is 75.
+
+    Without COMMAND, the fencing index and the key are printed, and the lock is held until SIGINT or
+    SIGTERM. On a terminal, a waiter prints the host and process ID of the holder.
+
+    With --v3, the lock is the same as that of `etcdctl lock NAME`.
+    """
+    if revoke:
+        if command:
+            raise command_error(ExitCode.BAD_ARGUMENTS, "--revoke does not run a COMMAND")
+        locks.revoke(name, confirmed=yes)
+        return ExitCode.SUCCESS
+    if who:
+        locks.show(name)
+        return ExitCode.SUCCESS
+    # Do not wait for the lock if the command cannot run anyway.
+    if command and shutil.which(command[0]) is None:
+        if os.path.exists(command[0]):
+            raise command_error(LockExitCode.NOT_EXECUTABLE, f"{command[0]}: cannot be executed")
+        raise command_error(LockExitCode.NOT_FOUND, f"{command[0]}: no such command")
+    named_lock = locks.lock(name, ttl)
+    if sys.stderr.isatty() and (holder := named_lock.holder()):
+        echo_error(f"waiting: {_describe(holder)} holds the lock {name}")
+    with SignalForwarder() as signals:
+        try:
+            if not named_lock.acquire(timeout):
+                reason = f"the lock {name} was not acquired within {timeout:g} s"
+                with contextlib.suppress(ClientError):  # the cluster may be unreachable
+                    if holder := named_lock.holder():
+                        reason += f": {_describe(holder)} holds it"
+                raise command_error(LockExitCode.TIMED_OUT, reason)
+            if command:
+                return _run_command(named_lock, command, signals, grace)
+            return _hold(named_lock, named_lock.key, "the lock")
+        finally:
+            named_lock.release()
+
+
+@click.command()
+@click.argument("name")
+@click.argument("value", required=False)
+@click.option("--listen", is_flag=True, help="Print the leader now and whenever it changes.")
+@_ttl_option
+@_timeout_option
+@_pass_locks
+def elect(
+    locks: Locks, name: str, value: str | None, listen: bool, ttl: int, timeout: float | None
+) -> int:
+    """Campaign in the election NAME with VALUE, and lead until SIGINT or SIGTERM.
+
+    Once elected, it prints the fencing index, which increases with every leader, and VALUE. It
+    resigns on exit. If the leadership is lost, the exit status is 75.
+
+    With --listen, it prints the index and value of each leader, or - while there is none. With
+    --v3, the election is the same as that of `etcdctl elect NAME`.
+    """
+    if listen == (value is not None):
+        raise command_error(ExitCode.BAD_ARGUMENTS, "give either VALUE, to lead, or --listen")
+    election = locks.election(name, ttl)
+    if value is None:
+        for leader in election.observe():
+            echo("-" if leader is None else f"{leader.fencing_index} {leader.value}")
+        return ExitCode.SUCCESS
+    with SignalForwarder(), election:
+        if not election.campaign(value, timeout):
+            raise command_error(LockExitCode.TIMED_OUT, f"not elected in {timeout:g} s")
+        return _hold(election, value, "the leadership")
+
+
+def _describe(holder: Leader) -> str:
+    return holder.value or "another client"  # etcdctl's locks have no value
+
+
+def _hold(held: Lock, label: str, description: str) -> int:
+    """Prints the fencing index and `label`, and holds the lock until a signal arrives.
+
+    Raises CommandError if the lock is lost first.
+    """
+    try:
+        echo(f"{held.fencing_index} {label}")
+        # Short waits let Python run the handler of a signal that another thread received.
+        while not held.lost.wait(SIGNAL_CHECK_INTERVAL_SECONDS):
+            pass
+    except Signalled:
+        return ExitCode.SUCCESS
+    raise command_error(LockExitCode.LOST, f"{description} is lost: {held.reason}")
+
+
+def _run_command(
+    held: Lock, arguments: Sequence[str], signals: SignalForwarder, grace: float
+) -> int:
+    """Runs the command, terminates it if the lock is lost, and returns the exit status."""
+    environment = {
+        **os.environ,
+        "VARD_LOCK_INDEX": str(held.fencing_index),
+        "VARD_LOCK_KEY": held.key,
+    }
+    try:
+        child = signals.start(arguments, environment)
+    except OSError as error:
+        reason = f"{arguments[0]}: {error.strerror}"
+        raise command_error(LockExitCode.NOT_EXECUTABLE, reason) from error
+    lost = held.lost
+
+    def terminate_when_lost() -> None:
+        lost.wait()
+        echo_error(f"Error:  the lock is lost: {held.reason}")
+        child.terminate(grace)
+
+    threading.Thread(target=terminate_when_lost, daemon=True).start()
+    status = child.wait(grace)
+    return LockExitCode.LOST if lost.is_set() else status

@@ -1,0 +1,195 @@
+"""`vardctl diff`, which compares keys with their values in the past."""
+
+import difflib
+import time
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+import click
+
+from vard_http._base.undo import Past
+from vard_http._base.util.formatting import pluralize, printable_path, summarize_paths
+from vard_http._base.util.terminal import Styled, write
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._features.backup.places.times import parse_time
+from vard_http._features.backup.tree import text_of
+from vard_http._programs.ctl.apis.backends import pass_keyspace
+from vard_http._programs.ctl.apis.hints import print_hint
+from vard_http._programs.ctl.apis.keyspace import Keyspace, KeyState, Moment
+from vard_http._programs.ctl.completion import complete_key
+from vard_http._programs.ctl.options import show_secrets_option
+from vard_http._programs.ctl.output.console import CommandError, ExitCode, command_error, echo_error
+from vard_http._programs.ctl.output.objects import comparable, decodes_by_default, manager_of
+from vard_http.client import ApiError, ClientError
+
+_LINE_COLOURS: Final = {"+": "green", "-": "red"}
+
+_REGISTRY: Final = "/registry/"
+
+
+class ChangedKey(NamedTuple):
+    """Holds a key whose value has changed. `old_value` is None if the key did not exist."""
+
+    key: bytes
+    old_value: bytes | None
+    current: KeyState
+
+
+@click.command()
+@click.argument("key_at_time", metavar="KEY@WHEN", shell_complete=complete_key)
+@click.option(
+    "--decode/--raw",
+    default=None,
+    help="Compare Kubernetes objects as YAML, or as stored. [default: YAML on a terminal]",
+)
+@show_secrets_option
+@pass_keyspace
+def diff(keyspace: Keyspace, key_at_time: str, decode: bool | None, show_secrets: bool) -> None:
+    """Show how KEY and the keys below it have changed since WHEN.
+
+    WHEN is an index from `vardctl history`, a time such as 2026-12-24T18:00, or an age such as
+    1h30m. Without KEY, @WHEN means all keys.
+    """
+    key, when = split_key_at_time(key_at_time)
+    for changed in find_changed_keys(keyspace, key, when):
+        values = (changed.old_value, changed.current.value)
+        by_default = decode is None and decodes_by_default(*values, show_secrets=show_secrets)
+        raw = not (decode or by_default)
+        manager = "" if raw else manager_of(changed.key, *values)
+        now = f"now\tby {manager}" if manager else "now"  # In a diff, a tab ends the file's name.
+        print_diff(changed.key, *values, when, now, raw=raw, show_secrets=show_secrets)
+
+
+def split_key_at_time(argument: str) -> tuple[str, str]:
+    """Splits KEY@WHEN at its last `@`. Raises CommandError if there is no WHEN."""
+    key, separator, when = argument.rpartition("@")
+    if not (separator and when):
+        raise command_error(ExitCode.BAD_ARGUMENTS, "expected KEY@INDEX, KEY@TIME or KEY@1h")
+    return key, when
+
+
+def find_changed_keys(
+    keyspace: Keyspace, key: str, when: str, history: Keyspace | None = None
+) -> Iterator[ChangedKey]:
+    """Yields the keys at or below `key` that had another value at `when`. Raises CommandError."""
+    past = read_past(history or keyspace, key, when)
+    present = keyspace.read_all(past.keys)
+    for path, old_value in past.values().items():
+        current = present[path]
+        if current.value != old_value:
+            yield ChangedKey(path, old_value, current)
+    report_unknown(past.unknown_prefixes)
+    report_expired(past)
+
+
+def read_past(keyspace: Keyspace, key: str, when: str) -> Past:
+    """Adds a hint if the user seems to mean the other API. Raises CommandError."""
+    moment = parse_when(when)
+    try:
+        past = keyspace.past(key, moment)
+        reject_future(moment, past.latest_revision)
+    except (ApiError, CommandError):
+        print_hint(keyspace.history_hint(key, moment).lstrip())
+        raise
+    if not past.keys:
+        _explain_no_changes(keyspace, key, moment, past)
+    if _excludes_only_unused_prefixes(keyspace, key, past):
+        echo_error(f"Parts of {_REGISTRY} have no history (--history-exclude), but it seems unused")
+        return past._replace(unknown_prefixes=())
+    return past
+
+
+def _explain_no_changes(keyspace: Keyspace, key: str, moment: Moment, past: Past) -> None:
+    """Raises CommandError if the changes are only unknown."""
+    if past.expired_keys or past.deletions_start:
+        reason = "The history does not go back that far: `vardctl du` shows where it begins"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
+    if hint := keyspace.miss_hint(key) or keyspace.history_hint(key, moment):
+        echo_error(f"Nothing has changed in {keyspace.name}{hint}")
+
+
+def reject_future(moment: Moment, latest_revision: int | None) -> None:
+    """Raises CommandError. Nothing has changed since such a moment, which would hide the slip."""
+    if moment.at > time.time():
+        raise command_error(ExitCode.SERVER_ERROR, "that time is in the future; check its zone")
+    if latest_revision is not None and (moment.revision or 0) > latest_revision:
+        reason = f"revision {moment.revision} is in the future: the latest is {latest_revision}"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
+
+
+def _excludes_only_unused_prefixes(keyspace: Keyspace, key: str, past: Past) -> bool:
+    """The default exclusions overlap `/` in every cluster, also in one without Kubernetes."""
+    if key.strip("/") or not past.unknown_prefixes:
+        return False
+    prefixes = map(text_of, past.unknown_prefixes)
+    return (
+        all(prefix.startswith(_REGISTRY) and prefix != _REGISTRY for prefix in prefixes)
+        and not any(text_of(path).startswith(_REGISTRY) for path in past.keys)
+        and not _may_have_registry(keyspace)
+    )
+
+
+def _may_have_registry(keyspace: Keyspace) -> bool:
+    try:
+        return _REGISTRY in keyspace.complete(_REGISTRY.rstrip("/"))
+    except ClientError:  # A standby refuses this read.
+        return True
+
+
+def report_unknown(prefixes: Iterable[bytes]) -> None:
+    for prefix in prefixes:
+        echo_error(
+            f"{printable_path(prefix)}: left out, because its history was purged or is not kept"
+            " (--history-exclude)"
+        )
+
+
+def report_expired(past: Past) -> None:
+    if past.expired_keys:
+        echo_error(
+            f"{pluralize(len(past.expired_keys), 'key', 'keys')} left out, because the history does"
+            f" not go back that far: {summarize_paths(past.expired_keys)}"
+        )
+    if past.deletions_start:
+        echo_error(
+            f"Further keys that were deleted up to revision {past.deletions_start} may be missing"
+        )
+
+
+def parse_when(when: str) -> Moment:
+    """Parses an index, a time or an age. Raises CommandError."""
+    if when.isascii() and when.isdigit():
+        return Moment(revision=int(when))
+    try:
+        return Moment(at=parse_time(when) / NANOSECONDS_PER_SECOND)
+    except ValueError as error:
+        raise command_error(ExitCode.BAD_ARGUMENTS, str(error)) from None
+
+
+def print_diff(
+    key: bytes,
+    old: bytes | None,
+    new: bytes | None,
+    old_label: str,
+    new_label: str,
+    *,
+    raw: bool = False,
+    show_secrets: bool = False,
+) -> None:
+    """Prints the difference between two values in the format of `diff -u`."""
+    if not raw:
+        old, new = comparable(key, old, new, show_secrets=show_secrets)
+    old_name, old_lines = _diff_side(key, old, old_label)
+    new_name, new_lines = _diff_side(key, new, new_label)
+    parts: list[str | Styled] = []
+    for line in difflib.unified_diff(old_lines, new_lines, old_name, new_name, lineterm=""):
+        is_header = line.startswith(("+++", "---"))
+        parts += (Styled(line, None if is_header else _LINE_COLOURS.get(line[:1])), "\n")
+    write(*parts, end="")
+
+
+def _diff_side(key: bytes, value: bytes | None, label: str) -> tuple[str, list[str]]:
+    """Returns the file name and the lines for one side of a diff."""
+    if value is None:
+        return "/dev/null", []
+    return f"{printable_path(key)}@{label}", text_of(value).split("\n")

@@ -1,0 +1,93 @@
+"""`vardctl dump`, which writes a subtree to a JSON or YAML file."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from vard_http._base.util.files import atomic_write
+from vard_http._base.util.formatting import printable_path
+from vard_http._features.backup.tree import text_of
+from vard_http._programs.ctl.api import pass_backend
+from vard_http._programs.ctl.apis.dump_format import FileFormat
+from vard_http._programs.ctl.apis.subtree import Source
+from vard_http._programs.ctl.apis.transfer import Transfer
+from vard_http._programs.ctl.apis.v2.transfer import V2Transfer
+from vard_http._programs.ctl.apis.v3.transfer import V3Transfer
+from vard_http._programs.ctl.completion import complete_key
+from vard_http._programs.ctl.options import optional_value_option
+from vard_http._programs.ctl.output.console import (
+    ExitCode,
+    command_error,
+    echo,
+    echo_error,
+    spinner,
+)
+from vard_http._programs.ctl.session import Session, pass_session
+from vard_http.client.requests import raw
+
+
+@click.command()
+@click.argument("key", default="", shell_complete=complete_key)
+@optional_value_option(
+    "--format",
+    "-f",
+    "file_format",
+    type=click.Choice(["json", "yaml"]),
+    help="[default: yaml if FILE ends in .yaml or .yml, otherwise json]",
+)
+@optional_value_option(
+    "--output",
+    "-o",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="Write to FILE instead of standard output. Only its owner can read it.",
+)
+@click.option(
+    "--source",
+    type=click.Choice(["auto", "backup", "listing"]),
+    default="auto",
+    help="How to read v2 nodes. `backup` is exact, but needs vard_http and, with auth enabled, the"
+    " root role. `listing` works with every server. `auto` uses `backup` if it can.",
+)
+@click.option(
+    "--hidden",
+    metavar="KEY",
+    multiple=True,
+    shell_complete=complete_key,
+    help="Include this hidden v2 node when a listing is used. May be repeated.",
+)
+@pass_backend(V2Transfer, V3Transfer)
+@pass_session
+def dump(
+    session: Session,
+    transfer: Transfer,
+    key: str,
+    file_format: FileFormat | None,
+    output: Path | None,
+    source: Source,
+    hidden: Sequence[str],
+) -> None:
+    """Write KEY and everything below it as JSON or YAML, for `vardctl load`.
+
+    A v2 dump includes directories, remaining TTLs, hidden nodes and binary data. If the server
+    cannot provide all of that, a warning says what may be missing. A v3 dump is exact, and includes
+    the keys' leases. Without KEY, all keys are dumped.
+    """
+    if file_format is None:
+        is_yaml = output is not None and output.suffix in (".yaml", ".yml")
+        file_format = "yaml" if is_yaml else "json"
+    _ = session.credentials  # The spinner would overwrite a password prompt.
+    with spinner(f"reading {printable_path(raw(key)) or 'all keys'}"):
+        result = transfer.dump(key, file_format, source, hidden)
+    if output is None:
+        echo(text_of(result.content), end="")
+    else:
+        try:
+            with atomic_write(output) as file:
+                file.write(result.content)
+        except OSError as error:
+            raise command_error(ExitCode.BAD_ARGUMENTS, f"{output}: {error.strerror}") from error
+        echo_error(f"{output}: {result.summary}")
+    for warning in result.warnings:
+        echo_error(warning)

@@ -1,0 +1,227 @@
+"""`vardctl restore`, which resets keys to their values in the past."""
+
+import shlex
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import nullcontext
+from datetime import UTC, datetime
+from typing import Final
+
+import click
+
+from vard_http._base.undo import CurrentKey, SkipReason, UndoPlan, Write, plan_undo
+from vard_http._base.util.formatting import pluralize, printable_path
+from vard_http._features.backup.tree import text_of
+from vard_http._programs.ctl.apis.backends import pass_keyspace
+from vard_http._programs.ctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState
+from vard_http._programs.ctl.apis.v3 import undo
+from vard_http._programs.ctl.apis.v3.leases import format_lease
+from vard_http._programs.ctl.apis.v3.standby_history import (
+    await_standby,
+    history_from_option,
+    history_session,
+)
+from vard_http._programs.ctl.commands.data.diff import (
+    parse_when,
+    print_diff,
+    read_past,
+    report_expired,
+    report_unknown,
+    split_key_at_time,
+)
+from vard_http._programs.ctl.completion import complete_key
+from vard_http._programs.ctl.options import show_secrets_option, yes_option
+from vard_http._programs.ctl.output.console import CommandError, ExitCode, command_error, echo_error
+from vard_http._programs.ctl.output.objects import decodes_by_default, is_kubernetes_object
+from vard_http._programs.ctl.output.progress import progress_bar
+from vard_http._programs.ctl.session import V3, Session, pass_session
+from vard_http.client import ClientError, NotDirectory, NotFile, v3
+from vard_http.client._error_texts import ErrorText
+from vard_http.client.requests import raw
+
+_MAX_DIFFS: Final = 100
+"""A terminal shows the changes of this many keys, and for more a progress bar."""
+
+
+@click.command()
+@click.argument("key_at_time", metavar="KEY@WHEN", shell_complete=complete_key)
+@yes_option
+@click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
+@history_from_option
+@click.option(
+    "--ignore-leases",
+    is_flag=True,
+    help="Skip no key for its lease or TTL. An expired key becomes permanent.",
+)
+@show_secrets_option
+@pass_keyspace
+@pass_session
+def restore(
+    session: Session,
+    keyspace: Keyspace,
+    key_at_time: str,
+    yes: bool,
+    dry_run: bool,
+    history_from: str | None,
+    ignore_leases: bool,
+    show_secrets: bool,
+) -> None:
+    """Reset KEY and the keys below it to their values at WHEN.
+
+    WHEN has the same forms as in `vardctl diff`. The changes are shown first, and each key is
+    written only if it has not changed since it was shown. Keys whose lease or TTL has ended are
+    skipped, and so are new keys that have one. Without KEY, @WHEN means all keys.
+
+    In v3, nothing is written unless all of it fits. An interrupted run can be repeated.
+    """
+    key, when = split_key_at_time(key_at_time)
+    fixed_when = _fix_moment(when)
+    moment = parse_when(fixed_when)
+    is_v3 = session.options.api == V3
+    with history_session(session, history_from) as history:
+        if is_v3:
+            await_standby(session, history, raw(key))
+        past = read_past(type(keyspace)(history), key, fixed_when)
+    if not past.keys and keyspace.history_hint(key, moment):
+        raise command_error(ExitCode.SERVER_ERROR, "nothing restored: repeat this with --v3")
+    read_at = time.monotonic()
+    present = {path: _current_key(state) for path, state in keyspace.read_all(past.keys).items()}
+    leases = {old.lease for old in past.keys.values() if old.lease}
+    live_leases = {lease for lease in leases if session.v3.time_to_live(lease)}
+    plan = plan_undo(past, present, live_leases, ignore_leases=ignore_leases)
+
+    _print_plan(plan, when, show_secrets, shortens=sys.stdout.isatty() and not dry_run)
+    report_expired(past)
+    has_gaps = bool(plan.unknown_prefixes or past.expired_keys or past.deletions_start)
+    if not (plan.writes or plan.skipped or has_gaps):
+        echo_error(
+            f"Nothing to restore in {keyspace.name}: no key here differs from what it was at {when}"
+        )
+    _warn_of_deletions(plan, key, when, past.latest_revision)
+    if not past.has_leases:
+        echo_error("This member is too old to report leases and TTLs: keys return without them")
+    if plan.writes and not dry_run:
+        argument = shlex.quote(f"{printable_path(raw(key))}@{fixed_when}")
+        if is_v3:
+            undo.require_space(session, raw(key), moment, plan.writes, argument)
+            results = undo.write_all(session.v3, plan.writes)
+        else:
+            results = ((write, _try_write(keyspace, write, read_at)) for write in plan.writes)
+        if not yes:
+            _confirm(plan)
+        _apply(plan, results, argument)
+    if has_gaps or SkipReason.DIRECTORY in plan.skipped.values():
+        raise command_error(ExitCode.SERVER_ERROR, "not all keys can be restored")
+
+
+def _fix_moment(when: str) -> str:
+    """Turns an age into a time, because a later run would take it for a later moment."""
+    moment = parse_when(when)
+    if moment.revision is not None or moment.at > time.time():
+        return when
+    return datetime.fromtimestamp(moment.at, UTC).isoformat()
+
+
+def _current_key(state: KeyState) -> CurrentKey:
+    return CurrentKey(state.value, state.index, state.lease, state.ttl, state.is_directory)
+
+
+def _print_plan(plan: UndoPlan, when: str, show_secrets: bool, *, shortens: bool) -> None:
+    shown = sorted(plan.writes)[: _MAX_DIFFS if shortens else None]
+    for write in shown:
+        current = write.current
+        values = (current.value, write.value)
+        decode = decodes_by_default(*values, show_secrets=show_secrets)
+        print_diff(write.key, *values, "now", when, raw=not decode, show_secrets=show_secrets)
+        if write.value is not None and (write.lease, write.ttl) != (current.lease, current.ttl):
+            echo_error(f"{printable_path(write.key)}: {_describe_expiry(write)}")
+    if len(shown) < len(plan.writes):
+        echo_error(f"... and {len(plan.writes) - len(shown)} more, which --dry-run shows")
+    for key, reason in plan.skipped.items():
+        echo_error(f"{printable_path(key)}: skipped, because {reason}")
+    report_unknown(plan.unknown_prefixes)
+    recreated = (write for write in plan.writes if write.current.value is None)
+    if any(is_kubernetes_object(write.key, write.value) for write in recreated):
+        echo_error(
+            "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners,"
+            " addresses and volumes"
+        )
+
+
+def _warn_of_deletions(plan: UndoPlan, key: str, when: str, latest_revision: int | None) -> None:
+    """`@10` in place of `@10m` deletes nearly all keys, which "Restore N keys?" would hide."""
+    count = sum(write.value is None for write in plan.writes)
+    if not count:
+        return
+    moment = f"revision {when}" if when.isdigit() else when
+    echo_error(f"This deletes {pluralize(count, 'key', 'keys')} that did not exist at {moment}")
+    if latest_revision is not None:
+        echo_error(f"The present state is {printable_path(raw(key))}@{latest_revision}")
+
+
+def _describe_expiry(write: Write) -> str:
+    if write.lease:
+        return f"gets its lease {format_lease(write.lease)} back"
+    return f"gets the remaining {write.ttl} s of its TTL" if write.ttl else "is permanent again"
+
+
+def _confirm(plan: UndoPlan) -> None:
+    if not sys.stdin.isatty():
+        reason = "cannot prompt for confirmation without a terminal: use --yes or --dry-run"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+    click.confirm(f"Restore {pluralize(len(plan.writes), 'key', 'keys')}?", abort=True, err=True)
+
+
+def _apply(
+    plan: UndoPlan, results: Iterator[tuple[Write, ClientError | None]], argument: str
+) -> None:
+    """Reading `results` makes the writes."""
+    total = len(plan.writes)
+    problems = {}
+    restored = 0
+    try:
+        with progress_bar(total) if total > _MAX_DIFFS else nullcontext(lambda: None) as advance:
+            for write, error in results:
+                if error is None:
+                    restored += 1
+                else:
+                    problems[write.key] = _problem_of_one_key(error)
+                advance()
+    except (ClientError, CommandError, KeyboardInterrupt):
+        echo_error(f"Stopped after {restored} of {total} keys. To continue, restore {argument}")
+        raise
+    finally:
+        for key, problem in problems.items():
+            echo_error(f"{printable_path(key)}: {problem}, nothing written")
+    if problems:
+        raise command_error(ExitCode.SERVER_ERROR, f"{len(problems)} of {total} not restored")
+    skipped = f", {len(plan.skipped)} skipped" if plan.skipped else ""
+    echo_error(f"{pluralize(len(plan.writes), 'key', 'keys')} restored{skipped}")
+
+
+def _try_write(keyspace: Keyspace, write: Write, read_at: float) -> ClientError | None:
+    # A swap compares only the index, and gives the key the lease or the remaining TTL of the state.
+    state = KeyState(None, write.current.revision, write.ttl, read_at, write.lease)
+    try:
+        if write.value is None:
+            keyspace.compare_and_delete(text_of(write.key), state)
+        else:
+            keyspace.compare_and_swap(text_of(write.key), state, write.value, ttl=None)
+    except ClientError as error:
+        return error
+    return None
+
+
+def _problem_of_one_key(error: ClientError) -> str:
+    """Returns why a key was not written. Errors that may affect all keys are raised."""
+    if isinstance(error, (*CONFLICT_ERRORS, NotFile)):
+        return "changed by another client in the meantime"
+    if isinstance(error, NotDirectory):
+        return "its directory is a key now"
+    if undo.has_lease_ended(error):
+        return SkipReason.LEASE_ENDED
+    if isinstance(error, v3.Refused) and ErrorText.NO_SPACE.matches(error):
+        reason = f"{error}. {undo.DO_NOT_COMPACT} Raise the quota, and disarm any alarm"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
+    raise error

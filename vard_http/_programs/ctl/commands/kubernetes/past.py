@@ -1,0 +1,78 @@
+"""Reads Kubernetes objects as they were, from the key history or from a continuous backup."""
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from vard_http._base.kube.objects import CLUSTER_IDENTITY, Object, by_key
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._features.backup.errors import TransferError
+from vard_http._features.backup.tree import text_of
+from vard_http._programs.ctl.apis.keyspace import Moment
+from vard_http._programs.ctl.commands.data.diff import reject_future
+from vard_http._programs.ctl.commands.kubernetes.scan import Scan, Selection
+from vard_http._programs.ctl.output.console import ExitCode, command_error, echo_error
+from vard_http.client import v3
+
+
+class State(NamedTuple):
+    objects: dict[str, Object]
+    revision: int
+    unknown: Sequence[str] = ()
+    identity: Object | None = None
+    """The CLUSTER_IDENTITY of a backup."""
+
+
+class History:
+    """Its methods raise CommandError and ClientError."""
+
+    def __init__(self, client: v3.Client, prefix: bytes) -> None:
+        self._client = client
+        self.prefix = prefix
+
+    def since(self, selection: Selection, moment: Moment) -> Scan:
+        return Scan(self._client, self.prefix, selection, moment)
+
+    def state(self, selection: Selection, moment: Moment) -> State:
+        scan = self.since(selection, moment)
+        objects = by_key(scan.objects())
+        if not scan.is_complete:
+            reason = f"{scan.reach}; for an earlier moment, give --backup"
+            raise command_error(ExitCode.SERVER_ERROR, reason)
+        reject_future(moment, scan.revision)
+        return State(objects, scan.revision, scan.unknown)
+
+
+class Backup(NamedTuple):
+    place: str
+    identities: Sequence[Path]
+    cluster: str
+
+    def state(self, prefix: bytes, selection: Selection, moment: Moment) -> State:
+        """Raises CommandError."""
+        from vard_http._features.backup.recovery.keys import (
+            read_keys,  # This imports most of the server.
+        )
+        from vard_http._features.backup.recovery.target import Target
+
+        def is_wanted(key: bytes) -> bool:
+            each = Object(text_of(key.removeprefix(prefix)), b"")
+            return key.startswith(prefix) and (
+                each.key == CLUSTER_IDENTITY or selection.includes(each)
+            )
+
+        time_ns = int(moment.at * NANOSECONDS_PER_SECOND) if moment.revision is None else None
+        target = Target(moment.revision, time_ns)
+        try:
+            revision, keys = read_keys(*self, target, is_wanted, echo_error)
+        except (TransferError, OSError) as error:
+            # The advice is worded for `vard-http restore`. --at takes the values of both its flags.
+            reason = re.sub(r"--to-(revision|time)\b", "--at", str(error))
+            raise command_error(ExitCode.SERVER_ERROR, f"--backup: {reason}") from error
+        objects = by_key(
+            Object(text_of(key.removeprefix(prefix)), kv.value, kv.modified, kv.created)
+            for key, kv in keys.items()
+        )
+        selected = by_key(filter(selection.includes, objects.values()))
+        return State(selected, revision, identity=objects.get(CLUSTER_IDENTITY))

@@ -1,0 +1,114 @@
+"""What only a new cluster does: looking for its backups, restoring one, and enabling auth."""
+
+import asyncio
+import contextlib
+import os
+import shlex
+import sys
+from collections.abc import Callable
+from functools import partial
+from http import HTTPStatus
+from pathlib import Path
+from typing import Final
+
+import orjson
+
+from vard_http._apis.v3.assembly import V3Api
+from vard_http._base.config import Config
+from vard_http._base.config.setting import verification_error
+from vard_http._base.util.files import to_utf8
+from vard_http._base.util.logger import Logger
+from vard_http._features.rejoin.reading import read_flags
+from vard_http._features.rejoin.start.facts import Backups
+from vard_http._member.replica import ServerReplica, StartError
+from vard_http._member.statemachine.mvcc.auth.auth_store import ROOT
+from vard_http._member.storage import exists
+
+log = Logger("start")
+
+RETRY_SECONDS: Final = 1.0
+
+
+def backup_search(config: Config) -> Callable[[str], Backups] | None:
+    """Returns None unless this member would decide with which data a new cluster begins."""
+    is_joiner = read_flags(config).restorer not in ("", config.name)
+    if not config.backup_dir or config.standby_of or is_joiner:
+        return None
+    # The import is late, because it loads the backup commands.
+    from vard_http._server.own_backups import find_newer_backup
+
+    return partial(find_newer_backup, config)
+
+
+async def restore_as_only_member(config: Config) -> None:
+    """Runs `vard-http restore` for the empty data directory. Raises StartError.
+
+    The others then join this member, so they cannot restore different states of a place that is
+    still written. Unlike a thread, a child process can be stopped, and returns its memory.
+    """
+    log.info("no member has data; restoring a backup", arguments=config.initial_restore)
+    child = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-m", "vard_http", "restore"),
+        *shlex.split(config.initial_restore),
+        f"--data-dir={config.data_dir}",
+        f"--name={config.name}",
+        f"--initial-advertise-peer-urls={','.join(config.initial_advertise_peer_urls)}",
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+    )
+    try:
+        output, _ = await child.communicate()
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            child.terminate()
+        await child.wait()
+    report = "; ".join(os.fsdecode(output).splitlines())
+    if child.returncode or not exists(Path(config.data_dir)):
+        raise StartError(f"--initial-restore has failed with status {child.returncode}: {report}")
+    log.info("restored", report=report)
+
+
+def read_root_password(config: Config) -> str:
+    """Returns "" without the flag. A final line ending is not part of it. Raises ConfigError."""
+    path = config.initial_root_password_file
+    if not path:
+        return ""
+    try:
+        password = to_utf8(Path(path).read_bytes()).decode().rstrip("\r\n")
+    except OSError as error:
+        raise verification_error(f"--initial-root-password-file: {error}") from None
+    except UnicodeError:
+        raise verification_error(f"--initial-root-password-file: {path} is not UTF-8") from None
+    if not password:
+        raise verification_error(f"--initial-root-password-file: {path} is empty")
+    return password
+
+
+async def enable_auth(replica: ServerReplica, v3: V3Api, password: str) -> None:
+    """Returns once v3 auth is on. An existing root keeps its password, and a standby its users.
+
+    All members do this at once, and any may crash, so a step that fails is usually already done.
+    """
+    steps: dict[str, dict[str, str]] = {
+        "auth/user/add": {"name": ROOT, "password": password},
+        "auth/role/add": {"name": ROOT},
+        "auth/user/grant": {"user": ROOT, "role": ROOT},
+        "auth/enable": {},
+    }
+    while not (replica.mvcc.auth.enabled or replica.is_standby):
+        failures = []
+        for path, request in steps.items():
+            response = await v3.call_in_process(path, orjson.dumps(request), "")
+            if response.status != HTTPStatus.OK:
+                failures.append(orjson.loads(response.body)["message"])
+        if not replica.mvcc.auth.enabled:
+            log.warning("auth could not be enabled yet", cause="; ".join(failures))
+            await asyncio.sleep(RETRY_SECONDS)
+
+
+async def enable_auth_after_takeover(replica: ServerReplica, v3: V3Api, password: str) -> None:
+    """A copy of a cluster without auth would otherwise stay open until some member restarts."""
+    while replica.is_standby:
+        await asyncio.sleep(RETRY_SECONDS)
+        await enable_auth(replica, v3, password)

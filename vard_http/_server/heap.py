@@ -1,0 +1,68 @@
+"""Tunes memory management for a process that runs one member.
+
+The modules, the loaded data and the key index never become garbage. But a full collection takes
+40 ms to traverse the modules and 100 ms for a million keys, and under load one is due every second.
+`gc.freeze` moves all existing objects to a generation that is never traversed.
+"""
+
+import asyncio
+import ctypes
+import gc
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+
+NEW_CHUNKS_PER_FREEZE: Final = 32
+"""The heap is frozen again each time the index has grown by this many chunks of keys."""
+
+CHECK_INTERVAL_SECONDS: Final = 1.0
+
+
+YOUNG_OBJECTS_PER_COLLECTION: Final = 20_000
+"""Python's default of 700 makes the collector traverse every burst of requests several times."""
+
+# These are parameters of glibc's mallopt, from <malloc.h>.
+_M_TRIM_THRESHOLD: Final = -1
+_M_MMAP_THRESHOLD: Final = -3
+
+_MMAP_THRESHOLD_BYTES: Final = 4 << 20
+_TRIM_THRESHOLD_BYTES: Final = 16 << 20
+
+
+def tune_allocation() -> None:
+    """Makes garbage collection rarer, and lets malloc reuse the buffers of large requests.
+
+    By default glibc returns such buffers to the kernel at once. The page faults for the next one
+    then cost more than filling it.
+    """
+    gc.set_threshold(YOUNG_OBJECTS_PER_COLLECTION)
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    if mallopt is not None:
+        mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD_BYTES)
+        mallopt(_M_TRIM_THRESHOLD, _TRIM_THRESHOLD_BYTES)
+
+
+@contextmanager
+def frozen_afterwards() -> Iterator[None]:
+    """Suspends garbage collection during the block, and then freezes the heap."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+async def freeze_growing_index(applier: V3Applier) -> None:
+    """Freezes the heap whenever the key index has grown enough, until cancelled."""
+    frozen_chunks = applier.index_chunks
+    while True:
+        await asyncio.sleep(CHECK_INTERVAL_SECONDS)
+        chunks = applier.index_chunks
+        frozen_chunks = min(frozen_chunks, chunks)
+        if chunks >= frozen_chunks + NEW_CHUNKS_PER_FREEZE:
+            frozen_chunks = chunks
+            gc.collect()  # Garbage that is frozen would never be freed.
+            gc.freeze()

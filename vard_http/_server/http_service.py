@@ -1,0 +1,64 @@
+"""Builds a member's `Service` from its settings."""
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from vard_http._apis.httpapi.service import Service
+from vard_http._apis.v2.backend import MemberBackend
+from vard_http._apis.v2.execution import ClientLimits
+from vard_http._apis.v2.keys import MAX_FORM_BYTES
+from vard_http._apis.v3.backend.tokens import JwtTokens, SimpleTokens
+from vard_http._apis.web.accounting.recorder import Accounting
+from vard_http._apis.web.accounting.slow import SlowLog, Thresholds
+from vard_http._base.config import Config
+from vard_http._base.config.model import MAX_REQUEST_BYTES
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._member.net import MemoryBudget
+from vard_http._member.net.tls import TlsContexts
+from vard_http._member.replica import ServerReplica
+
+if TYPE_CHECKING:
+    from vard_http._server.v2_on_v3 import V2OnV3
+
+
+def make_service(
+    config: Config,
+    replica: ServerReplica,
+    v2_on_v3: "V2OnV3 | None",
+    tls: TlsContexts,
+    connections: int,
+    tokens: SimpleTokens | JwtTokens,
+    memory: MemoryBudget,
+) -> Service:
+    """Builds the v2 service, which has no routes yet."""
+    # --max-request-bytes can only lower v2's limit, and does not apply at its default.
+    form_bytes = MAX_FORM_BYTES
+    if config.max_request_bytes != MAX_REQUEST_BYTES:
+        form_bytes = min(config.max_request_bytes, MAX_FORM_BYTES)
+    make = partial(Service, MemberBackend(replica)) if v2_on_v3 is None else v2_on_v3.make_service
+    return make(
+        replica,
+        cors=config.cors,
+        host_whitelist=config.host_whitelist,
+        v2=config.enable_v2,
+        client_cert_auth=tls.settings.client_cert_auth,
+        requires_client_cert=tls.settings.requires_client_cert,
+        caller_of_token=tokens.caller,
+        limits=ClientLimits(
+            form_bytes=form_bytes,
+            connections=connections,
+            watchers=config.max_watchers,
+        ),
+        memory=memory,
+        accounting=_make_accounting(config, replica),
+    )
+
+
+def _make_accounting(config: Config, replica: ServerReplica) -> Accounting:
+    thresholds = Thresholds(
+        apply=config.warning_apply_duration / NANOSECONDS_PER_SECOND,
+        request=config.warning_unary_request_duration / NANOSECONDS_PER_SECOND,
+    )
+    writing = replica.metrics.writing.seconds_between
+    applying = replica.metrics.applying.seconds_between
+    return Accounting(SlowLog(config.name, thresholds, writing, applying))

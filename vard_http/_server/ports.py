@@ -1,0 +1,80 @@
+"""What the settings imply for a member's ports, and the log lines that announce them."""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from vard_http._base.config import Config
+from vard_http._base.config.urls import UNIX_SCHEMES, address_of, scheme_of
+from vard_http._base.util.logger import Logger
+from vard_http._member.net import BoundSocket
+from vard_http._member.net.listeners import bound_urls
+from vard_http._member.net.tls import TlsContexts
+from vard_http._member.net.tls.server import max_handshakes
+
+log = Logger("server")
+
+VARD_CONNECTION_DIVISOR: Final = 4
+"""If vard's protocol is served, it gets this fraction (1/n) of all possible connections."""
+
+
+def grpc_only_urls(config: Config) -> Sequence[str]:
+    """Returns --listen-grpc-urls, or their default with --http-server=aiohttp.
+
+    Up to 0.9.0, that server's gRPC was only on a socket with the suffix "-grpc", which clients
+    may still name.
+    """
+    if config.listen_grpc_urls or config.listen_client_http_urls or config.http_server != "aiohttp":
+        return config.listen_grpc_urls
+    return [f"{url}-grpc" for url in config.listen_client_urls if scheme_of(url) in UNIX_SCHEMES]
+
+
+def has_tls(config: Config) -> bool:
+    """Returns whether any client-facing listener uses TLS."""
+    urls = (
+        *config.listen_client_urls,
+        *config.listen_client_http_urls,
+        *config.listen_grpc_urls,
+        *config.listen_metrics_urls,
+        *config.listen_vard_urls,
+        *config.takeover_client_urls,
+    )
+    return any(scheme_of(url) in ("https", "unixs", "tls") for url in urls)
+
+
+def divide_connections(available: int, config: Config) -> tuple[int, int]:
+    """Returns the connection limits for HTTP clients and for vard's clients."""
+    vard_connections = (
+        max(1, available // VARD_CONNECTION_DIVISOR) if config.listen_vard_urls else 0
+    )
+    connections = available - vard_connections
+    if has_tls(config):
+        # A pending handshake uses two descriptors and is not yet counted as a connection.
+        connections -= min(2 * max_handshakes(), connections // 4)
+    return min(config.max_connections or connections, connections), vard_connections
+
+
+def log_readiness(*sides: TlsContexts) -> None:
+    """The line always begins as etcd's does, because some wrapper scripts wait for it forever."""
+    for side in sides:
+        for path, validity in side.validities().items():
+            if problem := validity.problem():
+                log.error(
+                    "ready to serve client requests only where this certificate is not needed:"
+                    f" it {problem}, so TLS connections that use it fail",
+                    path=path,
+                )
+                return
+    log.info("ready to serve client requests")
+
+
+def log_listeners(sockets: Mapping[str, Sequence[BoundSocket]]) -> None:
+    """Logs the client listeners in etcd's wording, which wrapper scripts wait for."""
+    for url in bound_urls([*sockets["client"], *sockets["client-http"]]):
+        plain = scheme_of(url) in ("http", "unix")
+        insecure = "insecure " if plain else ""
+        warning = ", this is strongly discouraged!" if plain else ""
+        log.info(f"serving {insecure}client requests on {address_of(url)}{warning}", notice=plain)
+    for url in bound_urls(sockets["grpc"]):
+        log.info(f"serving gRPC requests on {url}")
+    for url in bound_urls(sockets["vard"]):
+        log.info(f"serving vard's clients on {address_of(url)}")

@@ -1,0 +1,81 @@
+"""Runs a member that has a process to itself, as the `vard-http` command does.
+
+It adds to `Member` what affects the whole process: stop signals, the limit on open files, the
+garbage collector, and notifications to systemd.
+"""
+
+import asyncio
+import gc
+import signal
+
+from vard_http._base.config import Config
+from vard_http._base.util.logger import Logger
+from vard_http._base.util.system import raise_open_file_limit
+from vard_http._server.heap import freeze_growing_index, frozen_afterwards, tune_allocation
+from vard_http._server.member import Member
+from vard_http._server.process import (
+    notify,
+    run_watchdog,
+    stop_signal,
+    unless_stopped,
+)
+
+log = Logger("server")
+
+
+async def run_member(config: Config) -> signal.Signals | None:
+    """Runs a member. Returns the signal that stopped it, or None if it was removed.
+
+    Raises OSError if an address cannot be bound, and ConfigError, TlsError, StartError,
+    StorageError, DiscoveryError or Stopped during startup. Raises StorageFailed if the disk fails
+    later.
+    """
+    raise_open_file_limit()
+    tune_allocation()
+    member = Member(config)
+    while True:
+        try:
+            return await _run_once(member)
+        except Exception as error:
+            if (successor := member.successor(error)) is None:
+                raise
+            member = successor
+        # The old state is frozen, and would otherwise stay in memory beside the new one.
+        gc.unfreeze()
+
+
+async def _run_once(member: Member) -> signal.Signals | None:
+    try:
+        member.bind()
+        member.spawn(run_watchdog())
+        await member.answer_probes()
+        # Only a new member waits here. For the others no signal handler is installed yet, so that
+        # a signal ends the process even while it loads a large data directory.
+        await (unless_stopped(member.discover()) if member.is_new else member.discover())
+        if member.config.auto_rejoin and member.is_new:
+            gc.collect()  # The connections of a predecessor have let go of it by now.
+        with frozen_afterwards():
+            await member.load_in_thread()
+        return await _serve(member)
+    finally:
+        await member.stop()
+
+
+async def _serve(member: Member) -> signal.Signals | None:
+    """Serves until a signal arrives, which it returns, or until the member has finished."""
+    stop = stop_signal()
+    member.spawn(freeze_growing_index(member.replica.v3))
+    serving = member.spawn(member.serve())
+    notify("STATUS=waiting for a quorum of the members")
+    await asyncio.wait((serving, stop), return_when=asyncio.FIRST_COMPLETED)
+    if serving.done() and serving.result():
+        notify("READY=1\nSTATUS=serving clients")
+        await asyncio.wait((member.finished, stop), return_when=asyncio.FIRST_COMPLETED)
+    if member.finished.done():
+        # After an error systemd is not told of a stop, because a successor may run in this process.
+        member.finished.result()
+    notify("STOPPING=1\nSTATUS=stopping")
+    if member.finished.done():
+        return None
+    log.info("stopping", signal=stop.result().name)
+    return stop.result()

@@ -1,0 +1,62 @@
+"""Lets a member serve v2 from its own v3 store, for `--v2-data=v3:PREFIX`."""
+
+import asyncio
+from typing import Any
+
+from vard_http._apis.gateway.backend import GatewayBackend
+from vard_http._apis.gateway.protocol import Upstream
+from vard_http._apis.gateway.upstream import UpstreamWatcher
+from vard_http._apis.gateway.users import GatewayService
+from vard_http._apis.v2.backend import MemberBackend, OutcomeCallback
+from vard_http._member.replica import ServerReplica
+from vard_http._member.statemachine.v2 import Command
+
+
+class _MirroredMemberBackend(MemberBackend):
+    """Serves keys and users from `keys`, and membership and health from the member itself."""
+
+    def __init__(self, replica: ServerReplica, keys: GatewayBackend) -> None:
+        super().__init__(replica)
+        self.store = keys.store
+        self.accounts = keys.accounts
+        self.get = keys.get
+        self.pin_reads = keys.pin_reads
+        self.watch = keys.watch
+        self._keys = keys
+        self.read_index = keys.read_index
+        self.read_barrier = keys.read_barrier
+
+    def propose(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
+        self._keys.propose(command, callback, by)
+
+
+class V2OnV3:
+    """Runs the mirror of a member that was started with `--v2-data=v3:PREFIX`."""
+
+    def __init__(self, replica: ServerReplica, setting: str, v3: Upstream) -> None:
+        self._upstream = UpstreamWatcher(
+            v3,
+            setting.removeprefix("v3:").encode(),
+            can_fail_over=False,
+            requires_auth=lambda: replica.mvcc.auth.enabled,
+        )
+        version = replica.settings.claimed_version
+        self._keys = GatewayBackend(self._upstream, replica.cluster, version)
+        self._tasks: list[asyncio.Future[None]] = []
+
+    def make_service(self, replica: ServerReplica, **options: Any) -> GatewayService:
+        """Returns the member's v2 service. `options` are those of Service."""
+        backend = _MirroredMemberBackend(replica, self._keys)
+        return GatewayService(self._keys, backend, replica, **options)
+
+    async def start(self) -> None:
+        """Starts the background tasks and waits until the mirror is up to date."""
+        self._tasks.append(asyncio.ensure_future(self._upstream.run()))
+        self._tasks.append(asyncio.ensure_future(self._keys.run_expiry()))
+        self._tasks.append(asyncio.ensure_future(self._upstream.leases.run()))
+        await self._upstream.start()
+
+    def close(self) -> None:
+        """Cancels the background tasks."""
+        for task in self._tasks:
+            task.cancel()
