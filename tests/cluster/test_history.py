@@ -22,7 +22,7 @@ from vard_http._base.pb.messages import CompactionRequest, Headed, PutRequest
 from vard_http._features.backup.archive import read_backup
 from vard_http._features.backup.download import back_up_member
 from vard_http._member.statemachine import ServerMachine
-from vard_http._member.statemachine.key_history import HistoryApplier
+from vard_http._member.statemachine.key_history import KeyHistoryApplier
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.storage import Identity, open_storage
 from vard_http.client import Client
@@ -130,7 +130,7 @@ def test_a_backup_taken_under_load_includes_the_history(
         for future in futures:
             future.result()
     with closing(open_storage(tmp_path / "data", Identity(1, 1, "n"))) as storage:
-        machine = ServerMachine((V3Applier(storage.revisions), HistoryApplier(storage.history)))
+        machine = ServerMachine((V3Applier(storage.revisions), KeyHistoryApplier(storage.history)))
         machine.restore(read_backup(tmp_path / "backup").chunks())
         history = storage.history
         keys = {change.key for span in history.spans() for change in history.read(span)}

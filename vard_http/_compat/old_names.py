@@ -36,6 +36,9 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "_base.kube.wire": {"TYPE_META": "_compat.legacy.constants:TYPE_META"},
     "_base.pb.protobuf": {"MAX_FIELDS": "_member.statemachine.mvcc.log.old_limits:MAX_FIELDS"},
     "_features.backup.background.threads": {"in_thread": "_base.util.threads:in_thread"},
+    "_features.backup.background.verifier": {
+        "Verdict": "_features.backup.background.verifier:Integrity"
+    },
     "_features.backup.continuous.shipper": {
         "SURVEY_INTERVAL_SECONDS": "_features.backup.continuous.shipper:AUDIT_INTERVAL_SECONDS"
     },
@@ -58,6 +61,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "SURVEY_TIMEOUT_SECONDS": "_features.rejoin.detection:INSTALLATION_TIMEOUT_SECONDS",
         "check_no_other_cluster": "_compat.legacy.start_checks:check_no_other_cluster",
     },
+    "_features.standby.liveness": {"Verdict": "_features.standby.liveness:LivenessFinding"},
     "_features.standby.preconditions": {
         "sees_peer_ports": "_compat.legacy.standby:sees_peer_ports",
         "find_stop_urls": "_compat.legacy.standby:find_stop_urls",
@@ -90,6 +94,9 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "_member.peer.transport": {
         "MAX_UNREAD_REPLY_BYTES": "_compat.legacy.constants:MAX_UNREAD_REPLY_BYTES"
     },
+    "_member.replica.cluster.incarnation": {
+        "HistoryGuard": "_member.replica.cluster.incarnation:IncarnationGuard"
+    },
     "_member.replica.cycle.loop": {
         "HOUSEKEEPING_INTERVAL_SECONDS": (
             "_member.replica.cycle.periodic:HOUSEKEEPING_INTERVAL_SECONDS"
@@ -97,6 +104,13 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "LEADER_TICK_INTERVAL_SECONDS": (
             "_member.replica.cycle.periodic:LEADER_TICK_INTERVAL_SECONDS"
         ),
+    },
+    "_member.replica.errors": {"OtherHistory": "_member.replica.errors:OtherIncarnation"},
+    "_member.statemachine.incarnation": {
+        "HistoryIdApplier": "_member.statemachine.incarnation:IncarnationApplier"
+    },
+    "_member.statemachine.key_history": {
+        "HistoryApplier": "_member.statemachine.key_history:KeyHistoryApplier"
     },
     "_member.statemachine.mvcc.auth.auth_store": {
         "AUTH_READ_REQUESTS": "_compat.legacy.constants:AUTH_READ_REQUESTS"
@@ -142,6 +156,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "AT_REST": "_compat.legacy.constants:AT_REST",
         "IN_USE": "_compat.legacy.constants:IN_USE",
     },
+    "_member.storage.notes": {"Verdict": "_member.storage.notes:OutdatedNote"},
     "_programs.ctl.apis.dump_format": {"read_document": "_compat.legacy.files:read_document"},
     "_programs.ctl.apis.v3.history": {
         "values_at": "_compat.legacy.past_values:values_through_client"
@@ -269,5 +284,9 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     # Its modules have left it, and remain its attributes.
     "httpapi": {},
+    "raft.incarnation": {
+        "History": "raft.incarnation:Incarnation",
+        "HistoryClaim": "raft.incarnation:IncarnationClaim",
+    },
 }
 """Maps the present path of a module to the names that have left it, and to where each is now."""

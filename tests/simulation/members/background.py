@@ -67,7 +67,7 @@ _LOCAL_POLLS = {
     "_member.peer.outbound.INBOUND_CHECK_SECONDS": 60,
     "_features.rejoin.detection.SERVING_INTERVAL_SECONDS": 600,
     "_features.rejoin.supervisor.CHECK_INTERVAL_SECONDS": 60,
-    "_member.replica.cluster.history.IDLE_POLL_SECONDS": 5,
+    "_member.replica.cluster.incarnation.IDLE_POLL_SECONDS": 5,
     "_member.replica.cluster.introduction.INTERVAL_SECONDS": 60,
     "_member.replica.cycle.periodic.HOUSEKEEPING_INTERVAL_SECONDS": 10,
     "_member.replica.cycle.periodic.LEADER_TICK_INTERVAL_SECONDS": 10,

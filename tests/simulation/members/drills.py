@@ -20,7 +20,7 @@ from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from vard_http._base.pb.fences import is_hand_back_fence
 from vard_http._features.backup.continuous.pieces import SEGMENT, parse_piece
 from vard_http._features.backup.errors import TransferError
-from vard_http._features.backup.history_tag import tag_of
+from vard_http._features.backup.incarnation_tag import tag_of
 from vard_http._features.backup.places.address import locate
 from vard_http._features.backup.places.local import LocalDirectory
 from vard_http._features.backup.places.times import format_time, parse_time

@@ -29,7 +29,7 @@ from vard_http._base.config.model import MAX_REQUEST_BYTES
 from vard_http._features.backup.continuous import backlog, shipper
 from vard_http._features.rejoin.report import ListedMember
 from vard_http._features.standby import local, verification
-from vard_http._member.statemachine import history_id, members
+from vard_http._member.statemachine import incarnation, members
 from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH
 from vard_http._member.statemachine.mvcc.log.sliced_txn import KIND_TXN
 
@@ -105,7 +105,7 @@ def _report_like_older_members(patch):
     attributes = members.attributes
 
     def old_attributes(name, urls, kinds, *others):
-        return attributes(name, urls, set(kinds) - {history_id.KIND}, *others)
+        return attributes(name, urls, set(kinds) - {incarnation.KIND}, *others)
 
     def listed_member(*fields, first_run, **others):
         return ListedMember(*fields, **others)

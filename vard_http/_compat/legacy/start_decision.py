@@ -8,7 +8,7 @@ from vard_http._features.rejoin.report import NoReport, Report
 from vard_http._features.rejoin.start import decide_start, outcomes, with_data
 from vard_http._features.rejoin.start.facts import Data, Flags, LogFacts, NoData
 from vard_http._member.replica import errors
-from vard_http.raft.history import HistoryClaim
+from vard_http.raft.incarnation import IncarnationClaim
 
 Reports = Mapping[str, Report | str]
 
@@ -93,7 +93,7 @@ def find_loss(
     local = Data(
         cluster_id=report.cluster_id,
         member_id=me,
-        claim=HistoryClaim(first_run=first_run),
+        claim=IncarnationClaim(first_run=first_run),
         members=(),
         log=LogFacts(last_entry=(0, last_index)),
         is_new=is_new,

@@ -21,7 +21,7 @@ from vard_http._base.gocompat.encoding import KEYS_PREFIX
 from vard_http._base.util.files import atomic_write
 from vard_http._base.util.sizes import MAX_MESSAGE_BYTES
 from vard_http._features.backup.errors import DamagedFile, TransferError
-from vard_http._features.backup.history_tag import tag_of
+from vard_http._features.backup.incarnation_tag import tag_of
 from vard_http._features.backup.recovery.spool import Spool
 from vard_http._member.statemachine import ServerMachine, UnknownCommand
 from vard_http._member.statemachine.appliers import chunk_kind, decode_chunk

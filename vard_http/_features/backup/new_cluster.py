@@ -23,7 +23,7 @@ from vard_http._features.backup.status import progress_bar
 from vard_http._features.backup.stopped_member import read_member
 from vard_http._features.backup.target_directory import scratch_parent, staged_directory
 from vard_http._member.replica.start import resolve_address
-from vard_http._member.statemachine import history_id
+from vard_http._member.statemachine import incarnation
 from vard_http._member.statemachine.appliers import chunk_kind, decode_chunk, encode_chunk
 from vard_http._member.statemachine.members import raft_attributes
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
@@ -129,7 +129,7 @@ def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
     with closing(open_storage(data_dir, plan.identity)) as storage:
         image = with_new_members(content.machine.image(), plan.members)
         # The first leader gives the new history an ID of its own.
-        kept = (chunk for chunk in content.applier_chunks if chunk_kind(chunk) != history_id.KIND)
+        kept = (chunk for chunk in content.applier_chunks if chunk_kind(chunk) != incarnation.KIND)
         all_chunks = chain(encode_store_snapshot(image), _as_ordinary(kept))
         with progress_bar(
             "writing", len(content.applier_chunks) or None, in_bytes=False

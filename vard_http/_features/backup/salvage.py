@@ -16,7 +16,7 @@ from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.target_directory import scratch_directory
 from vard_http._member.statemachine import ServerMachine, UnknownCommand, replay
 from vard_http._member.statemachine.appliers import chunk_kind, decode_chunk
-from vard_http._member.statemachine.key_history import HistoryApplier
+from vard_http._member.statemachine.key_history import KeyHistoryApplier
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.statemachine.mvcc.snapshot import snapshot_applied_index
 from vard_http._member.statemachine.mvcc.store import state_metadata, uncompacted_revisions
@@ -141,7 +141,7 @@ def _usable_chunks(snapshot: SnapshotRemains) -> Iterator[bytes]:
         return
     v2_chunks = (chunk for chunk in snapshot.chunks if not chunk_kind(chunk))
     yield from encode_store_snapshot(salvage_store_snapshot(v2_chunks))
-    omitted = {"", *HistoryApplier.kinds}
+    omitted = {"", *KeyHistoryApplier.kinds}
     if not _has_v3_section(snapshot):
         omitted.add(_V3_KIND)
     yield from (chunk for chunk in snapshot.chunks if chunk_kind(chunk) not in omitted)
@@ -151,7 +151,7 @@ def _replay(
     remains: Remains, snapshot: SnapshotRemains, notes: list[str], allow_gaps: bool
 ) -> Content:
     v3 = V3Applier(remains.revisions, remains.history)
-    machine = ServerMachine((v3, HistoryApplier(remains.history)))
+    machine = ServerMachine((v3, KeyHistoryApplier(remains.history)))
     machine.restore(_usable_chunks(snapshot))
     index = snapshot.last_index
     term = snapshot.term

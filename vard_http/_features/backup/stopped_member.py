@@ -8,7 +8,7 @@ import bcrypt
 from vard_http._features.backup.archive import Content
 from vard_http._features.backup.errors import TransferError
 from vard_http._member.statemachine import ServerMachine, UnknownCommand, replay
-from vard_http._member.statemachine.key_history import HistoryApplier
+from vard_http._member.statemachine.key_history import KeyHistoryApplier
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.statemachine.v2.auth_json import encode_user
 from vard_http._member.statemachine.v2.auth_model import ROOT, User
@@ -33,7 +33,7 @@ def read_member(
     with open_copy(data_dir, scratch) as storage:
         recovered = storage.recover()
         v3 = V3Applier(storage.revisions, storage.history)
-        machine = ServerMachine((v3, HistoryApplier(storage.history)))
+        machine = ServerMachine((v3, KeyHistoryApplier(storage.history)))
         index = 0
         term = 0
         try:

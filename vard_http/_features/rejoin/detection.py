@@ -21,7 +21,7 @@ from vard_http._member.peer import Handshake
 from vard_http._member.peer.handshake import NEW_STREAM
 from vard_http._member.replica import ServerReplica
 from vard_http._member.replica.errors import DataLost, StartError
-from vard_http._member.storage.notes import NOTES, Notes, Verdict, read_notes, write_notes
+from vard_http._member.storage.notes import NOTES, Notes, OutdatedNote, read_notes, write_notes
 from vard_http.raft import Raft
 
 log = Logger("rejoin")
@@ -109,7 +109,7 @@ class LossDetector:
             log.error("cannot write", path=str(self._data_dir / NOTES), cause=str(error))
 
     async def check_before_start(self) -> None:
-        """Raises DataLost or OtherHistory."""
+        """Raises DataLost or OtherIncarnation."""
         peers = self._replica.known_peer_urls()
         if self._flags.auto_resize:
             peers = sorted({*peers, *map(tuple, self._initial_peers)})
@@ -255,9 +255,9 @@ class LossDetector:
             self._store(Notes(local.claim.history, replace(verdict, has_diverged=True)))
         return exit_error(outcome, local, self._flags, reports)
 
-    def _verdict(self, cause: str, acknowledged: int = 0) -> Verdict:
+    def _verdict(self, cause: str, acknowledged: int = 0) -> OutdatedNote:
         required_index = max(self._raft.state.log.last_index + 1, acknowledged)
-        return Verdict(self._replica.cluster_id, self._replica.me, required_index, cause)
+        return OutdatedNote(self._replica.cluster_id, self._replica.me, required_index, cause)
 
     def _warn(self, text: str) -> None:
         if text not in self._warnings:

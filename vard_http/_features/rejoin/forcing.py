@@ -19,7 +19,7 @@ from vard_http._member.replica.cluster.join import SslContextFactory
 from vard_http._member.replica.cluster.logged import LoggedState
 from vard_http._member.storage import Identity
 from vard_http._member.storage.notes import read_notes
-from vard_http.raft.history import HistoryClaim
+from vard_http.raft.incarnation import IncarnationClaim
 
 log = Logger("rejoin")
 
@@ -37,7 +37,7 @@ def may_force(
     local = DataToForce(
         cluster_id=format_id(me.cluster_id),
         member_id=format_id(me.node_id),
-        claim=HistoryClaim(logged.history),
+        claim=IncarnationClaim(logged.history),
         members=[list_member(member, voters=()) for member in logged.members.values()],
         last_entry=logged.last_entry,
         was_flag_set=bool(

@@ -13,8 +13,8 @@ from vard_http._features.rejoin.start.facts import (
     NoData,
 )
 from vard_http._features.rejoin.start.outcomes import Cause, Exit, Proof, Reason
-from vard_http._member.replica.cluster.history import describe_history, describe_peers
-from vard_http._member.replica.errors import OtherHistory, StartError, add_command
+from vard_http._member.replica.cluster.incarnation import describe_history, describe_peers
+from vard_http._member.replica.errors import OtherIncarnation, StartError, add_command
 from vard_http._member.storage.notes import NOTES
 
 _FORCE_AGAIN: Final = "restart it once without that setting, and then with it"
@@ -168,9 +168,9 @@ def exit_error(outcome: Exit, local: Local, flags: Flags, reports: Reports) -> S
                 f" `vardctl member update {owner.id} URL`"
             )
         case Cause.OTHER_HISTORY, _:
-            return OtherHistory(flags.data_dir, ours, theirs)
+            return OtherIncarnation(flags.data_dir, ours, theirs)
         case Cause.RESTORED_BESIDE_CLUSTER, _:
-            return OtherHistory(flags.data_dir, "a restored backup", theirs)
+            return OtherIncarnation(flags.data_dir, "a restored backup", theirs)
         case Cause.SUPERSEDED, Data(superseded_by=stored):
             theirs = (
                 f"{theirs or f'there is {describe_history(stored)}'}, which has removed this member"
@@ -179,7 +179,7 @@ def exit_error(outcome: Exit, local: Local, flags: Flags, reports: Reports) -> S
                 f"stop the members of that incarnation, delete {NOTES} on those of this one, and"
                 " start them"
             )
-            return OtherHistory(flags.data_dir, ours, theirs, _choices(flags, go_back, ""))
+            return OtherIncarnation(flags.data_dir, ours, theirs, _choices(flags, go_back, ""))
         case Cause.DIVERGED, Data(member_id=me):
             theirs = (
                 "other members have committed different entries, as after their disks were set back"
@@ -187,7 +187,7 @@ def exit_error(outcome: Exit, local: Local, flags: Flags, reports: Reports) -> S
             )
             force = "stop the others, and start this member once with --force-new-cluster"
             remove = f"`vardctl member remove {me}` and "
-            return OtherHistory(flags.data_dir, ours, theirs, _choices(flags, force, remove))
+            return OtherIncarnation(flags.data_dir, ours, theirs, _choices(flags, force, remove))
         case _:
             return StartError(explain(outcome, local, flags, reports))
 
@@ -211,7 +211,7 @@ def describe_loss(proof: Proof, local: Data, acknowledged: int) -> str:
     _, last_index = local.log.last_entry
     texts = {
         Proof.NEW_DIRECTORY: "it has already been bootstrapped, but its directory is new",
-        # This must differ from the text of 0.9.0; see `Verdict.is_about_first_run_by_0_9`.
+        # It must differ from that of 0.9.0; see `OutdatedNote.is_about_first_run_by_0_9`.
         Proof.OTHER_FIRST_RUN: "it has run before, but on another directory",
         Proof.LOG_TOO_SHORT: (
             f"it has acknowledged entry {acknowledged}, but its log ends at {last_index}"

@@ -18,7 +18,7 @@ from vard_http._features.rejoin.start.facts import Data, Flags, LogFacts
 from vard_http._member.replica import ServerReplica
 from vard_http._member.replica.cluster.logged import read_logged
 from vard_http._member.statemachine import Member
-from vard_http._member.storage.notes import Notes, Verdict
+from vard_http._member.storage.notes import Notes, OutdatedNote
 from vard_http.raft import NORMAL
 from vard_http.raft.state import State
 
@@ -84,7 +84,7 @@ def read_data(
     )
 
 
-def _valid_verdict(replica: ServerReplica, notes: Notes, me: Member | None) -> Verdict | None:
+def _valid_verdict(replica: ServerReplica, notes: Notes, me: Member | None) -> OutdatedNote | None:
     verdict = notes.verdict
     if verdict is None:
         return None

@@ -37,7 +37,7 @@ from vard_http._features.rejoin.waiting_port import WaitingPort
 from vard_http._member.net import BoundSocket
 from vard_http._member.net.tls import TlsContexts
 from vard_http._member.replica import ServerReplica
-from vard_http._member.replica.cluster.history import random_id
+from vard_http._member.replica.cluster.incarnation import random_id
 from vard_http._member.replica.cluster.succession import rejoining
 from vard_http._member.replica.start import resolve_address
 from vard_http._member.storage import Identity, exists, set_aside

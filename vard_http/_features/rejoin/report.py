@@ -6,7 +6,7 @@ from typing import Annotated, Final, Self
 
 import msgspec
 
-from vard_http.raft.history import HistoryClaim
+from vard_http.raft.incarnation import IncarnationClaim
 
 PATH: Final = b"/vard/rejoin"
 
@@ -78,7 +78,7 @@ class Report(msgspec.Struct, frozen=True):
     member_id: Id | None = None
     last_entry: tuple[int, int] = (0, 0)
     """The term and the index at which its log ends."""
-    claim: HistoryClaim = HistoryClaim()
+    claim: IncarnationClaim = IncarnationClaim()
     token: int = 0
     """A random number, from a member without data."""
     term: int = 0

@@ -50,7 +50,7 @@ WITHOUT_QUORUM: Final = _CLOSED | {Liveness.MINORITY_RESPONDING}
 NOT_RESPONDING: Final = _CLOSED | {Liveness.UNKNOWN}
 
 
-class Verdict(NamedTuple):
+class LivenessFinding(NamedTuple):
     liveness: Liveness
     reason: str = ""
     """Says why the cluster does not count as stopped."""
@@ -66,31 +66,37 @@ class Evidence:
     sees_peer_ports: bool = False
 
 
-def judge(evidence: Evidence) -> Verdict:
+def judge(evidence: Evidence) -> LivenessFinding:
     unclosed = [each for each in evidence.own_ports if not each.refuses]
     is_minority = bool(evidence.own_ports) and 2 * len(unclosed) <= len(evidence.own_ports)
     if evidence.responding_urls:
         reason = f"the source still serves at {evidence.responding_urls[0]}"
         if evidence.has_quorum:
-            return Verdict(Liveness.SERVING, reason)
-        return Verdict(Liveness.MINORITY_RESPONDING if is_minority else Liveness.RESPONDING, reason)
+            return LivenessFinding(Liveness.SERVING, reason)
+        return LivenessFinding(
+            Liveness.MINORITY_RESPONDING if is_minority else Liveness.RESPONDING, reason
+        )
     if not evidence.own_ports:
-        return Verdict(Liveness.UNKNOWN, "no member's own port is known")
+        return LivenessFinding(Liveness.UNKNOWN, "no member's own port is known")
     if unclosed:
         reason = (
             f"{unclosed[0].url} may still serve other clients ({unclosed[0].error}); if it is"
             " certain that it does not, give --source-isolated"
         )
-        return Verdict(Liveness.MINORITY_UNKNOWN if is_minority else Liveness.UNKNOWN, reason)
+        return LivenessFinding(
+            Liveness.MINORITY_UNKNOWN if is_minority else Liveness.UNKNOWN, reason
+        )
     for url, port in evidence.peer_ports.items():
         if port is Port.OPEN:
-            return Verdict(Liveness.MINORITY_UNKNOWN, f"the source still runs at {url}")
+            return LivenessFinding(Liveness.MINORITY_UNKNOWN, f"the source still runs at {url}")
     if evidence.sees_peer_ports and Port.SILENT not in evidence.peer_ports.values():
-        return Verdict(Liveness.STOPPED)
-    return Verdict(Liveness.STOPPING, SHUTTING_DOWN)
+        return LivenessFinding(Liveness.STOPPED)
+    return LivenessFinding(Liveness.STOPPING, SHUTTING_DOWN)
 
 
-async def survey(local: LocalCopy, source: Source, *, known_urls_only: bool = False) -> Verdict:
+async def survey(
+    local: LocalCopy, source: Source, *, known_urls_only: bool = False
+) -> LivenessFinding:
     """`known_urls_only` skips the URLs that were silent before the fence: each costs a timeout."""
     state = local.state
     own_urls = state.stop_urls or state.fence_urls

@@ -41,7 +41,7 @@ from vard_http._member.replica.peer_calls import (
     Rejected,
     new_nonce,
 )
-from vard_http._member.statemachine import history_id
+from vard_http._member.statemachine import incarnation
 from vard_http._member.statemachine.v2 import Directory
 
 if TYPE_CHECKING:
@@ -199,7 +199,7 @@ class StandbyService:
         if forwarded.nonce:
             return await self._replica.calls.is_confirmed_by(forwarded.sender, body)
         # Version 0.8 cannot confirm. It is trusted while a member still runs it.
-        return not self._replica.supports(history_id.KIND)
+        return not self._replica.supports(incarnation.KIND)
 
     async def _answer(self, query: Query) -> Status:
         replica = self._replica

@@ -11,7 +11,7 @@ Versions before 0.8.0 ignore these two headers, and do not send them:
 | X-Vard-Stream | the stream to continue, or `new` | the stream, and the offset to continue at |
 | X-Vard-Reverse | this is an offer (reverse.py) | offers are accepted from this sender |
 
-Since 0.9.0, a request also has X-Vard-History, with a `HistoryClaim` as JSON.
+Since 0.9.0, a request also has X-Vard-History, with an `IncarnationClaim` as JSON.
 """
 
 import re
@@ -20,7 +20,7 @@ from collections.abc import Mapping
 import msgspec
 
 from vard_http.raft import NOBODY
-from vard_http.raft.history import HistoryClaim
+from vard_http.raft.incarnation import IncarnationClaim
 
 PATH = "/vard/raft"
 PROTOCOL = "vard-raft/1"
@@ -60,7 +60,7 @@ class Handshake(msgspec.Struct, frozen=True):
     urls: tuple[str, ...] = ()
     stream: str = ""
     is_offer: bool = False
-    claim: HistoryClaim = HistoryClaim()
+    claim: IncarnationClaim = IncarnationClaim()
 
 
 class Acceptance(msgspec.Struct, frozen=True):
@@ -110,7 +110,7 @@ def parse_request(head: bytes) -> Handshake:
             urls=tuple(url for url in headers.get("x-peerurls", "").split(",") if url),
             stream=headers.get("x-vard-stream", ""),
             is_offer="x-vard-reverse" in headers,
-            claim=msgspec.json.decode(headers.get("x-vard-history", "{}"), type=HistoryClaim),
+            claim=msgspec.json.decode(headers.get("x-vard-history", "{}"), type=IncarnationClaim),
         )
     except (msgspec.DecodeError, RecursionError) as error:
         raise HandshakeRejected(400, "the handshake has an invalid X-Vard-History") from error

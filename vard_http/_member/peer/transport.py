@@ -13,7 +13,7 @@ from vard_http._member.peer.http_client import PeerHttpClient
 from vard_http._member.peer.incoming_streams import MAX_UNREAD_BYTES
 from vard_http._member.peer.outbound import MAX_BUFFER_BYTES, Peer
 from vard_http._member.peer.reverse import ReverseConnections
-from vard_http.raft.history import HistoryClaim
+from vard_http.raft.incarnation import IncarnationClaim
 from vard_http.raft.messages import (
     AnyMessage,
     AppendEntriesReply,
@@ -54,7 +54,7 @@ class Transport:
         """`make_context` is called for each connection to an https URL."""
         self._on_removed: Callable[[], None] = lambda: None
         self._on_reply: Callable[[int, AnyMessage], None] = lambda source, message: None
-        self._get_claim: Callable[[], HistoryClaim] = HistoryClaim
+        self._get_claim: Callable[[], IncarnationClaim] = IncarnationClaim
         self._cluster_id = cluster_id
         self._me = me
         self.reverse = ReverseConnections()
@@ -82,7 +82,7 @@ class Transport:
         self._on_reply = on_reply
         self._on_removed = on_removed
 
-    def register_claim(self, get_claim: Callable[[], HistoryClaim]) -> None:
+    def register_claim(self, get_claim: Callable[[], IncarnationClaim]) -> None:
         """`get_claim` is called for each handshake."""
         self._get_claim = get_claim
 

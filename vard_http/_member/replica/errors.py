@@ -40,7 +40,7 @@ class DataLost(StartError):
         self.cause = cause
 
 
-class OtherHistory(StartError):
+class OtherIncarnation(StartError):
     """Only an operator knows which of two incarnations is wanted, so nothing repairs this."""
 
     def __init__(self, data_dir: str, ours: str, theirs: str, choices: str = "") -> None:

@@ -23,7 +23,7 @@ from vard_http._base.util.memory_limit import memory_limit_bytes
 from vard_http._base.util.randomness import rng as process_rng
 from vard_http._member.peer import Handshake, InboundConnection, Transport
 from vard_http._member.replica.clock import Clock
-from vard_http._member.replica.cluster.history import HistoryGuard, random_id
+from vard_http._member.replica.cluster.incarnation import IncarnationGuard, random_id
 from vard_http._member.replica.cluster.join import (
     SslContextFactory,
     already_bootstrapped,
@@ -44,16 +44,16 @@ from vard_http._member.statemachine import (
     ServerMachine,
     appliers,
     encode_change_context,
-    history_id,
+    incarnation,
 )
-from vard_http._member.statemachine.key_history import HistoryApplier
+from vard_http._member.statemachine.key_history import KeyHistoryApplier
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.statemachine.mvcc.store import MvccStore
 from vard_http._member.statemachine.v2 import Store
 from vard_http._member.statemachine.vard_sessions import ClientCache
 from vard_http._member.storage import Durable, Identity, Storage, StorageError, exists, open_storage
 from vard_http._member.storage.key_history import SqliteKeyHistory
-from vard_http.raft.history import History
+from vard_http.raft.incarnation import Incarnation
 from vard_http.raft.messages import NOOP
 
 log = Logger("start")
@@ -114,8 +114,8 @@ class ServerReplica(Replica[ServerMachine]):
         return self.machine.supports(kind)
 
     @cached_property
-    def history_guard(self) -> HistoryGuard:
-        return HistoryGuard(self)
+    def history_guard(self) -> IncarnationGuard:
+        return IncarnationGuard(self)
 
     @property
     def history_id(self) -> int:
@@ -291,7 +291,7 @@ def _load_state(
     clock: Clock,
 ) -> Callable[[], ServerReplica]:
     v3 = V3Applier(storage.revisions, storage.history)
-    history = HistoryApplier(storage.history)
+    history = KeyHistoryApplier(storage.history)
     machine = ServerMachine((v3, history))
     snapshot = recovered.snapshot or EMPTY_SNAPSHOT
     if recovered.snapshot is not None:
@@ -476,8 +476,8 @@ def force_new_cluster(storage: Storage, recovered: Durable, clock: Clock | None 
         entries.append(raft.Entry(index, state.term, raft.CONFIGURATION, data))
     if clock is not None:
         index += 1
-        history = History(random_id(), max(0, clock.time_ns()), "forced", index)
-        command = appliers.encode(history_id.KIND, history_id.encode(history))
+        history = Incarnation(random_id(), max(0, clock.time_ns()), "forced", index)
+        command = appliers.encode(incarnation.KIND, incarnation.encode(history))
         no_request = bytes(REQUEST_NUMBER_BYTES)
         entries.append(raft.Entry(index, state.term, raft.NORMAL, no_request + command))
     storage.append(entries, raft.HardState(state.term, state.vote, index))

@@ -59,7 +59,7 @@ def decode(data: bytes) -> AuthoredCommand:
     return _decode(data[len(PREFIX) :])
 
 
-class HistoryApplier:
+class KeyHistoryApplier:
     """Adds v2 changes to the key history. It implements `appliers.Applier`."""
 
     is_persistent = True

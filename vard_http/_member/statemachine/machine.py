@@ -27,8 +27,8 @@ from vard_http._base.util.sizes import LARGE_MESSAGES
 from vard_http._member.statemachine import appliers, key_history, members, vard_sessions
 from vard_http._member.statemachine.appliers import Applier, ApplierCommand
 from vard_http._member.statemachine.backup_progress import BackupProgressApplier
-from vard_http._member.statemachine.history_id import HistoryIdApplier
-from vard_http._member.statemachine.key_history import AuthoredCommand, HistoryApplier
+from vard_http._member.statemachine.incarnation import IncarnationApplier
+from vard_http._member.statemachine.key_history import AuthoredCommand, KeyHistoryApplier
 from vard_http._member.statemachine.members import SYSTEM_PREFIX, read_cluster
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.statemachine.mvcc.snapshot import ROW_FRAMING_BYTES
@@ -85,7 +85,7 @@ class ServerMachine:
     """
 
     first_run = 0
-    """This process publishes it with its name; see `HistoryClaim.first_run`."""
+    """This process publishes it with its name; see `IncarnationClaim.first_run`."""
 
     _partial_sync_time: int | None = None
     """On a leader, this is the time in a proposed `sync` that leaves expired nodes for the next."""
@@ -101,10 +101,10 @@ class ServerMachine:
         """`appliers` are the components that were added after version 0.1. They must be empty."""
         self.store = Store()
         self.clients = ClientCache()
-        histories = [applier for applier in appliers if isinstance(applier, HistoryApplier)]
+        histories = [applier for applier in appliers if isinstance(applier, KeyHistoryApplier)]
         has_v3 = any(isinstance(applier, V3Applier) for applier in appliers)
         self.backup = BackupProgressApplier()
-        self.history_id = HistoryIdApplier()
+        self.history_id = IncarnationApplier()
         self.appliers: tuple[Applier, ...] = (
             *appliers,
             *(PurgeApplier(self.store, applier.changes) for applier in histories),

@@ -38,7 +38,7 @@ class Member(msgspec.Struct, frozen=True):
     commands: frozenset[str] = frozenset()
     learner: bool = False
     first_run: int = 0
-    """`HistoryClaim.first_run` of the process that has published last."""
+    """`IncarnationClaim.first_run` of the process that has published last."""
 
     @property
     def has_started(self) -> bool:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 from vard_http._member.statemachine import appliers
 from vard_http._member.statemachine.appliers import Applier
-from vard_http._member.statemachine.key_history import HistoryApplier, decode_changes
+from vard_http._member.statemachine.key_history import KeyHistoryApplier, decode_changes
 from vard_http._member.statemachine.mvcc.builder import StoreBuilder
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.statemachine.mvcc.snapshot import (
@@ -28,7 +28,7 @@ class ServerRestoration:
         self._v2 = StoreSnapshotDecoder()
         self._v2_content: DecodedStoreSnapshot | None = None
         self._adopt_v2 = adopt_v2
-        self._histories = [each for each in components if isinstance(each, HistoryApplier)]
+        self._histories = [each for each in components if isinstance(each, KeyHistoryApplier)]
         self._sections = {
             next(iter(applier.kinds)): _section_of(applier, staging) for applier in components
         }
@@ -63,7 +63,7 @@ class ServerRestoration:
 def _section_of(applier: Applier, staging: Staging) -> Restoration:
     if isinstance(applier, V3Applier):
         return _V3Section(applier, staging)
-    if isinstance(applier, HistoryApplier):
+    if isinstance(applier, KeyHistoryApplier):
         return _HistorySection(applier, staging)
     return _SmallSection(applier)
 
@@ -91,7 +91,7 @@ class _SmallSection:
 class _HistorySection(_SmallSection):
     """Passes the changes to the staging, so the applier's `restore` gets none."""
 
-    def __init__(self, applier: HistoryApplier, staging: Staging) -> None:
+    def __init__(self, applier: KeyHistoryApplier, staging: Staging) -> None:
         super().__init__(applier)
         self._is_older_than = applier.is_older_than
         self._staging = staging

@@ -7,12 +7,12 @@ import msgspec
 
 from vard_http._base.util.files import atomic_write
 from vard_http._member.storage.errors import StorageError, unusable
-from vard_http.raft.history import History
+from vard_http.raft.incarnation import Incarnation
 
 NOTES: Final = "vard.db-notes"
 
 
-class Verdict(msgspec.Struct, frozen=True):
+class OutdatedNote(msgspec.Struct, frozen=True):
     """Records that the database is outdated, since the member that has proved it may go down."""
 
     cluster_id: int
@@ -32,14 +32,14 @@ class Verdict(msgspec.Struct, frozen=True):
 
 
 class Notes(msgspec.Struct, frozen=True, omit_defaults=True):
-    history: History | None = None
-    verdict: Verdict | None = None
-    superseded_by: History | None = None
+    history: Incarnation | None = None
+    verdict: OutdatedNote | None = None
+    superseded_by: Incarnation | None = None
     """The history of a forced cluster that has removed this member."""
     force_flag: bool | None = None
     """Whether the last start had --force-new-cluster. 0.9 does not record it."""
 
-    def had_force_flag(self, history: History | None) -> bool:
+    def had_force_flag(self, history: Incarnation | None) -> bool:
         """A forced `history` implies the flag, until a start of it without the flag is noted."""
         if history is not None and history.origin == "forced":
             return history != self.history or self.force_flag is not False

@@ -37,11 +37,11 @@ from vard_http._features.rejoin.start.outcomes import (
     Resume,
     Wait,
 )
-from vard_http.raft.history import History, HistoryClaim
+from vard_http.raft.incarnation import Incarnation, IncarnationClaim
 
-OURS = History(1, 0, "created", 4)
-OTHER = History(2, 0, "created", 4)
-FORCED = History(3, 0, "forced", 8)
+OURS = Incarnation(1, 0, "created", 4)
+OTHER = Incarnation(2, 0, "created", 4)
+FORCED = Incarnation(3, 0, "forced", 8)
 FIRST_RUN = 7
 BOTH = (False, True)
 
@@ -71,7 +71,7 @@ def report_of(id, state, size):
         members(size),
         member_id=id,
         last_entry=(3, 10),
-        claim=HistoryClaim(OURS),
+        claim=IncarnationClaim(OURS),
         term=3,
         committed=(EntryDigest(10, 3, 0),),
         replaces_members=True,
@@ -92,8 +92,10 @@ def report_of(id, state, size):
         "leader of 0.8": Report(
             "1", False, members(size, acknowledged=10, first_run=None), **leads
         ),
-        "other history": change(leader, claim=HistoryClaim(OTHER)),
-        "forced": change(leader, claim=HistoryClaim(FORCED), members=(), removed=frozenset("a")),
+        "other history": change(leader, claim=IncarnationClaim(OTHER)),
+        "forced": change(
+            leader, claim=IncarnationClaim(FORCED), members=(), removed=frozenset("a")
+        ),
         "diverged": change(leader, committed=(EntryDigest(5, 2, 1),)),
     }[state]
 
@@ -116,7 +118,7 @@ def may_have_quorum(others):
 
 
 def stored(others, first_run=0):
-    claim = HistoryClaim(OURS, first_run=first_run)
+    claim = IncarnationClaim(OURS, first_run=first_run)
     return {
         "cluster_id": "1",
         "member_id": "a",
@@ -313,7 +315,7 @@ def test_a_member_may_move_or_be_renamed_but_not_take_anothers_place(changes, is
     local = Data(
         cluster_id="1",
         member_id="a",
-        claim=HistoryClaim(OURS),
+        claim=IncarnationClaim(OURS),
         members=listed,
         log=LogFacts(last_entry=(3, 10)),
     )

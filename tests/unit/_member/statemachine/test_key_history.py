@@ -15,7 +15,7 @@ from vard_http._member.statemachine import (
     encode_change_context,
     purges,
 )
-from vard_http._member.statemachine.key_history import KIND, AuthoredCommand, HistoryApplier
+from vard_http._member.statemachine.key_history import KIND, AuthoredCommand, KeyHistoryApplier
 from vard_http._member.statemachine.members import attributes, attributes_path
 from vard_http._member.statemachine.mvcc.keys.key_history import PERMANENT, V2, Change, Purge
 from vard_http._member.statemachine.v2 import Command, CompareAndSwap, Delete, Set, Sync
@@ -35,7 +35,7 @@ def storages(tmp_path: Path) -> Iterator[list[Storage]]:
 
 
 def make_machine(storage: Storage) -> ServerMachine:
-    return ServerMachine((HistoryApplier(storage.history),))
+    return ServerMachine((KeyHistoryApplier(storage.history),))
 
 
 def apply_all(machine: ServerMachine, *commands: Command, by: str = "me") -> None:

@@ -21,9 +21,9 @@ from vard_http._member.replica.errors import DataLost
 from vard_http._member.replica.start import StartError
 from vard_http._member.storage import StorageError, set_aside
 from vard_http._member.storage.commit_record import COMMIT_RECORD, read_record
-from vard_http._member.storage.notes import NOTES, Notes, Verdict
+from vard_http._member.storage.notes import NOTES, Notes, OutdatedNote
 from vard_http._programs.cli import main
-from vard_http.raft.history import History
+from vard_http.raft.incarnation import Incarnation
 
 MAIN = "vard.db"
 WAL = "vard.db-wal"
@@ -37,7 +37,7 @@ SEEDS = int(os.environ.get("MIXED_FILES_SEEDS", "40"))
 class Moment(NamedTuple):
     contents: dict[str, bytes]
     keys: list[bytes]
-    verdict: Verdict | None = None
+    verdict: OutdatedNote | None = None
     """What a member with an earlier log would note, once a peer had told it of this moment."""
 
 
@@ -66,7 +66,7 @@ class Run:
 
         wait_until(fills_both_slots, "the commit record")
         replica = member.replica
-        self.verdict = Verdict(replica.cluster_id, replica.me, member.index, OUTDATED)
+        self.verdict = OutdatedNote(replica.cluster_id, replica.me, member.index, OUTDATED)
 
     def copy(self, name):
         paths = filter(os.path.exists, (self.directory / each for each in NAMES))
@@ -313,7 +313,7 @@ def test_no_reader_of_a_damaged_mix_loses_a_write_in_silence(moments, seed, tmp_
     sources = [rng.choice((usual, usual, rng.choice(choices))) for _ in NAMES]
     damages = rng.choices((whole, cut, zeroed, flipped), (5, 1, 1, 1), k=len(NAMES))
     directory = build(tmp_path / "data", sources, damages, rng)
-    ordinary = Notes(History(1, 1, "created"), force_flag=False)
+    ordinary = Notes(Incarnation(1, 1, "created"), force_flag=False)
     if notes := rng.choice((None, ordinary, Notes(verdict=rng.choice(choices).verdict))):
         add_notes(directory, notes, rng.choice((whole, whole, cut, zeroed, flipped)), rng)
     check_readers(directory, sources[-1].keys, capsys)

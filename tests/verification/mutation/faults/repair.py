@@ -11,7 +11,7 @@ from vard_http._features.rejoin.supervisor import Supervisor
 from vard_http._member.replica.cluster import reconfiguration
 from vard_http._member.replica.cluster.admission import Admission
 from vard_http.raft import Change
-from vard_http.raft.history import HistoryClaim
+from vard_http.raft.incarnation import IncarnationClaim
 
 
 def rejoin_under_the_old_id(patch: pytest.MonkeyPatch) -> None:
@@ -59,7 +59,7 @@ def join_only_under_a_leader(patch: pytest.MonkeyPatch) -> None:
 
 def accept_any_history(patch: pytest.MonkeyPatch) -> None:
     """As in 0.8, equal cluster IDs are taken as proof of one history."""
-    patch.setattr(HistoryClaim, "conflicts_with", lambda ours, theirs: False)
+    patch.setattr(IncarnationClaim, "conflicts_with", lambda ours, theirs: False)
 
 
 def forget_the_verdict(patch: pytest.MonkeyPatch) -> None:

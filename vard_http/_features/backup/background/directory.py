@@ -1,7 +1,7 @@
 """Manages one member's files among the scheduled backups (--backup-dir).
 
 A file is named `NAME-ID-TIME[-hTAG].backup`, after the member, the UTC time at which the backup
-began, and the history (history_tag.py). The names are all that the schedule depends on, and let
+began, and the history (incarnation_tag.py). The names are all that the schedule depends on, and let
 several members and histories share a place.
 
 Every method blocks, so the member calls them in a thread.
@@ -20,7 +20,7 @@ from vard_http._features.backup.background.own_files import OwnFiles
 from vard_http._features.backup.background.retention import count_expired
 from vard_http._features.backup.background.room import Freed, bytes_to_delete
 from vard_http._features.backup.background.unverified import NOT_LISTED, cause_for
-from vard_http._features.backup.background.verifier import Verdict, Verifier
+from vard_http._features.backup.background.verifier import Integrity, Verifier
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.places import encryption
 from vard_http._features.backup.places.place import StoredFile
@@ -76,7 +76,7 @@ class BackupDirectory:
         Files from the future do not count, or a clock that was set back would suspend the backups.
         """
         for file, stored in reversed(self._files().items()):
-            if file.time_ns <= now_ns and self._check(stored, thorough=True) is Verdict.INTACT:
+            if file.time_ns <= now_ns and self._check(stored, thorough=True) is Integrity.INTACT:
                 return file
         return None
 
@@ -97,7 +97,7 @@ class BackupDirectory:
         stored = self._place.stat(name)
         if stored is None:
             return NOT_LISTED
-        return "" if self._check(stored, thorough=False) is Verdict.INTACT else cause_for(stored)
+        return "" if self._check(stored, thorough=False) is Integrity.INTACT else cause_for(stored)
 
     def rotate(self, newest: BackupFile, keep: int, interval_ns: int = 0) -> None:
         """Deletes the damaged and the expired backups, and never `newest`. Raises OSError.
@@ -109,7 +109,7 @@ class BackupDirectory:
         if newest not in files or self.foreign:
             return
         verdicts = {file: self._check(stored, thorough=False) for file, stored in files.items()}
-        damaged = [file for file in files if verdicts[file] is Verdict.DAMAGED]
+        damaged = [file for file in files if verdicts[file] is Integrity.DAMAGED]
         others = [file for file in files if file not in damaged]
         others.sort(key=lambda file: file.time_ns <= newest.time_ns)
         expired = others[: count_expired([file.time_ns for file in others], keep, interval_ns)]
@@ -168,7 +168,7 @@ class BackupDirectory:
             return not ArchiveReader(opened, file.name).header.previous_ns
         return False
 
-    def _check(self, file: StoredFile, *, thorough: bool) -> Verdict:
+    def _check(self, file: StoredFile, *, thorough: bool) -> Integrity:
         def read(source: Source) -> None:
             with source.open(file.name) as opened:
                 ArchiveReader(opened, self._place.path(file.name)).check()
@@ -178,4 +178,4 @@ class BackupDirectory:
         except OSError as error:
             # One file that cannot be read must not prevent the next backup.
             log.warning("ignoring an unreadable backup", error=str(error))
-            return Verdict.DOUBTFUL
+            return Integrity.DOUBTFUL

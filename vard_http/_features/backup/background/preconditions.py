@@ -7,7 +7,7 @@ from pathlib import Path
 from vard_http._base.pb.messages import AlarmType
 from vard_http._features.backup.background.room import min_free_bytes, shares_space
 from vard_http._features.backup.errors import TransferError
-from vard_http._features.backup.history_tag import tag_of
+from vard_http._features.backup.incarnation_tag import tag_of
 from vard_http._member.replica import ServerReplica
 
 

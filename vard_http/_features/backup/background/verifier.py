@@ -28,7 +28,7 @@ class NotListed(OSError):
     """A file has been stored, but neither a restore nor retention would find it."""
 
 
-class Verdict(Enum):
+class Integrity(Enum):
     INTACT = auto()
     DAMAGED = auto()
     DOUBTFUL = auto()
@@ -37,7 +37,7 @@ class Verdict(Enum):
 
 class _Known(NamedTuple):
     file: StoredFile
-    verdict: Verdict
+    verdict: Integrity
     read_at: float | None
 
 
@@ -60,7 +60,7 @@ class Verifier:
         file = self._place.stat(name)
         if file is None or file.size != size:
             raise NotListed(errno.EIO, NOT_LISTED)
-        self._known[name] = _Known(file, Verdict.INTACT, self._monotonic())
+        self._known[name] = _Known(file, Integrity.INTACT, self._monotonic())
 
     def record_uploaded(self, name: str, size: int) -> None:
         """Leaves the work of `record_written` to the next listing: a bucket charges for each."""
@@ -73,14 +73,14 @@ class Verifier:
         for name in list(self._uploaded_sizes)[:-_MAX_UNLISTED_UPLOADS]:
             self._uploaded_sizes.pop(name, None)
 
-    def check(self, file: StoredFile, read: Read, *, thorough: bool) -> Verdict:
+    def check(self, file: StoredFile, read: Read, *, thorough: bool) -> Integrity:
         """Unless `thorough`, it reads only a file that is empty or has changed. Raises OSError."""
         if file.is_archived:
-            return Verdict.DOUBTFUL
+            return Integrity.DOUBTFUL
         now = self._monotonic()
         if (size := self._uploaded_sizes.pop(file.name, None)) is not None:
-            self._known[file.name] = _Known(file._replace(size=size), Verdict.INTACT, now)
-        known = self._known.get(file.name) or _Known(file, Verdict.INTACT, None)
+            self._known[file.name] = _Known(file._replace(size=size), Integrity.INTACT, now)
+        known = self._known.get(file.name) or _Known(file, Integrity.INTACT, None)
         is_due = known.read_at is None or now - known.read_at >= REREAD_SECONDS
         # A member has no key, so the download of an encrypted file would show nothing.
         is_worth_reading = not file.size or (thorough and not file.name.endswith(SUFFIX))
@@ -89,15 +89,15 @@ class Verifier:
         self._known[file.name] = known
         return known.verdict
 
-    def _read(self, file: StoredFile, read: Read, known: _Known) -> Verdict:
+    def _read(self, file: StoredFile, read: Read, known: _Known) -> Integrity:
         try:
             read(Source(self._place, Identities()))
         except KeyNeeded:
             if file.has_content_of(known.file):
                 return known.verdict
             log.warning("ignoring an encrypted backup that has changed", name=file.name)
-            return Verdict.DOUBTFUL
+            return Integrity.DOUBTFUL
         except (TransferError, Archived, FileNotFoundError) as error:
             log.warning("ignoring an unreadable backup", error=str(error))
-            return Verdict.DAMAGED if isinstance(error, TransferError) else Verdict.DOUBTFUL
-        return Verdict.INTACT
+            return Integrity.DAMAGED if isinstance(error, TransferError) else Integrity.DOUBTFUL
+        return Integrity.INTACT

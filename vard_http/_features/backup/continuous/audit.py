@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from vard_http._base.util import threads
 from vard_http._features.backup.background.unverified import NOT_LISTED, cause_for, listing_pauses
-from vard_http._features.backup.background.verifier import Verdict, Verifier
+from vard_http._features.backup.background.verifier import Integrity, Verifier
 from vard_http._features.backup.continuous.pieces import FULL, SEGMENT, Piece, plan_route
 from vard_http._features.backup.continuous.reading import verify_piece
 from vard_http._features.backup.continuous.timeline import TimelineFiles
@@ -141,12 +141,12 @@ class Audit:
     def is_intact(self, piece: Piece, file: StoredFile, *, thorough: bool = False) -> bool:
         """Blocks. Raises OSError."""
         read = partial(verify_piece, piece=piece)
-        return self.verifier.check(file, read, thorough=thorough) is Verdict.INTACT
+        return self.verifier.check(file, read, thorough=thorough) is Integrity.INTACT
 
     def is_damaged(self, piece: Piece, file: StoredFile) -> bool:
         """Blocks. Raises OSError. A file that cannot be checked is neither this nor intact."""
         read = partial(verify_piece, piece=piece)
-        return self.verifier.check(file, read, thorough=False) is Verdict.DAMAGED
+        return self.verifier.check(file, read, thorough=False) is Integrity.DAMAGED
 
     def _find_route(
         self, progress: BackupProgress, listing: list[StoredFile] | None, thorough: bool

@@ -28,7 +28,7 @@ from vard_http._features.backup.continuous.segment import VERSION, SegmentHeader
 from vard_http._features.backup.continuous.timeline import TimelineFiles
 from vard_http._features.backup.endpoint import backup_parts
 from vard_http._features.backup.errors import TransferError
-from vard_http._features.backup.history_tag import new_timeline_id, tag_of_timeline
+from vard_http._features.backup.incarnation_tag import new_timeline_id, tag_of_timeline
 from vard_http._features.backup.places.transfer import Destination
 from vard_http._member.replica import ServerReplica, await_callback
 from vard_http._member.statemachine import ApplierCommand, backup_progress

@@ -12,7 +12,7 @@ from vard_http._base.config.identity import format_id
 from vard_http._features.backup.archive import SUFFIX, ArchiveReader, revision_in
 from vard_http._features.backup.continuous.pieces import Piece, parse_piece
 from vard_http._features.backup.errors import TransferError
-from vard_http._features.backup.history_tag import tag_of_timeline
+from vard_http._features.backup.incarnation_tag import tag_of_timeline
 from vard_http._features.backup.places import encryption
 from vard_http._features.backup.places.place import Archived, StoredFile
 from vard_http._features.backup.places.times import STAMP_PATTERN, parse_stamp, truncate_time

@@ -14,7 +14,7 @@ from vard_http._member.statemachine import (
     replay,
 )
 from vard_http._member.statemachine.appliers import encode_chunk
-from vard_http._member.statemachine.key_history import HistoryApplier
+from vard_http._member.statemachine.key_history import KeyHistoryApplier
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.storage import Identity, Storage, open_storage
 
@@ -40,7 +40,7 @@ class Replay:
 
     def __init__(self, storage: Storage, target: Target) -> None:
         self.v3 = _ObservedApplier(storage, self._freeze_at_target)
-        self.machine = ServerMachine((self.v3, HistoryApplier(storage.history)))
+        self.machine = ServerMachine((self.v3, KeyHistoryApplier(storage.history)))
         self.index = 0
         self.term = 0
         self.is_finished = False

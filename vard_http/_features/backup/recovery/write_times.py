@@ -16,7 +16,7 @@ from vard_http._member.statemachine import (
     ApplierCommand,
     ServerMachine,
     backup_progress,
-    history_id,
+    incarnation,
 )
 from vard_http._member.statemachine.key_history import AuthoredCommand
 from vard_http._member.statemachine.mvcc.lease.checkpoints import KIND_CHECKPOINTS
@@ -32,7 +32,7 @@ PRECISION_NANOSECONDS: Final = NANOSECONDS_PER_SECOND
 MAX_DISORDER_NANOSECONDS: Final = 2 * PRECISION_NANOSECONDS
 """Times that are out of order by more than this show a wrong clock."""
 
-_KINDS_WITHOUT_DATA: Final = (KIND_CHECKPOINTS, backup_progress.KIND, history_id.KIND)
+_KINDS_WITHOUT_DATA: Final = (KIND_CHECKPOINTS, backup_progress.KIND, incarnation.KIND)
 
 
 class WriteTime(NamedTuple):

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from vard_http._features.rejoin.report import EntryDigest, ListedMember, NoReport, Report
-from vard_http.raft.history import History, HistoryClaim
+from vard_http.raft.incarnation import Incarnation, IncarnationClaim
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,7 +50,7 @@ class NoData:
     """The cluster that it may found, unless its flags or old files show that one exists."""
     own_urls: Collection[tuple[str, ...]]
     """The listed peer URLs that resolve to this member's."""
-    history: History | None = None
+    history: Incarnation | None = None
     """That of the old files."""
     backups: Backups = field(default_factory=NoNewerBackup)
     is_dialed: bool | None = None
@@ -65,7 +65,7 @@ class Stored:
 
     cluster_id: str
     member_id: str
-    claim: HistoryClaim
+    claim: IncarnationClaim
     members: Sequence[ListedMember]
 
     @property
@@ -113,7 +113,7 @@ class Data(Stored):
     """This process has started on a restored directory that had never been used."""
     has_started_raft: bool = False
     is_serving: bool = False
-    superseded_by: History | None = None
+    superseded_by: Incarnation | None = None
     """This and the next two are what an earlier process has found out about the same files."""
     was_outdated: bool = False
     had_diverged: bool = False

@@ -18,15 +18,15 @@ from vard_http._member.statemachine import (
     ServerMachine,
     appliers,
     decode_change_context,
-    history_id,
+    incarnation,
 )
 from vard_http._member.statemachine.members import MEMBERS, attributes_path, with_attributes
 from vard_http._member.statemachine.v2.command import CommandError, Set, decode
 from vard_http._member.storage import Durable, Storage
 from vard_http.raft import CONFIGURATION, NORMAL, Entry, decode_data
-from vard_http.raft.history import History
+from vard_http.raft.incarnation import Incarnation
 
-_HISTORY_PREFIX: Final = appliers.encode(history_id.KIND, b"")
+_HISTORY_PREFIX: Final = appliers.encode(incarnation.KIND, b"")
 
 _HEAD_BYTES: Final = 64
 """The path of a v2 command begins well within this many bytes of its entry."""
@@ -36,7 +36,7 @@ _HEAD_BYTES: Final = 64
 class LoggedState:
     members: dict[int, Member]
     """A member stays until its removal is committed."""
-    history: History | None
+    history: Incarnation | None
     """Is set only if it is known to be committed."""
     has_proposed_history: bool = False
     has_old_version: bool = False
@@ -58,7 +58,7 @@ def read_stored(storage: Storage, recovered: Durable) -> LoggedState:
         for kind, chunks in groupby(storage.read_snapshot(snapshot), appliers.chunk_kind):
             if not kind:
                 machine.restore(chunks)
-            elif kind == history_id.KIND:
+            elif kind == incarnation.KIND:
                 machine.history_id.restore(map(appliers.decode_chunk, chunks))
         entries = [entry for entry in entries if entry.index > snapshot.index]
     logged = _read(machine, entries, recovered.hard_state.commit)
@@ -75,7 +75,7 @@ def _read(machine: ServerMachine, entries: Iterable[Entry], commit_index: int) -
             _read_change(logged.members, entry, commit_index)
         elif data.startswith(_HISTORY_PREFIX, REQUEST_NUMBER_BYTES):
             logged.has_proposed_history = True
-            history = history_id.decode(data[REQUEST_NUMBER_BYTES + len(_HISTORY_PREFIX) :])
+            history = incarnation.decode(data[REQUEST_NUMBER_BYTES + len(_HISTORY_PREFIX) :])
             if history.index:
                 logged.history = history
         elif entry.kind == NORMAL and MEMBERS in data[:_HEAD_BYTES]:
@@ -102,4 +102,4 @@ def _read_attributes(logged: LoggedState, data: bytes) -> None:
     for member in logged.members.values():
         if isinstance(command, Set) and command.path == attributes_path(member.id):
             published = logged.members[member.id] = with_attributes(member, command.value)
-            logged.has_old_version |= history_id.KIND not in published.commands
+            logged.has_old_version |= incarnation.KIND not in published.commands

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from tests.unit._apis.httpapi.support import running_replica
 from vard_http._member.peer import Handshake, HandshakeRejected
-from vard_http.raft.history import History, HistoryClaim
+from vard_http.raft.incarnation import Incarnation, IncarnationClaim
 
 PEER = 2
-OTHER_HISTORY = HistoryClaim(History(1, 0, "created"))
+OTHER_HISTORY = IncarnationClaim(Incarnation(1, 0, "created"))
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Replicates the ID of the cluster's history (raft/history.py).
+"""Replicates the ID of the cluster's history (raft/incarnation.py).
 
 It takes two entries. The first proposes an ID. The second is written once that one is committed,
 and repeats it with its index. A restarted member does not know how much of its log is committed,
@@ -10,23 +10,23 @@ from typing import Final
 
 import msgspec
 
-from vard_http.raft.history import History
+from vard_http.raft.incarnation import Incarnation
 
 KIND: Final = "history id 0.9.0"
 
 encode: Final = msgspec.msgpack.Encoder().encode
-decode: Final = msgspec.msgpack.Decoder(History).decode
-_decode_chunk: Final = msgspec.msgpack.Decoder(tuple[History, bool]).decode
+decode: Final = msgspec.msgpack.Decoder(Incarnation).decode
+_decode_chunk: Final = msgspec.msgpack.Decoder(tuple[Incarnation, bool]).decode
 
 
-class HistoryIdApplier:
+class IncarnationApplier:
     """Implements `appliers.Applier`. The first proposal wins; only a forced cluster replaces it."""
 
     is_persistent = False
     kinds = (KIND,)
 
     def __init__(self) -> None:
-        self.history: History | None = None
+        self.history: Incarnation | None = None
         self.is_confirmed = False
 
     @property

@@ -1,4 +1,4 @@
-"""Marks backups with the history that they belong to (raft/history.py). The tags are a format.
+"""Marks backups with the history that they belong to (raft/incarnation.py). The tags are a format.
 
 A cluster that has been upgraded from 0.8 keeps the tag 0, which its existing files have. So it
 continues and rotates them, whereas a wiped or forced copy of it does not.
@@ -7,7 +7,7 @@ continues and rotates them, whereas a wiped or forced copy of it does not.
 from typing import Final
 
 from vard_http._base.util.randomness import secure_rng
-from vard_http.raft.history import History
+from vard_http.raft.incarnation import Incarnation
 
 _BITS: Final = 32
 _TOP_BIT: Final = 1 << (_BITS - 1)
@@ -16,7 +16,7 @@ _TOP_BIT: Final = 1 << (_BITS - 1)
 _UNTAGGED_TIMELINE_BITS: Final = 48
 
 
-def tag_of(history: History | None) -> int:
+def tag_of(history: Incarnation | None) -> int:
     if history is None or history.origin == "continued":
         return 0
     return _TOP_BIT | history.id % _TOP_BIT

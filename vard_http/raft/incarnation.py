@@ -12,7 +12,7 @@ import msgspec
 from vard_http.raft.messages import Number
 
 
-class History(msgspec.Struct, frozen=True):
+class Incarnation(msgspec.Struct, frozen=True):
     id: Number
     time_ns: Number
     """When the ID was drawn. It only helps an operator to recognize the history."""
@@ -22,10 +22,10 @@ class History(msgspec.Struct, frozen=True):
     """The entry that has introduced the ID, or 0 within that entry."""
 
 
-class HistoryClaim(msgspec.Struct, frozen=True, omit_defaults=True):
+class IncarnationClaim(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a member knows about the history of its data. The default conflicts with no other."""
 
-    history: History | None = None
+    history: Incarnation | None = None
     committed_without_id: Number = 0
     """Without `history`: the log is committed up to here, and has no ID so far."""
     predates_ids: bool = False
@@ -33,11 +33,11 @@ class HistoryClaim(msgspec.Struct, frozen=True, omit_defaults=True):
     first_run: Number = 0
     """A random number, if the process has started on a directory that had never taken part."""
 
-    def conflicts_with(self, other: "HistoryClaim") -> bool:
+    def conflicts_with(self, other: "IncarnationClaim") -> bool:
         """A member that merely lags has no conflict, however old its claim is."""
         return self._excludes(other.history) or other._excludes(self.history)
 
-    def _excludes(self, history: History | None) -> bool:
+    def _excludes(self, history: Incarnation | None) -> bool:
         if history is None:
             return False
         if self.history is not None:

@@ -1,4 +1,4 @@
-"""Gives the cluster's history its ID, and keeps out the peers of any other (raft/history.py)."""
+"""Gives the cluster's history its ID, and keeps out the peers of any other (raft/incarnation.py)."""
 
 import asyncio
 import contextlib
@@ -17,8 +17,8 @@ from vard_http._member.replica.cluster.logged import read_logged
 from vard_http._member.replica.cluster.succession import rejoining
 from vard_http._member.replica.errors import ReplicaError
 from vard_http._member.replica.replica import Replica
-from vard_http._member.statemachine import ApplierCommand, ServerMachine, history_id
-from vard_http.raft.history import History, HistoryClaim
+from vard_http._member.statemachine import ApplierCommand, ServerMachine, incarnation
+from vard_http.raft.incarnation import Incarnation, IncarnationClaim
 
 log = Logger("start")
 
@@ -33,7 +33,7 @@ def random_id() -> int:
     return rng.randrange(1, 1 << 62)
 
 
-def describe_history(history: History | None) -> str:
+def describe_history(history: Incarnation | None) -> str:
     """Users read "incarnation", because "history" means the key history to them."""
     if history is None:
         return "an incarnation that has no ID yet"
@@ -42,13 +42,13 @@ def describe_history(history: History | None) -> str:
     return f"incarnation {history.id:x} ({event} {date:%Y-%m-%d %H:%M:%S} UTC)"
 
 
-def describe_peers(histories: Mapping[str, History | None]) -> str:
+def describe_peers(histories: Mapping[str, Incarnation | None]) -> str:
     return " and ".join(
         f"the member at {url} has {describe_history(history)}" for url, history in histories.items()
     )
 
 
-class HistoryGuard:
+class IncarnationGuard:
     """A member belongs to one history for life: forcing a cluster removes all other members."""
 
     def __init__(self, replica: Replica[ServerMachine]) -> None:
@@ -68,7 +68,7 @@ class HistoryGuard:
         self._has_started_on_snapshot = bool(replica.applied)
         self.is_restored = bool(replica.machine.first_run and replica.applied)
         """True if this process has started on a restored directory that had never been used."""
-        self._claim = HistoryClaim(first_run=replica.machine.first_run)
+        self._claim = IncarnationClaim(first_run=replica.machine.first_run)
         self.claim()
 
     @property
@@ -76,7 +76,7 @@ class HistoryGuard:
         """If so, the result of `check_peer` depends only on the handshake and the members."""
         return self._claim.history is not None
 
-    def claim(self) -> HistoryClaim:
+    def claim(self) -> IncarnationClaim:
         replica = self._replica
         if self._claim.history is not None:
             return self._claim
@@ -87,10 +87,11 @@ class HistoryGuard:
         logged = read_logged(replica)
         lacks_id = logged.history is None and not logged.has_proposed_history
         started = (member for member in logged.members.values() if member.has_started)
-        self._claim = HistoryClaim(
+        self._claim = IncarnationClaim(
             logged.history,
             committed_without_id=replica.commit_index if lacks_id else 0,
-            predates_ids=lacks_id and any(history_id.KIND not in each.commands for each in started),
+            predates_ids=lacks_id
+            and any(incarnation.KIND not in each.commands for each in started),
             first_run=replica.machine.first_run,
         )
         return self._claim
@@ -130,8 +131,8 @@ class HistoryGuard:
                 await asyncio.sleep(IDLE_POLL_SECONDS)
                 continue
             if replica.is_current_leader and self._knows_all_versions():
-                body = history_id.encode(self._applier.history or self._new_history())
-                command = ApplierCommand(history_id.KIND, body)
+                body = incarnation.encode(self._applier.history or self._new_history())
+                command = ApplierCommand(incarnation.KIND, body)
                 with contextlib.suppress(ReplicaError):
                     await await_callback(partial(replica.propose_as_leader, command))
                     continue
@@ -143,15 +144,15 @@ class HistoryGuard:
         """A member that repairs itself has no published version for a while."""
         replica = self._replica
         is_unknown = any(not member.has_started for member in rejoining(replica.cluster))
-        return is_unknown or not replica.machine.supports(history_id.KIND)
+        return is_unknown or not replica.machine.supports(incarnation.KIND)
 
     def _knows_all_versions(self) -> bool:
         replica = self._replica
         has_waited = replica.clock.monotonic() - replica.leadership.elected_at > START_WAIT_SECONDS
         return has_waited or all(member.has_started for member in replica.cluster.members.values())
 
-    def _new_history(self) -> History:
-        draw = partial(History, random_id(), max(0, self._replica.clock.time_ns()))
+    def _new_history(self) -> Incarnation:
+        draw = partial(Incarnation, random_id(), max(0, self._replica.clock.time_ns()))
         if not self._is_founder:
             return draw("continued")
         return draw("restored" if self._has_started_on_snapshot else "created")
