@@ -17,6 +17,14 @@ from vard_http._compat.moved import MovedModules
 if TYPE_CHECKING:
     from vard_http.embed import Cluster, Server
 
+__all__ = [
+    "etcd",
+    "etcd_cluster",
+    "etcd_server",
+    "pytest_configure",
+    "pytest_load_initial_conftests",
+]
+
 
 class _PlainImporter:
     """Imports this package's modules as Python does, from the bytecode that pip has compiled.

@@ -1,4 +1,4 @@
-"""Uses the code in vard_http/legacy/ as a program that was written for 0.7.0 does."""
+"""Uses the code in vard_http/_compat/legacy/ as a program that was written for 0.7.0 does."""
 
 import asyncio
 import json
@@ -33,6 +33,7 @@ from vard_http.statemachine.mvcc.errors import StatusError
 from vard_http.storage.files import mark_merged, wal_path
 from vard_http.v2.on_v3.changes import first_change, open_watch
 from vard_http.v3.backend.authorizer import Authorizer
+from vard_http.v3.leases.lease_forwarding import PeerClient
 from vard_http.v3.mvcc import commands, permissions
 from vard_http.v3.mvcc.transactions import check_branch, choose_branch, compare_holds
 from vard_http.v3.rpc.calls import LocalCall, service_methods
@@ -219,3 +220,16 @@ def test_the_access_to_a_lease_has_its_keys():
     leases = {7: mock.Mock(keys={b"key"})}
     (access,) = permissions.required_access(pb.LeaseRevokeRequest(7), leases)
     assert access.keys == {b"key"}
+
+
+async def test_the_old_methods_and_arguments_of_living_classes_work(member):
+    await put(member, b"k")
+    revisions = member.replica.mvcc.revisions
+    first = revisions.newest(revisions.get(b"k"))
+    assert revisions.before(next(revisions.since(await put(member, b"k")))) == first
+    assert member.grpc_urls == member.client_urls
+    assert not member.replica.v3.is_sweep_blocked
+    with member.replica.v3.pause_sweeping():
+        assert member.replica.v3.is_sweep_blocked
+    await PeerClient(member.replica, lambda: None).close()
+    await PeerClient(replica=member.replica, make_context=lambda: None).close()

@@ -14,6 +14,7 @@ from tests.harness.fork_server import ROOT
 from tests.releases import unpack
 from tests.surface.import_paths import modules_in
 from tests.surface.surface import recorded
+from vard_http._compat.old_methods import OLD_METHODS
 from vard_http._compat.old_names import OLD_NAMES
 from vard_http._compat.old_paths import MOVED_PACKAGES, NEW_PATHS, present_path
 
@@ -71,8 +72,15 @@ def test_a_star_import_provides_the_old_names_and_the_present_ones():
         assert imported.keys() >= {*names, *present}, path
 
 
+@pytest.mark.parametrize("public", ["client", "client.v3", "embed", "raft"])
+def test_a_star_import_of_a_public_package_provides_all_that_it_did_in_0_10(public, tmp_path):
+    command = [sys.executable, "-c", f"from vard_http.{public} import *; print(*vars())"]
+    old = subprocess.check_output(command, cwd=unpack("0.10.0", tmp_path)).split()
+    assert set(old) <= set(subprocess.check_output(command, cwd=ROOT).split())
+
+
 def test_present_paths_load_no_legacy_code():
-    present = {f"vard_http.{path}" for path in OLD_NAMES}
+    present = {f"vard_http.{path}" for path in (*OLD_NAMES, *OLD_METHODS)}
     program = f"import sys, {', '.join(sorted(present))}; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True)
     assert "vard_http._compat.legacy" not in loaded

@@ -12,7 +12,8 @@ from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 from typing import TYPE_CHECKING, Final
 
-from vard_http._compat.old_names import OLD_NAMES
+from vard_http._compat.old_methods import OLD_CONSTRUCTORS, OLD_METHODS, restore_classes
+from vard_http._compat.old_names import OLD_EXPORTS, OLD_NAMES
 from vard_http._compat.old_paths import (
     MOVED_PACKAGES,
     NEW_PATHS,
@@ -30,6 +31,9 @@ _PREFIX: Final = "vard_http."
 
 _WITHOUT_SOURCE: Final = "client.legacy"
 """This package and its modules consist only of their `OLD_NAMES`."""
+
+_AMENDED: Final = {*OLD_NAMES, *OLD_EXPORTS, *OLD_METHODS, *OLD_CONSTRUCTORS}
+"""These present modules get something back when they are loaded."""
 
 
 def install(root: ModuleType) -> None:
@@ -53,7 +57,7 @@ class MovedModules(Loader):
             return None
         asked = name.removeprefix(_PREFIX)
         present = present_path(asked)
-        if present is None or (present == asked and present not in OLD_NAMES):
+        if present is None or (present == asked and present not in _AMENDED):
             return None
         source = find_source(present)
         if present == asked and source is not None and source.loader is not None:
@@ -105,7 +109,12 @@ class _OldNamesLoader(Loader):
 
     def exec_module(self, module: ModuleType) -> None:
         self._loader.exec_module(module)
-        vars(module)["__getattr__"] = partial(_missing_attribute, module)
+        path = module.__name__.removeprefix(_PREFIX)
+        restore_classes(module, path)
+        if path in OLD_EXPORTS:
+            vars(module)["__all__"] += OLD_EXPORTS[path]
+        if path in OLD_NAMES:
+            vars(module)["__getattr__"] = partial(_missing_attribute, module)
 
 
 def _missing_attribute(module: ModuleType, name: str) -> object:

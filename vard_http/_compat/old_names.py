@@ -16,6 +16,9 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     "_apis.v3.backend.tokens": {
         "MAX_TOKENS_PER_USER": "_compat.legacy.constants:MAX_TOKENS_PER_USER"
     },
+    "_apis.v3.backend.write_errors": {
+        "is_outcome_unknown": "_compat.legacy.services:is_outcome_unknown"
+    },
     "_apis.v3.rpc.calls": {"service_methods": "_compat.legacy.services:service_methods"},
     "_apis.v3.services.health": {"health_methods": "_compat.legacy.services:health_methods"},
     "_apis.v3.services.interceptors": {
@@ -290,3 +293,61 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     },
 }
 """Maps the present path of a module to the names that have left it, and to where each is now."""
+
+OLD_EXPORTS: Final = {
+    "client": (
+        "accounts",
+        "asking",
+        "authorization",
+        "base",
+        "cluster",
+        "compat",
+        "connections",
+        "dialing",
+        "endpoints",
+        "errors",
+        "exchange",
+        "faces",
+        "hostnames",
+        "keepalive",
+        "key_api",
+        "keys",
+        "legacy",
+        "living",
+        "locks",
+        "methods",
+        "mirror",
+        "model",
+        "operations",
+        "pem",
+        "queueing",
+        "recipes",
+        "requests",
+        "runtime",
+        "sockets",
+        "space",
+        "streams",
+        "sync",
+        "tls",
+        "tls_context",
+        "transport",
+        "watching",
+    ),
+    "client.v3": ("clients", "keys", "leases", "maintenance", "messages", "watching"),
+    "raft": (
+        "configuration",
+        "core",
+        "dispatch",
+        "election",
+        "log",
+        "membership",
+        "messages",
+        "progress",
+        "read_index",
+        "read_queue",
+        "replication",
+        "snapshots",
+        "state",
+    ),
+}
+"""The submodules that `import *` provided before these packages had an `__all__`."""

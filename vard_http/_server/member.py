@@ -129,11 +129,6 @@ class Member:
         return bound_urls(self.sockets["client"])
 
     @property
-    def grpc_urls(self) -> list[str]:
-        """The URLs that serve nothing but gRPC, or else `client_urls`."""
-        return bound_urls(self.sockets["grpc"] or self.sockets["client"])
-
-    @property
     def peer_urls(self) -> list[str]:
         """Returns the peer URLs that are bound, with the actual port in place of a port 0."""
         return bound_urls(self.sockets["peer"])

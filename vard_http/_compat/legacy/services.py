@@ -8,6 +8,7 @@ from vard_http._apis.v3.backend.backend import V3Backend
 from vard_http._apis.v3.rpc.calls import Method, Methods, OnLearner, Streaming
 from vard_http._apis.v3.services.health import HealthService
 from vard_http._apis.v3.services.range_stream import RangeStreamCall
+from vard_http._member.statemachine.mvcc.errors import DEADLINE, UNAVAILABLE, StatusError
 
 
 class MemberHost(V3Backend):
@@ -28,3 +29,8 @@ def health_methods() -> Methods:
 def range_stream_methods(member: V3Backend, authorizer: Authorizer) -> Methods:
     method = Streaming(partial(RangeStreamCall, member, authorizer), OnLearner.SERVE)
     return service_methods("etcdserverpb.KV", {"RangeStream": method})
+
+
+def is_outcome_unknown(error: StatusError) -> bool:
+    """Returns whether a write that has failed with this error may still be applied."""
+    return error.code == UNAVAILABLE or error.status == DEADLINE

@@ -11,9 +11,7 @@ leader asks that member to confirm it. Status 404 comes from a version before 0.
 
 import asyncio
 import contextlib
-from collections.abc import Callable
 from http import HTTPStatus
-from ssl import SSLContext
 from typing import Final
 
 import msgspec
@@ -59,16 +57,10 @@ RELAY: Final = PeerMethod(PATH, PeerQuery, bytes, _MAX_RESPONSE_BYTES, is_confir
 
 
 class PeerRelay:
-    def __init__(
-        self, service: Service, make_context: Callable[[], SSLContext] | None = None
-    ) -> None:
-        """`make_context` is unused, and stays for earlier callers."""
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._forwarded: list[int | None] = []
         """Holds the new leader of each transfer that this member is waiting for."""
-
-    async def aclose(self) -> None:
-        """Stays for earlier callers. The replica closes the connections."""
 
     async def query(
         self, member_id: int, path: str, new_leader: int | None = None

@@ -16,11 +16,6 @@ def status_of_failed_write(replica: ServerReplica, error: ReplicaError) -> Statu
     return StatusError(errors.UNAVAILABLE, error.cause.decode())
 
 
-def is_outcome_unknown(error: StatusError) -> bool:
-    """Returns True for those of `status_of_failed_write`, whose write may still be applied."""
-    return error.code == errors.UNAVAILABLE or error.status == errors.DEADLINE
-
-
 def not_capable(replica: ServerReplica) -> StatusError:
     """Returns the error for a request that an older member of the cluster could not apply."""
     return errors.NOT_CAPABLE.error_with_code(replica.settings.claim.unsupported_code)

@@ -9,10 +9,8 @@ without this endpoint.
 """
 
 import asyncio
-from collections.abc import Callable
 from contextlib import closing
 from http import HTTPStatus
-from ssl import SSLContext
 from typing import Final
 
 import msgspec
@@ -74,10 +72,7 @@ class Unsupported(NoReply):
 class PeerHashes:
     """Serves hash queries for this member, and sends them to other members."""
 
-    def __init__(
-        self, replica: ServerReplica, make_context: Callable[[], SSLContext] | None = None
-    ) -> None:
-        """`make_context` is unused, and stays for earlier callers."""
+    def __init__(self, replica: ServerReplica) -> None:
         self._replica = replica
         self._hashing = asyncio.Lock()
 

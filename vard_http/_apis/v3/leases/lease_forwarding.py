@@ -17,7 +17,6 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from http import HTTPStatus
-from ssl import SSLContext
 from typing import Any, Final
 
 import msgspec
@@ -256,14 +255,8 @@ class LeaseForwarder:
 class PeerClient:
     """Posts lease queries to other members."""
 
-    def __init__(
-        self, replica: ServerReplica, make_context: Callable[[], SSLContext] | None = None
-    ) -> None:
-        """`make_context` is unused, and stays for earlier callers."""
+    def __init__(self, replica: ServerReplica) -> None:
         self._replica = replica
-
-    async def close(self) -> None:
-        """Stays for earlier callers. The replica closes the connections."""
 
     async def send_queries(self, member_id: int, queries: Sequence[LeaseQuery]) -> list[int] | None:
         """Returns the member's results, or None if there is no valid response."""

@@ -9,14 +9,11 @@ Status 404 comes from a version without this endpoint.
 """
 
 import asyncio
-from collections.abc import Callable
 from http import HTTPStatus
-from ssl import SSLContext
 from typing import Annotated, Final, Literal
 
 import msgspec
 
-from vard_http._apis.httpapi.peers import confirm
 from vard_http._apis.httpapi.service import Service
 from vard_http._apis.web.accounting.model import Scope, Visibility
 from vard_http._apis.web.accounting.slow import SlowRequest
@@ -79,15 +76,9 @@ PARTS: Final = PeerMethod(
 class PartCollector:
     """Serves this member's parts, and requests those of the other members."""
 
-    def __init__(
-        self, service: Service, make_context: Callable[[], SSLContext] | None = None
-    ) -> None:
-        """`make_context` is unused, and stays for earlier callers."""
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._listing_watchers = ScanLock(service.memory.shares)
-
-    async def aclose(self) -> None:
-        """Stays for earlier callers. The replica closes the connections."""
 
     async def collect(
         self, topic: Topic, scope: Scope, limit: int, seconds: float = 0.0, address: str = ""
@@ -140,10 +131,6 @@ class PartCollector:
             return plain_error(HTTPStatus.FORBIDDEN, b"no member has confirmed this query")
         part = await self._local_part(query)
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(part))
-
-    async def confirm(self, body: bytes) -> Response:
-        """Stays for earlier callers. `PeerHandler` serves CONFIRM_PATH."""
-        return await confirm(self._service.replica, body)
 
     async def _local_part(self, query: PartQuery, address: str = "peers") -> Part:
         """The queries of other members count as those of one client."""

@@ -8,7 +8,6 @@ client would wait behind it.
 import asyncio
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
-from importlib import import_module
 from math import inf
 from typing import Final
 from weakref import WeakValueDictionary
@@ -190,13 +189,3 @@ class FairScheduler:
             self.capacity = max((self._round_trip + QUEUE_SECONDS) * self._speed, QUEUE_SECONDS)
             self.slice_seconds = SLICE_SECONDS / clients
         self.window = self.capacity / clients
-
-    # Only programs written for 0.9 use these.
-
-    def set_exclusive(self, is_exclusive: bool) -> None:
-        """Does nothing: the scheduler decides by itself."""
-
-    @property
-    def demand(self) -> object:
-        """Is always empty."""
-        return import_module("vard_http._compat.legacy.demand").Demand()

@@ -195,7 +195,3 @@ class Keyspace(ABC):
     @abstractmethod
     def past(self, key: str, moment: Moment) -> Past:
         """Returns the keys at or below `key` that have changed since `moment`, as they were."""
-
-    def values_at(self, key: str, moment: Moment) -> dict[bytes, bytes | None]:
-        """The form of `past` in earlier releases."""
-        return self.past(key, moment).values()

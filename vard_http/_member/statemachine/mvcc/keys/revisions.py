@@ -558,13 +558,6 @@ class Revisions:
             return ABSENT if created == row.revision else stamp
         return ABSENT if stamp & DELETION else stamp
 
-    def before(self, row: Row) -> bytes | None:
-        """Returns the KeyValue of `previous`, if any. Only programs written for 0.8 call it."""
-        if row.revision <= self.compacted:
-            return None
-        stamp = self.previous(row)
-        return None if is_deletion(stamp) else self.kv(stamp)
-
     def since(self, revision: int) -> Iterator[Row]:
         """Returns the rows of `revision` and later, in order."""
         # Most revisions have one row, and most watches start at a recent one.

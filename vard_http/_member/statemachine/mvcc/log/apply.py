@@ -257,16 +257,6 @@ class V3Applier:
             self._freeing.popleft()
         return True
 
-    @property
-    def is_sweep_blocked(self) -> bool:
-        """Returns whether a snapshot, a hash or a long read still needs compacted rows.
-
-        Only programs written for 0.10 ask.
-        """
-        revisions = self.store.revisions
-        compacted = revisions.compacted
-        return bool(self._sweep_holds) or revisions.readers.oldest(compacted) < compacted
-
     def has_swept(self, compacted: int) -> bool:
         """Returns whether all rows that a compaction, or a purge since, has freed are deleted."""
         revisions = self.store.revisions

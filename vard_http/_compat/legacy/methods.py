@@ -1,0 +1,56 @@
+"""Methods and properties of earlier releases, which old_methods.py adds to their classes."""
+
+from vard_http._apis.httpapi.peers import confirm
+from vard_http._apis.web.request import Response
+from vard_http._compat.legacy.demand import Demand
+from vard_http._features.monitoring.reports.peers import PartCollector
+from vard_http._member.net.listeners import bound_urls
+from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
+from vard_http._member.statemachine.mvcc.keys.rows import Row
+from vard_http._member.statemachine.mvcc.keys.stamps import is_deletion
+from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+from vard_http._programs.ctl.apis.keyspace import Keyspace, Moment
+from vard_http._server.member import Member
+
+
+async def close_nothing(self: object) -> None:
+    """Does nothing, because the replica closes the connections to peers."""
+
+
+async def confirm_part(self: PartCollector, body: bytes) -> Response:
+    """Serves CONFIRM_PATH, as `PeerHandler` does."""
+    return await confirm(self._service.replica, body)
+
+
+def set_exclusive(self: object, is_exclusive: bool) -> None:
+    """Does nothing, because the scheduler decides by itself."""
+
+
+def value_before(self: Revisions, row: Row) -> bytes | None:
+    """Returns the KeyValue of `Revisions.previous`, if any."""
+    if row.revision <= self.compacted:
+        return None
+    stamp = self.previous(row)
+    return None if is_deletion(stamp) else self.kv(stamp)
+
+
+def values_at(self: Keyspace, key: str, moment: Moment) -> dict[bytes, bytes | None]:
+    """Returns only the values of `Keyspace.past`."""
+    return self.past(key, moment).values()
+
+
+def _is_sweep_blocked(self: V3Applier) -> bool:
+    """Returns whether a snapshot, a hash or a long read still needs compacted rows."""
+    revisions = self.store.revisions
+    compacted = revisions.compacted
+    return bool(self._sweep_holds) or revisions.readers.oldest(compacted) < compacted
+
+
+def _grpc_urls(self: Member) -> list[str]:
+    """Returns the URLs that serve nothing but gRPC, or else `client_urls`."""
+    return bound_urls(self.sockets["grpc"] or self.sockets["client"])
+
+
+demand = property(lambda _: Demand())
+grpc_urls = property(_grpc_urls)
+is_sweep_blocked = property(_is_sweep_blocked)
