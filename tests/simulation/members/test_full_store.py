@@ -24,6 +24,7 @@ from tests.simulation.members.full_store import (
 from tests.simulation.members.standby import check_standby
 from tests.simulation.run import play
 from tests.simulation.system.clock import SECOND
+from vard_http._apis.v3.backend.quota_recovery.reclaiming import Reclaimer
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
 from vard_http._base.util import memory_limit
@@ -230,6 +231,29 @@ def test_a_deletion_in_a_full_store_stays_readable_while_little_is_written(overw
             assert await put(world, b"lease", quota_bytes // 100)
             await asyncio.sleep(1)
         assert revisions.compacted > before
+
+    simulate(scenario, "size=1")
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+def test_a_member_that_has_not_seen_the_store_full_compacts_no_deletion(compacts):
+    """One that lags applies the growth and the deletion between two looks at the size."""
+
+    async def scenario(world):
+        for _ in range(30 * compacts):
+            assert await put(world, b"hot", 10_000)
+        await asyncio.sleep(1)
+        revisions = world.site.any_host().replica.mvcc.revisions
+        with mock.patch.object(Reclaimer, "tick"):
+            if compacts:
+                await world.site.call("KV/Compact", pb.CompactionRequest(revisions.revision))
+                await asyncio.sleep(1)
+            await fill(world, b"/runaway/%d", 10_000)
+            assert await put(world, b"/other/key", 30_000)
+            compacted = revisions.compacted
+            await delete(world, b"/")
+        await asyncio.sleep(10)
+        assert revisions.compacted == compacted
 
     simulate(scenario, "size=1")
 

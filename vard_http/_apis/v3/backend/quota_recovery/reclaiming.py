@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -64,8 +65,9 @@ class Reclaimer:
         """The last revision that may be compacted."""
         self._peaks: deque[tuple[int, float]] = deque()
         """Has revisions, each with the most live data up to it. The sizes fall."""
-        self._live: float = 0
-        """The live data at the last look."""
+        # The live data, and the total of deleted values, at the last look.
+        self._live = 0
+        self._deleted = -math.inf
         self._store: MvccStore | None = None
         self._task: asyncio.Task[None] | None = None
         self._next_log_at = 0.0
@@ -107,21 +109,31 @@ class Reclaimer:
         return revision if freed >= min(wanted, RESERVE * self._monitor.usage().capacity) else 0
 
     def _update_baseline(self, usage: Usage) -> float:
-        """Records the live data, and returns the most that any readable revision has."""
+        """Records the live data, and returns the most that any readable revision may have.
+
+        All that was deleted since the last look may have been live together, as a member that lags
+        applies much at once. But live data cannot have grown beyond the last level.
+        """
         replica = self._replica
         revisions = replica.mvcc.revisions
         peaks = self._peaks
         if replica.mvcc is not self._store:
             # After a start or a snapshot, any old value may be a deleted key's.
             peaks.clear()
-            self._live = min(usage.live + usage.old, LOCK_LEVEL * usage.capacity)
+            self._deleted = -math.inf
             # Until the member has published itself, it may still be replaying its log.
             self._store = replica.mvcc if replica.published.done() else None
-        if usage.live < self._live:
-            while peaks and peaks[-1][1] <= self._live:
+        deleted = revisions.obsolete.total_deleted_bytes
+        if self._monitor.resource is Resource.MEMORY:
+            deleted = revisions.obsolete.total_deleted_count * ROW_OVERHEAD_BYTES
+        together = usage.live + min(usage.old, deleted - self._deleted)
+        peak = max(self._live, min(together, LOCK_LEVEL * usage.capacity))
+        if peak > usage.live:
+            while peaks and peaks[-1][1] <= peak:
                 peaks.pop()
-            peaks.append((revisions.current, self._live))
+            peaks.append((revisions.current, peak))
         self._live = usage.live
+        self._deleted = deleted
         while peaks and peaks[0][0] <= revisions.compacted:
             peaks.popleft()
         return peaks[0][1] if peaks else usage.live

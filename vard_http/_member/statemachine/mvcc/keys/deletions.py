@@ -113,9 +113,9 @@ class ProtectedRows:
         directory = self._grown_directory
         if earlier.bytes_in(directory) > _DIRECTORY_PEAKS * self._directory_peaks[directory].size:
             return earlier.pop_lowest(directory)
-        fits = limits.max_bytes and limits.holds(self.value_bytes, self._memory_bytes)
+        fits = limits.max_bytes > 0 and limits.holds(self.value_bytes, self._memory_bytes)
         if self._latest and not (fits and self._is_latest(self._latest[0])):
-            return self._rank_oldest()
+            return self._rank_oldest(has_room=fits)
         if not fits or earlier.value_bytes > _STORE_PEAKS * self._peak.size:
             return earlier.pop_lowest()
         return None
@@ -125,7 +125,7 @@ class ProtectedRows:
         fits = self.value_bytes - self._earlier.value_bytes <= self._peak.size
         return fits and oldest.deleted_at > self._unprotected and not oldest.stamp & DELETION
 
-    def _rank_oldest(self) -> Sequence[DeletedRow]:
+    def _rank_oldest(self, has_room: bool) -> Sequence[DeletedRow]:
         """Moves a row from the latest deletions to the earlier ones. Returns those that leave."""
         row = heappop(self._latest)
         rank = self._ranks.get(row.deleted_at, 0)
@@ -134,7 +134,7 @@ class ProtectedRows:
         if row.deleted_at <= self._unprotected:
             return [row]
         self._grown_directory = directory_of(row.key)
-        return self._earlier.add(row, self._grown_directory, rank)
+        return self._earlier.add(row, self._grown_directory, rank, keeps_previous=has_room)
 
     def _account(self, row: DeletedRow, sign: int) -> None:
         """Updates the sums. A value has the memory of both rows, as the other can come later."""

@@ -35,11 +35,16 @@ def _rows_of(value: DeletedRow) -> list[DeletedRow]:
 
 
 class RankedRows:
-    """Holds one deletion of each key, since dropping a newer one would take the older with it."""
+    """Holds up to two deletions of each key, as an application may recreate it before an undo.
+
+    They leave together, because dropping the newer one would take the older with it.
+    """
 
     def __init__(self) -> None:
         self._values: dict[int, dict[int, OrderedDict[bytes, DeletedRow]]] = {}
         """Has them by rank, directory and key, oldest first. No inner map is empty."""
+        self._previous: dict[bytes, DeletedRow] = {}
+        """Has the deletion before that one, for the keys that have two."""
         self._directory_bytes: Counter[int] = Counter()
         self._expired = 0
         self._expiring: list[tuple[int, int]] = []
@@ -47,6 +52,8 @@ class RankedRows:
         self.value_bytes = 0
 
     def __iter__(self) -> Iterator[DeletedRow]:
+        for value in self._previous.values():
+            yield from _rows_of(value)
         for directories in self._values.values():
             for values in directories.values():
                 for value in values.values():
@@ -58,6 +65,7 @@ class RankedRows:
             rank: {directory: values.copy() for directory, values in directories.items()}
             for rank, directories in self._values.items()
         }
+        other._previous = self._previous.copy()
         other._directory_bytes = self._directory_bytes.copy()
         other._expiring = self._expiring.copy()
         return other
@@ -65,7 +73,9 @@ class RankedRows:
     def bytes_in(self, directory: int) -> int:
         return self._directory_bytes[directory]
 
-    def add(self, row: DeletedRow, directory: int, rank: int) -> Sequence[DeletedRow]:
+    def add(
+        self, row: DeletedRow, directory: int, rank: int, *, keeps_previous: bool
+    ) -> Sequence[DeletedRow]:
         """Adds a row, and returns those that it replaces, or itself if its value has left.
 
         A key keeps its highest rank, so that an undo does not make it look short-lived.
@@ -73,12 +83,14 @@ class RankedRows:
         old_rank = self._find(directory, row.key)
         if row.stamp & DELETION:
             return [row] if old_rank is None else self._join(row, self._values[old_rank][directory])
-        replaced = [] if old_rank is None else self._pop(old_rank, directory, row.key)
+        replaced = [] if old_rank is None else self._remove(old_rank, directory, row.key)
+        if replaced and keeps_previous:
+            self._previous[row.key] = replaced.pop()
+            self._account(self._previous[row.key], directory, 1)
         directories = self._values.setdefault(max(rank, old_rank or 0), {})
         directories.setdefault(directory, OrderedDict())[row.key] = row
-        self._directory_bytes[directory] += size_of(row.stamp)
-        self.value_bytes += size_of(row.stamp)
-        return replaced
+        self._account(row, directory, 1)
+        return [old for value in replaced for old in _rows_of(value)]
 
     def _find(self, directory: int, key: bytes) -> int | None:
         """Returns the rank of a key, or None if it is not here."""
@@ -120,12 +132,22 @@ class RankedRows:
         return []
 
     def _pop(self, rank: int, directory: int, key: bytes) -> list[DeletedRow]:
+        return [row for value in self._remove(rank, directory, key) for row in _rows_of(value)]
+
+    def _remove(self, rank: int, directory: int, key: bytes) -> list[DeletedRow]:
+        """Removes a key, and returns its one or two values, oldest first."""
         directories = self._values[rank]
-        value = directories[directory].pop(key)
+        values = [self._previous.pop(key)] if key in self._previous else []
+        values.append(directories[directory].pop(key))
         if not directories[directory]:
             del directories[directory]
         if not directories:
             del self._values[rank]
-        self._directory_bytes[directory] -= size_of(value.stamp)
-        self.value_bytes -= size_of(value.stamp)
-        return _rows_of(value)
+        for value in values:
+            self._account(value, directory, -1)
+        return values
+
+    def _account(self, value: DeletedRow, directory: int, sign: int) -> None:
+        size = sign * size_of(value.stamp)
+        self._directory_bytes[directory] += size
+        self.value_bytes += size

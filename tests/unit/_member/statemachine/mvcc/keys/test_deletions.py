@@ -179,3 +179,14 @@ def test_the_latest_deletion_stays_beside_any_number_of_longer_lived_ones(step):
         store.compact()
         store.compact()
         assert all(map(store.has_last_value, keys))
+
+
+@pytest.mark.parametrize("recreated", [10, 50])
+def test_the_original_values_outlast_a_second_deletion_and_a_queue(recreated):
+    store = Store(0)
+    keys = [b"/app/%03d" % number for number in range(50)]
+    for part in keys, keys[:recreated]:
+        store.write(puts=part)
+        store.write(deletes=part)
+    store.run_queue(400, backlog=0)
+    assert {store.revisions.oldest(key) for key in keys} == {2}
