@@ -41,7 +41,10 @@ class Past(NamedTuple):
 
 
 class CurrentKey(NamedTuple):
-    """`revision` is the v3 mod revision or the v2 modified index, and 0 for a missing key."""
+    """Describes a key as it is now.
+
+    `revision` is the v3 mod revision or the v2 modified index, and 0 for a missing key.
+    """
 
     value: bytes | None = None
     revision: int = 0
@@ -82,7 +85,9 @@ def plan_undo(
     *,
     ignore_leases: bool = False,
 ) -> UndoPlan:
-    """`present` must have every key of `past`.
+    """Plans the writes that return the keys to their `past`, and lists the skipped keys.
+
+    `present` must have every key of `past`.
 
     With `ignore_leases`, a key that would be skipped for a lease or a TTL gets its old value too.
     It keeps the lease or TTL that it has now, so a missing key becomes permanent.
@@ -107,7 +112,10 @@ def plan_undo(
 
 
 def _is_unchanged(old: OldKey, current: CurrentKey) -> bool:
-    """A renewed TTL is no change, just as a renewed lease is none."""
+    """Returns whether a key still has its old value, and expires in the same way.
+
+    A renewed TTL is no change, just as a renewed lease is none.
+    """
     if old.value is None:
         return current.value is None
     expires_alike = old.lease == current.lease and (old.ttl is None) == (current.ttl is None)

@@ -7,7 +7,10 @@ from enum import Enum
 
 
 class ErrorText(Enum):
-    """Each value has the lowercase phrases, any of which identifies the cause."""
+    """Lists the causes of errors that only their text identifies.
+
+    Each value has the lowercase phrases, any of which identifies the cause.
+    """
 
     NO_SPACE = ("space exceeded",)
     COMPACTED = ("compacted",)

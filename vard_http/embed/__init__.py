@@ -6,6 +6,8 @@
         cluster.leader.kill()
 
 docs/embedding.md is the guide. The fixtures for pytest are in `vard_http.pytest_plugin`.
+
+The package may import `_server` and the layers below that. Start with server.py.
 """
 
 from vard_http._base.config import ConfigError

@@ -113,7 +113,10 @@ class Cluster:
         data_dir: str | PathLike[str] | None = None,
         **settings: Unpack[Settings],
     ) -> None:
-        """Raises ValueError for a size below 1, and TypeError for an unsupported setting."""
+        """Creates a cluster without starting it.
+
+        Raises ValueError for a size below 1, and TypeError for an unsupported setting.
+        """
         if not isinstance(size, int) or size < 1:
             raise ValueError(f"the size of a cluster must be a whole number from 1, not {size!r}")
         self._settings = format_settings(settings)

@@ -54,7 +54,10 @@ class Server:
         shared_loop: bool = False,
         **settings: Unpack[Settings],
     ) -> None:
-        """Raises TypeError for an unknown setting, or for a value of the wrong type."""
+        """Creates a server without starting it.
+
+        Raises TypeError for an unknown setting, or for a value of the wrong type.
+        """
         self._settings = format_settings(settings)
         if data_dir is not None:
             self._settings["data_dir"] = str(Path(data_dir).absolute())

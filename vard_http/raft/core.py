@@ -109,7 +109,11 @@ class Raft:
 
     @property
     def change_pending(self) -> bool:
-        """The earlier form of `has_change_after`, for a caller that applies each entry at once."""
+        """Returns whether `configuration` is newer than the last delivered entry.
+
+        This is the earlier form of `has_change_after`, for a caller that applies each entry at
+        once.
+        """
         return self.has_change_after(self.state.last_delivered)
 
     def has_change_after(self, applied: int) -> bool:

@@ -1,8 +1,9 @@
 """Tells apart two logs that have the same cluster ID and the same member IDs.
 
-Raft takes entries with the same index and term to be equal. That holds only within one *history*:
-what a cluster commits after it was created, restored or forced. Its other IDs derive from flags and
-data, and repeat if those do. So each history has a random ID. Both structs are formats.
+Raft takes entries with the same index and term to be equal. That holds only within one
+*incarnation*: what a cluster commits after it was created, restored or forced. Its other IDs derive
+from flags and data, and repeat if those do. So each incarnation has a random ID. Both structs are
+formats.
 """
 
 from typing import Literal
@@ -15,15 +16,18 @@ from vard_http.raft.messages import Number
 class Incarnation(msgspec.Struct, frozen=True):
     id: Number
     time_ns: Number
-    """When the ID was drawn. It only helps an operator to recognize the history."""
+    """When the ID was drawn. It only helps an operator to recognize the incarnation."""
     origin: Literal["created", "restored", "forced", "continued"]
-    """A continued history has entries from before its ID, usually those of an earlier version."""
+    """A continued incarnation has entries from before its ID, usually of an earlier version."""
     index: Number = 0
     """The entry that has introduced the ID, or 0 within that entry."""
 
 
 class IncarnationClaim(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What a member knows about the history of its data. The default conflicts with no other."""
+    """Holds what a member knows about the incarnation of its data.
+
+    The default conflicts with no other claim.
+    """
 
     history: Incarnation | None = None
     committed_without_id: Number = 0
@@ -34,14 +38,17 @@ class IncarnationClaim(msgspec.Struct, frozen=True, omit_defaults=True):
     """A random number, if the process has started on a directory that had never taken part."""
 
     def conflicts_with(self, other: "IncarnationClaim") -> bool:
-        """A member that merely lags has no conflict, however old its claim is."""
+        """Returns whether the two claims prove that their data is of different incarnations.
+
+        A member that merely lags has no conflict, however old its claim is.
+        """
         return self._excludes(other.history) or other._excludes(self.history)
 
-    def _excludes(self, history: Incarnation | None) -> bool:
-        if history is None:
+    def _excludes(self, incarnation: Incarnation | None) -> bool:
+        if incarnation is None:
             return False
         if self.history is not None:
-            return self.history.id != history.id
-        if self.predates_ids and history.origin != "continued":
+            return self.history.id != incarnation.id
+        if self.predates_ids and incarnation.origin != "continued":
             return True
-        return 0 < history.index <= self.committed_without_id
+        return 0 < incarnation.index <= self.committed_without_id

@@ -292,7 +292,10 @@ def _continue_from_storage(state: State, progress: Progress) -> None:
 
 
 def _build_commit_notice(state: State, progress: Progress, commit: int) -> AnyMessage:
-    """A CommitIndex needs no reply, but only an AppendEntries checks that the logs match."""
+    """Builds the message that tells a follower the commit index.
+
+    A CommitIndex needs no reply, but only an AppendEntries checks that the logs match.
+    """
     if commit > progress.match_index:
         return build_append(state, progress, entries=False)
     progress.commit_sent = commit

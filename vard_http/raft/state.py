@@ -163,7 +163,7 @@ class State:
 
     @property
     def last_applied(self) -> int:
-        """The earlier public name of `last_delivered`."""
+        """Returns `last_delivered`, of which this is the earlier public name."""
         return self.last_delivered
 
     @last_applied.setter
@@ -172,7 +172,10 @@ class State:
 
     @property
     def configuration(self) -> Configuration:
-        """The latest one in the log, which is in effect before it is committed (thesis 4.1)."""
+        """Returns the latest configuration in the log.
+
+        It is in effect before it is committed (thesis 4.1).
+        """
         return self.log.configuration
 
     @property

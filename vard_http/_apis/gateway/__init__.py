@@ -4,4 +4,7 @@
 own v3 store. That store is called the upstream. Reads and watches are served from an in-memory
 mirror (`mirror`), which a v3 watch updates (`upstream`). Writes become v3 transactions
 (`planning`), and TTLs become leases (`leases`).
+
+The package may import `httpapi`, `v2`, `vard`, `web`, `_member` and the layers below that. Start
+with backend.py.
 """

@@ -174,7 +174,11 @@ class GatewayBackend:
     update_member = remove_member
 
     async def health_failure(self, *, excluded: Container[AlarmType], serializable: bool) -> str:
-        """Requires a quorum upstream and a working watch. A gateway has no alarms of its own."""
+        """Returns why the gateway is unhealthy, or "" if it is healthy.
+
+        Unless `serializable`, it requires a quorum upstream and a working watch. A gateway has no
+        alarms of its own.
+        """
         return "" if serializable else await read_failure(self._check_upstream)
 
     async def _check_upstream(self) -> None:

@@ -1,6 +1,6 @@
 """What the gateway needs from the v3 store that holds the v2 keys.
 
-remote.py implements it for another cluster, and server/local_upstream.py for a member's own store.
+remote.py implements it for another cluster, and _server/local_upstream.py for a member's own store.
 """
 
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
@@ -39,7 +39,10 @@ def watch_error(compact_revision: int, cancel_reason: str) -> Unavailable:
 
 
 class Upstream(Protocol):
-    """All methods raise ClientError. Those that every write needs are not tied to JSON."""
+    """Gives a gateway access to the v3 store that has its keys.
+
+    All methods raise ClientError. Those that every write needs are not tied to JSON.
+    """
 
     async def call(self, call: Call[T]) -> T:
         """Executes a call of the JSON API and returns its result."""

@@ -255,7 +255,10 @@ def _is_valid_v2_name(name: str) -> bool:
 
 
 def _is_intact(name: str) -> bool:
-    """JSON replaces bytes that are not UTF-8, after which the name cannot be looked up."""
+    """Returns whether `name` has passed through JSON unchanged.
+
+    JSON replaces bytes that are not UTF-8, after which the name cannot be looked up.
+    """
     return "\N{REPLACEMENT CHARACTER}" not in name
 
 

@@ -9,8 +9,9 @@
 | /vard/...                                | backups, key history and reports                  |
 | /ui/...                                  | the web UI                                        |
 
-server/routes.py lists each route with its methods, its handler and its guard. The middlewares below
-run from top to bottom. Their rules are in routing.py, where the built-in listener finds them too.
+_server/routes.py lists each route with its methods, its handler and its guard. The middlewares
+below run from top to bottom. Their rules are in routing.py, where the built-in listener finds them
+too.
 """
 
 import asyncio
@@ -65,7 +66,7 @@ BAD_REQUEST: Final = Response(
 """Go's server responds like this to a request that it cannot parse."""
 
 ROUTES: Final = web.AppKey("routes", Mapping[web.AbstractRoute, Route])
-"""Maps aiohttp's routes to the entries of server/routes.py that they were made from."""
+"""Maps aiohttp's routes to the entries of _server/routes.py that they were made from."""
 
 REQUEST: Final = web.RequestKey("request", Request)
 """Holds the request in the form that handlers take."""
@@ -140,7 +141,10 @@ def _handler_of(route: Route) -> Handler:
 
 
 async def _call_in_turn(service: Service, route: Route, call: Request) -> Response:
-    """HTTP/1 has one request at a time on a connection, so each request is a flow of its own."""
+    """Calls the route's handler once the fair scheduler lets the request start.
+
+    HTTP/1 has one request at a time on a connection, so each request is a flow of its own.
+    """
     cost = route.cost(call.body)
     if not cost:
         return await route.handler(service, call)

@@ -26,7 +26,10 @@ _V2_DELETIONS: Final = ("delete", "compareAndDelete", "expire")
 
 
 class _Write(msgspec.Struct):
-    """`key` is the first of `count` keys. `at` is in milliseconds since 1970, or 0 if unknown."""
+    """Describes one write, with the number of keys that it has changed.
+
+    `key` is the first of `count` keys. `at` is in milliseconds since 1970, or 0 if unknown.
+    """
 
     revision: int
     action: str
@@ -60,7 +63,10 @@ async def _v2_writes(replica: ServerReplica, query: HistoryQuery, summary: Summa
 
 
 async def _v3_writes(replica: ServerReplica, query: HistoryQuery, summary: Summary) -> list[_Write]:
-    """Visits the index, which is much faster than reading the rows of a mass deletion."""
+    """Returns the latest v3 writes in the query's range, newest first.
+
+    It visits the index, which is much faster than reading the rows of a mass deletion.
+    """
     end_stamp = replica.mvcc.revisions.committed_end
     writes: dict[tuple[int, str], tuple[_Write, int]] = {}
     oldest = 0
@@ -80,7 +86,7 @@ async def _v3_writes(replica: ServerReplica, query: HistoryQuery, summary: Summa
                 write, _ = writes.setdefault((revision, action), first)
                 write.count += 1
         if len(writes) >= summary.count:
-            writes = {each: writes[each] for each in nlargest(summary.count, writes)}
+            writes = {write_id: writes[write_id] for write_id in nlargest(summary.count, writes)}
             oldest, _ = min(writes)
         await asyncio.sleep(0)
     for write, stamp in writes.values():
@@ -100,7 +106,10 @@ def _latest_stamps(item: Item, wanted: range, summary: Summary) -> list[int]:
 
 
 def _add_author(revisions: Revisions, write: _Write, stamp: int) -> None:
-    """The row may have been dropped during the visit."""
+    """Copies the time and the author from the row of `stamp` to `write`, if that row exists.
+
+    The row may have been dropped during the visit.
+    """
     item = revisions.get(write.key)
     if item is not None and item.before(stamp + 1) == stamp:
         row = revisions.rows.row(number_of(stamp))

@@ -24,7 +24,10 @@ from vard_http._member.statemachine.mvcc.keys.key_history import Purge
 
 
 class _PurgeRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """Requires `prefix`, so that a misspelled request does not purge everything."""
+    """Holds the body of a request for a purge.
+
+    It requires `prefix`, so that a misspelled request does not purge everything.
+    """
 
     prefix: bytes
 

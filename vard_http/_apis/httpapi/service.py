@@ -53,7 +53,9 @@ class Service:
         caller_of_token: TokenResolver = lambda *_: ("", 0),
         make_v2_api: Callable[..., V2Service] = V2Service,
     ) -> None:
-        """`replica` is this member, which metrics, statistics, backups and the web UI need.
+        """Sets up what the endpoints on `backend` share.
+
+        `replica` is this member, which metrics, statistics, backups and the web UI need.
 
         A gateway has no replica and none of those endpoints.
         """

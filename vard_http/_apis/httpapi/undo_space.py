@@ -29,7 +29,10 @@ _SLICE_ROWS: Final = 2000
 
 
 async def check_space(service: Service, query: HistoryQuery, writes: BulkWrite) -> dict[str, Any]:
-    """Returns the body of the response: the `obstacle`, if any, and the store's `size`."""
+    """Checks whether `writes` fit, and returns the body of the response.
+
+    The body has the `obstacle`, if any, and the store's `size`.
+    """
     return {"obstacle": await _obstacle(service, query, writes), "size": service.replica.mvcc.size}
 
 

@@ -28,7 +28,7 @@ MAX_UNSENT_BYTES_UNDER_PRESSURE: Final = 1 << 20
 
 
 class WatchWriter(Protocol):
-    """Lists the parts of `net.ResponseWriter` that a watch needs."""
+    """Lists the parts of `net.handler.ResponseWriter` that a watch needs."""
 
     on_disconnect: Callable[[], object] | None
 

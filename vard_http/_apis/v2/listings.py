@@ -24,14 +24,20 @@ class Rendering(NamedTuple):
 
 
 class ListingQueue:
-    """Addresses take turns. Each has a queue for short listings and one for long ones."""
+    """Renders the waiting listings, one slice in each iteration of the event loop.
+
+    Addresses take turns. Each has a queue for short listings and one for long ones.
+    """
 
     def __init__(self, slice_seconds: float) -> None:
         self._slice_seconds = slice_seconds
         self._waiting: OrderedDict[tuple[str, bool], deque[Rendering]] = OrderedDict()
 
     def start(self, rendering: Rendering) -> bool:
-        """Returns whether it has responded already, as it does for a small directory."""
+        """Renders the first slice of a listing, and queues the rest.
+
+        Returns whether it has responded already, as it does for a small directory.
+        """
         if _advance(rendering, self._slice_seconds):
             rendering.respond()
             return True

@@ -9,7 +9,10 @@ MAX_BODY_BYTES: Final = 1024
 
 
 class RenderedFiles:
-    """Needs no invalidation: a node is immutable, so the same object has the same JSON."""
+    """Caches the JSON responses to GETs of files.
+
+    It needs no invalidation: a node is immutable, so the same object has the same JSON.
+    """
 
     def __init__(self) -> None:
         self._reads: dict[bytes, Event] = {}

@@ -15,7 +15,7 @@ TokenResolver = Callable[[AuthStore, str], tuple[str, int]]
 
 
 class V2Service(KeysService):
-    """Keys, members and accounts on a `Backend`. It knows neither routes nor a replica."""
+    """Serves keys, members and accounts on a `Backend`. It knows neither routes nor a replica."""
 
     def __init__(
         self,
@@ -39,5 +39,8 @@ class V2Service(KeysService):
 
     @property
     def v3_access(self) -> AuthStore | None:
-        """v3's users, if this process has a v3 store. Membership changes need their root too."""
+        """Returns v3's users, if this process has a v3 store.
+
+        Membership changes need their root too.
+        """
         return self._get_v3_access()

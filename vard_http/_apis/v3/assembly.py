@@ -108,9 +108,10 @@ class V3Api:
         tokens: SimpleTokens | JwtTokens,
         accounting: Accounting,
     ) -> None:
-        """`make_context` is unused, and stays for earlier callers.
+        """Builds the v3 services of `replica`.
 
-        `by_certificate` is true if client certificates authenticate users.
+        `make_context` is unused, and stays for earlier callers. `by_certificate` is true if client
+        certificates authenticate users.
         """
         self._config = config
         self._memory = memory

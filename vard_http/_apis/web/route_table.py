@@ -1,6 +1,7 @@
 """`Route` and `RouteTable`, which describe an HTTP API to any server.
 
-server/routes.py lists the routes. Both the built-in listener and the aiohttp application read them.
+_server/routes.py lists the routes. Both the built-in listener and the aiohttp application read
+them.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator

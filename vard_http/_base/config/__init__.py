@@ -3,6 +3,9 @@
 settings.toml defines every setting. `load(argv, environ)` returns a Config, or raises ConfigError
 or InformationRequested. Before the server starts, the command prints `config.warnings`, and calls
 `check_bootstrap(config)` if the data directory is empty.
+
+The package may import `dial`, `pb`, `gocompat`, `undo` and `util`, but not aiohttp. Start with
+model.py.
 """
 
 from vard_http._base.config.identity import member_id as member_id

@@ -355,7 +355,7 @@ def parse_value(setting: Setting, raw: RawValue, *, by_flag_parser: bool = False
 
 
 def _parse_as_meant(setting: Setting, raw: RawValue) -> object:
-    """Raises ValueError."""
+    """Parses a setting's value. Raises ValueError if it is invalid or cannot work as intended."""
     if setting.no_effect:
         return setting.kind.parse(raw.text)
     if list in setting.kind.yaml_types and any(map(is_quoted, [raw.text, *raw.text.split(",")])):

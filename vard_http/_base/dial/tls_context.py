@@ -40,7 +40,10 @@ class _VerifiedObject(ssl.SSLObject):
             raise
 
     def read(self, len: int = 1024, buffer: Any = None) -> Any:
-        """In TLS 1.3, the rejection of a client's certificate arrives after the handshake."""
+        """Reads decrypted bytes, and adds an explanation to a TLS error.
+
+        In TLS 1.3, the rejection of a client's certificate arrives after the handshake.
+        """
         try:
             return super().read(len, buffer)
         except ssl.SSLError as error:

@@ -23,7 +23,7 @@ _ATTRIBUTES: Final = {b"\x55\x04\x03": "CN", b"\x55\x04\x0a": "O", b"\x55\x04\x0
 
 
 class Validity(NamedTuple):
-    """`subject` is safe to print."""
+    """Holds the period in which a certificate is valid. `subject` is safe to print."""
 
     subject: str
     not_before: datetime

@@ -2,4 +2,6 @@
 
 `decoding`, `display` and `managers` make a value readable. `undelete` and `export` work on the
 `objects` of a namespace. pb/kubernetes.py only names the object in a value, which is far cheaper.
+
+The package may import `dial`, `pb`, `gocompat`, `undo` and `util`. Start with objects.py.
 """

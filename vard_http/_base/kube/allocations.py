@@ -43,7 +43,10 @@ def reserve(allocation: Object, addresses: Iterable[Address]) -> bytes:
 
 
 def _offsets(span: str, addresses: Iterable[Address]) -> Iterator[int]:
-    """`span` is a range of ports such as 30000-32767, or a network such as 10.96.0.0/12."""
+    """Yields the positions of `addresses` in the allocation bitmap of `span`.
+
+    `span` is a range of ports such as 30000-32767, or a network such as 10.96.0.0/12.
+    """
     for address in addresses:
         if isinstance(address, int) and "-" in span:
             first, last = map(int, span.split("-"))

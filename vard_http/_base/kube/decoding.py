@@ -29,11 +29,11 @@ _EPOCH: Final = datetime(1970, 1, 1)
 
 
 class Unreadable(Exception):
-    """The message says why a value cannot be decoded."""
+    """Reports that a value cannot be decoded. The message says why."""
 
 
 def decode(value: bytes) -> Document:
-    """Raises Unreadable."""
+    """Decodes a stored Kubernetes object from JSON or protobuf. Raises Unreadable."""
     if len(value) > MAX_VALUE_BYTES:
         raise Unreadable(f"it is larger than {MAX_VALUE_BYTES >> 20} MiB")
     stored = describe(value)

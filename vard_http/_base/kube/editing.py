@@ -16,7 +16,10 @@ _SECONDS: Final = 1
 
 
 def with_field(each: Object, path: Sequence[str], content: str | bytes | datetime) -> bytes:
-    """Returns the new value. The object must be readable, and a time in UTC."""
+    """Returns the object's stored value with the field at `path` set to `content`.
+
+    The object must be readable, and a time must be in UTC.
+    """
     if not each.value.startswith(wire.MAGIC):
         parent = document = deepcopy(each.document)
         for name in path[:-1]:

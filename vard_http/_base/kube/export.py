@@ -75,7 +75,10 @@ def manifest(each: Object) -> Document:
 
 
 def _remove_addresses(spec: Any, managed_fields: str) -> None:
-    """Keeps those that a client has chosen, which have a field manager."""
+    """Removes the cluster IPs and node ports that Kubernetes has assigned to a Service.
+
+    It keeps those that a client has chosen, which have a field manager.
+    """
     if dig(spec, "clusterIP") != "None" and "f:clusterIP" not in managed_fields:
         _remove(spec, "clusterIP", "clusterIPs")
     if "f:healthCheckNodePort" not in managed_fields:

@@ -8,7 +8,10 @@ from vard_http._base.kube.objects import Object, parse_time
 
 
 def has_expired(job: Object, now: float) -> bool:
-    """Its controller would delete it as soon as it is back."""
+    """Returns whether a finished Job has outlived its `ttlSecondsAfterFinished`.
+
+    Its controller would delete such a Job as soon as it is back.
+    """
     seconds = job.get("spec", "ttlSecondsAfterFinished")
     if not job.is_finished_job or not isinstance(seconds, int):
         return False
@@ -22,5 +25,8 @@ def can_skip_missed_runs(each: Object) -> bool:
 
 
 def without_missed_runs(cron_job: Object, now: float) -> bytes:
-    """Its controller would start the last one at once, before the application is up."""
+    """Returns the CronJob's stored value with its last scheduled time set to `now`.
+
+    Otherwise its controller would start the last missed run at once, before the application is up.
+    """
     return with_field(cron_job, ("status", "lastScheduleTime"), datetime.fromtimestamp(now, UTC))

@@ -52,7 +52,10 @@ _SHORT_NAMES: Final = {
 
 
 class Object:
-    """`revision` is the key's mod revision, and `created` its create revision."""
+    """Holds a stored Kubernetes object, and decodes it on demand.
+
+    `revision` is the key's mod revision, and `created` its create revision.
+    """
 
     def __init__(self, key: str, value: bytes, revision: int = 0, created: int = 0) -> None:
         self.key = key
@@ -72,14 +75,14 @@ class Object:
 
     @cached_property
     def document(self) -> Document:
-        """Is empty if the value is encrypted or otherwise unreadable."""
+        """Returns the decoded object, which is empty if it is encrypted or otherwise unreadable."""
         with suppress(Unreadable):
             return decode(self.value)
         return {}
 
     @cached_property
     def kind(self) -> str:
-        """Is in lowercase, and falls back on the plural in the key."""
+        """Returns the object's kind in lowercase, or else the plural in its key."""
         stored = describe(self.value)
         return stored.kind.lower() if stored and stored.kind else self._plural
 
@@ -118,7 +121,10 @@ class Object:
         )
 
     def is_of_kind(self, typed: str) -> bool:
-        """Accepts a kind as kubectl does: `Deployment`, `deployments.apps` or `deploy`."""
+        """Returns whether the object is of the given kind.
+
+        It accepts a kind as kubectl does: `Deployment`, `deployments.apps` or `deploy`.
+        """
         name, _, group = typed.lower().partition(".")
         name = _SHORT_NAMES.get(name, name)
         own_group = self.resource if self.is_custom else str(self.get("apiVersion"))

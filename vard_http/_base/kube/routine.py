@@ -13,7 +13,10 @@ _IN_EVERY_NAMESPACE: Final = (("configmaps", "kube-root-ca.crt"), ("serviceaccou
 
 
 def is_routine(old: Object | None, new: Object | None, managers: str) -> bool:
-    """What cannot be read is never routine. `managers` are joined by commas."""
+    """Returns whether the change from `old` to `new` is one that Kubernetes makes by itself.
+
+    What cannot be read is never routine. `managers` are joined by commas.
+    """
     subject = new or old
     if subject is None or not subject.document:
         return False

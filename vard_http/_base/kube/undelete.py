@@ -90,7 +90,10 @@ class NotPossible(Exception):
 
 
 class NamespaceRecreated(NotPossible):
-    """The old objects would be mixed into a new installation."""
+    """Reports that the deleted namespace has been created again.
+
+    The old objects would be mixed into a new installation.
+    """
 
 
 class _Phase(IntEnum):
@@ -114,14 +117,15 @@ class _Phase(IntEnum):
 def plan_undelete(
     root: Object, objects: Sequence[Object], present: Present, now: float = 0
 ) -> Plan:
-    """`objects` are `root` and all that was deleted with it. Raises NotPossible.
+    """Decides which deleted objects to restore, and plans the writes in their order.
 
-    `now` is in seconds since 1970.
+    `objects` are `root` and all that was deleted with it. Raises NotPossible. `now` is in seconds
+    since 1970.
     """
     conditions = _namespace_conditions(root, present)
     planner = _Planner(objects, present, now)
-    for each in objects:
-        planner.decide(each)
+    for deleted in objects:
+        planner.decide(deleted)
     verdict = planner.decisions[root.key]
     if verdict.action in (Action.CANNOT, Action.SKIP):
         raise NotPossible(f"{root} is not restored: {verdict.note}")
@@ -131,17 +135,23 @@ def plan_undelete(
         _reject_new_installation(root, decisions, present)
     puts = list(_reservations(restored, present))
     unseen: set[str] = set()
-    for each in _in_order(restored):
-        possible_owners = each.owner_uids if each.document else unseen
+    for deleted in _in_order(restored):
+        possible_owners = deleted.owner_uids if deleted.document else unseen
         needs_pause = not unseen.isdisjoint(possible_owners)
         if needs_pause:
             unseen.clear()
-        if each.owners:
-            unseen.add(each.uid)
-        volume = _volume_of(each, present)
+        if deleted.owners:
+            unseen.add(deleted.uid)
+        volume = _volume_of(deleted, present)
         unchanged = {volume.key: volume.revision} if volume else {}
-        value = without_missed_runs(each, now) if now and can_skip_missed_runs(each) else each.value
-        puts.append(Put(each.key, value, {each.key: 0, **conditions, **unchanged}, needs_pause))
+        value = (
+            without_missed_runs(deleted, now)
+            if now and can_skip_missed_runs(deleted)
+            else deleted.value
+        )
+        puts.append(
+            Put(deleted.key, value, {deleted.key: 0, **conditions, **unchanged}, needs_pause)
+        )
     return Plan(decisions, puts)
 
 
@@ -178,17 +188,24 @@ def _namespace_conditions(root: Object, present: Present) -> dict[str, int]:
 
 
 def _reject_new_installation(root: Object, decisions: Sequence[Decision], present: Present) -> None:
-    """A new namespace is fine while it has no rival objects, or if an undelete has begun there."""
-    kept = (each.object for each in decisions if each.action is Action.KEEP and not each.note)
-    if any(each.resource != SECRETS for each in kept):  # Those are saved beforehand.
+    """Raises NamespaceRecreated if the namespace exists again and has a new installation.
+
+    A new namespace is fine while it has no rival objects, or if an undelete has begun there.
+    """
+    kept = (
+        decision.object
+        for decision in decisions
+        if decision.action is Action.KEEP and not decision.note
+    )
+    if any(survivor.resource != SECRETS for survivor in kept):  # Those are saved beforehand.
         return
-    failed = (each.object for each in decisions if each.action is Action.CANNOT)
-    rivals = [each for each in failed if present.get(each.key)]
+    failed = (decision.object for decision in decisions if decision.action is Action.CANNOT)
+    rivals = [deleted for deleted in failed if present.get(deleted.key)]
     if not (rivals and present.get(root.key)):
         return
     text = f"the namespace {root.name} has been created again, with a new {rivals[0]}"
-    bound = (each.object for each in decisions if _is_bound_claim(each.object))
-    raise NamespaceRecreated(". ".join([text, *(_locate_data(each, present) for each in bound)]))
+    bound = (decision.object for decision in decisions if _is_bound_claim(decision.object))
+    raise NamespaceRecreated(". ".join([text, *(_locate_data(claim, present) for claim in bound)]))
 
 
 def _is_bound_claim(each: Object) -> bool:
@@ -359,7 +376,10 @@ class _Planner:
         return [key for key in _claim_keys(stateful_set) if not will_exist(key)]
 
     def _stateful_set_problem(self, stateful_set: Object) -> str | None:
-        """Its controller creates each missing claim, after which the old one cannot return."""
+        """Returns why a missing claim keeps a StatefulSet from being restored, or None.
+
+        Its controller creates each missing claim, after which the old one cannot return.
+        """
         for key in self._missing_claims(stateful_set):
             if claim := self._present.get(key):
                 return f"{claim} is still being deleted; try again when it is gone"
@@ -367,7 +387,7 @@ class _Planner:
             old = self._past.get(key)
             volumes = self._volumes_by_claim.get(key, [])
             own_name = old and old.get("spec", "volumeName")
-            if own := [each for each in volumes if not own_name or each.name == own_name]:
+            if own := [volume for volume in volumes if not own_name or volume.name == own_name]:
                 return (
                     f"it would start empty, although the volume {own[0].name} still exists:"
                     f" first undelete pvc {key.rpartition('/')[2]}, or give an --at before its"

@@ -15,7 +15,10 @@ _MARK: Final = 0x6261636B
 
 
 def hand_back_fence(nonce: int) -> int:
-    """The nonce tells an etcd with this hand-back's snapshot from one with an earlier snapshot."""
+    """Returns the member ID of the alarm that fences a cluster for one hand-back.
+
+    The nonce tells an etcd with this hand-back's snapshot from one with an earlier snapshot.
+    """
     return _MARK << NONCE_BITS | nonce
 
 

@@ -2,7 +2,7 @@
 
 It covers the KV, Watch and Lease services, and member lists, status, alarms and health checks.
 administration.py has the rest. Class and field names are etcd's own and appear in JSON and in error
-texts. Those of writes also appear in the log (mvcc/batches.py). protobuf.py explains
+texts. Those of writes also appear in the log (mvcc/log/batches.py). protobuf.py explains
 the annotations.
 
 Responses hold each KeyValue as encoded bytes, because it is encoded only once, when it is written.

@@ -169,7 +169,7 @@ class _Generated(dict[type[Message], Callable[..., Any]]):
     """
 
     def __init__(self, generate: Callable[[type[Message]], list[str]]) -> None:
-        """`generate` returns the lines of a function named `generated`."""
+        """Starts empty. `generate` returns the lines of a function named `generated`."""
         self._generate = generate
 
     def __missing__(self, message: type[Message]) -> Callable[..., Any]:

@@ -40,7 +40,10 @@ class _Object(tuple[tuple[str, object], ...]):
 
 
 def _make_object(members: list[tuple[str, object]]) -> _Object:
-    """Unlike the class, a Python function lets other threads run during a long parse."""
+    """Wraps the members of a parsed JSON object in an `_Object`.
+
+    Unlike the class, a Python function lets other threads run during a long parse.
+    """
     return _Object(members)
 
 

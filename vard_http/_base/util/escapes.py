@@ -17,7 +17,10 @@ def escape_controls(text: str) -> str:
 
 
 def escape_name(name: str) -> str:
-    """Also escapes line breaks and tabs, with which a name could pass for several in a list."""
+    """Escapes terminal control characters, including line breaks and tabs.
+
+    With those, a name could pass for several in a list.
+    """
     return re.sub(r"[\t\n\r]", _escape, escape_controls(name))
 
 

@@ -107,7 +107,10 @@ def atomic_write(path: Path, *, inherits_owner: bool = True) -> Iterator[BinaryI
 
 
 def is_present(path: Path) -> bool:
-    """Raises OSError if it cannot tell. From Python 3.14 on, `Path.exists` then returns False."""
+    """Returns whether `path` exists.
+
+    Raises OSError if it cannot tell. From Python 3.14 on, `Path.exists` then returns False.
+    """
     try:
         path.stat()
     except (FileNotFoundError, NotADirectoryError):

@@ -86,10 +86,10 @@ def _limit_files(root: Path) -> Iterator[Path]:
     for line in lines:
         _, controllers, path = line.split(":", 2)
         group = Path(path.lstrip("/"))
-        for each in (group, *group.parents):
+        for cgroup in (group, *group.parents):
             if not controllers:
-                yield root / "sys/fs/cgroup" / each / "memory.max"
+                yield root / "sys/fs/cgroup" / cgroup / "memory.max"
             elif "memory" in controllers.split(","):
-                yield root / "sys/fs/cgroup/memory" / each / "memory.limit_in_bytes"
+                yield root / "sys/fs/cgroup/memory" / cgroup / "memory.limit_in_bytes"
         if "memory" in controllers.split(","):
             yield root / "sys/fs/cgroup/memory/memory.stat"

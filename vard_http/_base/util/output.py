@@ -42,7 +42,10 @@ def is_closed_output(error: BaseException) -> bool:
 
 
 def _flush_or_discard(stream: TextIO | None) -> None:
-    """Leaves nothing unwritable in the buffer, which Python would report when it exits."""
+    """Flushes `stream`, or redirects it to the null device if that fails.
+
+    This leaves nothing unwritable in the buffer, which Python would report when it exits.
+    """
     if stream is None:  # The process was started without it.
         return
     try:

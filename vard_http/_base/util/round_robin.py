@@ -8,7 +8,7 @@ T = TypeVar("T")
 
 
 class RoundRobin(Generic[T]):
-    """Keeps the items of each owner in order."""
+    """Queues items so that their owners take turns. The items of each owner stay in order."""
 
     def __init__(self) -> None:
         self._queues: OrderedDict[Hashable, deque[T]] = OrderedDict()
@@ -25,7 +25,7 @@ class RoundRobin(Generic[T]):
         self._queues[owner].append(item)
 
     def take(self) -> T:
-        """Raises KeyError if the queue is empty."""
+        """Removes and returns the next owner's first item. Raises KeyError if there is none."""
         owner, items = self._queues.popitem(last=False)
         item = items.popleft()
         if items:

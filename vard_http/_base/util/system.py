@@ -153,7 +153,10 @@ def keepalive_options(
 
 
 def set_options(connection: socket.socket, options: tuple[SocketOption, ...]) -> None:
-    """Tolerates a connection that was just reset, on which macOS rejects every option."""
+    """Sets socket options on `connection`.
+
+    It tolerates a connection that was just reset, on which macOS rejects every option.
+    """
     try:
         for option in options:
             connection.setsockopt(*option)

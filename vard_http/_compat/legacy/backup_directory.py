@@ -28,7 +28,7 @@ class BackupDirectory(directory.BackupDirectory):
 
 
 class PathFile(NamedTuple):
-    """`time` is in seconds since 1970."""
+    """Describes a local backup file. `time` is in seconds since 1970."""
 
     time: float
     path: Path
@@ -53,7 +53,10 @@ class BackupFile(directory.BackupFile, metaclass=_BackupFileType):
 
 
 class PathDirectory:
-    """One member's backups in a local directory. It sees only names without a history's tag."""
+    """Manages one member's backups in a local directory.
+
+    It sees only names without an incarnation's tag.
+    """
 
     def __init__(self, path: Path, name: str, member_id: int, data_dir: Path) -> None:
         self.path = path

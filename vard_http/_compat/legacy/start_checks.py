@@ -23,7 +23,7 @@ def check_restored_members(replica: ServerReplica, config: Config) -> None:
 async def check_no_other_cluster(
     replica: ServerReplica, config: Config, make_context: SslContextFactory
 ) -> None:
-    """Raises OtherIncarnation if the only leader in --initial-cluster is of another history."""
+    """Raises OtherIncarnation if the only leader in --initial-cluster is of another incarnation."""
     others = [urls for name, urls in config.initial_cluster.items() if name != config.name]
     reports = await survey(others, Query(), INSTALLATION_TIMEOUT_SECONDS, make_context)
     _raise_for(Cause.OTHER_HISTORY, replica, config, reports)

@@ -17,18 +17,18 @@ IsMine = Callable[[Sequence[str]], bool]
 
 
 class Bootstrap(NamedTuple):
-    """Form a new cluster."""
+    """Tells the member to form a new cluster."""
 
 
 class Join(NamedTuple):
-    """Start with an empty log, under an ID that has never been used."""
+    """Tells the member to start with an empty log, under an ID that has never been used."""
 
     cluster_id: str
     member_id: str
 
 
 class Replace(NamedTuple):
-    """Ask the leader for a successor of `member_id`."""
+    """Tells the member to ask the leader for a successor of `member_id`."""
 
     member_id: str
 
@@ -58,7 +58,7 @@ def decide(
     A member that adds itself has no `add_command`.
     """
     typed = {
-        url: NoReport(each) if isinstance(each, str) else each for url, each in reports.items()
+        url: NoReport(reply) if isinstance(reply, str) else reply for url, reply in reports.items()
     }
     listed = (member.peer_urls for report in received(reports) for member in report.members)
     local = NoData(

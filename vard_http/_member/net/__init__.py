@@ -1,7 +1,10 @@
-"""The network layer: listeners, TLS, HTTP/1, HTTP/2 and limits on clients.
+"""Implements the network layer: listeners, TLS, HTTP/1, HTTP/2 and limits on clients.
 
 It turns the bytes of untrusted clients into complete, validated requests, and responses back into
 bytes. It knows nothing about keys or Raft.
+
+The package may import `statemachine`, `raft`, `client` and `_base`, but needs only `_base`. Start
+with connection.py.
 """
 
 from vard_http._member.net.body import BrokenBody as BrokenBody

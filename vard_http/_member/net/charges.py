@@ -19,7 +19,7 @@ class _Period:
 
 
 class Charge:
-    """Counts until the last reference to it is gone."""
+    """Counts `size` bytes as used, until the last reference to this object is gone."""
 
     __slots__ = ("_period", "_size")
 

@@ -141,7 +141,10 @@ class Decoder:
     """Decodes the header blocks of one connection. `changes` counts changes to its table."""
 
     def __init__(self, max_list: int) -> None:
-        """`max_list` limits the size of a decoded list in bytes, counted as in RFC 9113 6.5.2."""
+        """Starts with an empty dynamic table.
+
+        `max_list` limits the size of a decoded list in bytes, counted as in RFC 9113 6.5.2.
+        """
         self.changes = 0
         self._max_list = max_list
         self._table: list[Field] = [*[(b"", b"")] * (_INDEXED + 1), *_STATIC_TABLE]

@@ -121,7 +121,10 @@ class HeadCache(dict[bytes, tuple[Http2Head | None, bytes | None]]):
     """
 
     def __init__(self, max_bytes: int, varying_field: bytes, read: ReadHead) -> None:
-        """`max_bytes` limits a decoded block. `read` is `read_head`, or a cached version of it."""
+        """Starts with an empty cache and a new HPACK decoder.
+
+        `max_bytes` limits a decoded block. `read` is `read_head`, or a cached version of it.
+        """
         self._decoder = Decoder(max_bytes)
         self._placeholder = (varying_field, b"")
         self._read = read

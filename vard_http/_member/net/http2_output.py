@@ -63,7 +63,10 @@ class Output:
     """
 
     def __init__(self, headers: tuple[Field, ...], trailers: tuple[Field, ...]) -> None:
-        """`headers` and `trailers` are the fields that most responses have."""
+        """Starts without streams or frames.
+
+        `headers` and `trailers` are the fields that most responses have.
+        """
         self.streams: dict[int, Stream] = {}
         """Holds the streams whose response is not complete, by id."""
         self.unsent_bytes = 0

@@ -129,7 +129,10 @@ class MemoryBudget:
         return self.used_bytes > self.limit // 2
 
     def rejects_large_request(self, *, is_held_back: bool, address: str = "") -> bool:
-        """A client that is held back is rejected a little sooner, which leaves room for others."""
+        """Returns whether memory is too scarce to accept a large request from this client.
+
+        A client that is held back is rejected a little sooner, which leaves room for others.
+        """
         headroom = self.limit // _HEADROOM_DIVISOR if is_held_back else 0
         return self.used_bytes > self.limit // 2 - headroom and not self.spares(address)
 

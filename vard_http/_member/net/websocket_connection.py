@@ -32,7 +32,10 @@ class WebSocketConnection(UpgradedProtocol):
     def __init__(
         self, limiter: ConnectionLimiter, max_message_bytes: int, head_bytes: int = 0
     ) -> None:
-        """`head_bytes` is the memory of the upgrade request, which the handler keeps."""
+        """Prepares a WebSocket that has no transport yet.
+
+        `head_bytes` is the memory of the upgrade request, which the handler keeps.
+        """
         self._head_bytes = head_bytes
         self._limiter = limiter
         self._address = ""

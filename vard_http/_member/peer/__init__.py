@@ -4,6 +4,9 @@ A connection starts with an HTTP upgrade (`handshake`) and then carries msgpack 
 `transport` routes outgoing messages over the connections of `outbound`, and `inbound` accepts the
 connections of other members. `stream` adapts large transfers to the link, and `reverse` reaches
 members behind NAT.
+
+The package may import `statemachine` (except its `v2`), `raft`, `client` and `_base` (except
+`config`), but not aiohttp. Start with transport.py.
 """
 
 from vard_http._member.peer.handshake import Handshake as Handshake

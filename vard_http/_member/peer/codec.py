@@ -43,7 +43,10 @@ class FrameDecoder:
     """Converts a byte stream into messages, and buffers incomplete frames."""
 
     def __init__(self, on_acknowledged: Callable[[int], None] | None = None) -> None:
-        """Without `on_acknowledged`, an acknowledgement is an invalid frame."""
+        """Starts with an empty buffer.
+
+        Without `on_acknowledged`, an acknowledgement is an invalid frame.
+        """
         self._buffer = bytearray()
         self._on_acknowledged = on_acknowledged
 

@@ -31,7 +31,10 @@ class Route(NamedTuple):
 
 @dataclass(frozen=True)
 class Dialer:
-    """`make_handshake` takes a member id. `make_context` is called for each https connection."""
+    """Opens connections to other members and performs their handshakes.
+
+    `make_handshake` takes a member id. `make_context` is called for each https connection.
+    """
 
     make_handshake: Callable[[int], hs.Handshake]
     make_context: Callable[[], ssl.SSLContext]

@@ -152,7 +152,10 @@ def encode_rejection(error: HandshakeRejected) -> bytes:
 
 
 def parse_response(response: bytes) -> Acceptance:
-    """Raises HandshakeRejected unless `response` accepts the upgrade."""
+    """Parses the response to a handshake.
+
+    Raises HandshakeRejected unless `response` accepts the upgrade.
+    """
     head, _, body = response.partition(HEAD_END)
     line, headers = _parse_head(head)
     status = line.split(" ")[1] if line.count(" ") else ""

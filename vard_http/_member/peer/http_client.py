@@ -22,7 +22,10 @@ class PeerHttpClient(HttpClient):
     def __init__(
         self, make_context: Callable[[], SSLContext], connect_reverse: ConnectReverse | None = None
     ) -> None:
-        """`connect_reverse` is that of the peer transport, and reaches members behind NAT."""
+        """Creates a client for the peer ports of other members.
+
+        `connect_reverse` is that of the peer transport, and reaches members behind NAT.
+        """
         self._connect_reverse = connect_reverse
         timeouts = Timeouts(connect=CONNECT_TIMEOUT_SECONDS)
         super().__init__(make_context, timeouts, max_idle=MAX_IDLE_CONNECTIONS)

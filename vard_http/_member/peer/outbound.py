@@ -230,7 +230,10 @@ class Peer:
                 await self._seen_alive.wait()
 
     async def _try_route(self, route: Route) -> bool:
-        """Returns True after the connections have worked and closed, or False if they failed."""
+        """Opens both connections over `route`, and uses them until they end.
+
+        Returns True after the connections have worked and closed, or False if they failed.
+        """
         connect = self.dialer.connect
         try:
             async with connect(route, self._make_reader()) as control:

@@ -51,7 +51,10 @@ class Transport:
         me: int,
         make_context: Callable[[], ssl.SSLContext] = SYSTEM_TLS.context,
     ) -> None:
-        """`make_context` is called for each connection to an https URL."""
+        """Creates the transport of the member `me`, without any peers yet.
+
+        `make_context` is called for each connection to an https URL.
+        """
         self._on_removed: Callable[[], None] = lambda: None
         self._on_reply: Callable[[int, AnyMessage], None] = lambda source, message: None
         self._get_claim: Callable[[], IncarnationClaim] = IncarnationClaim
@@ -83,7 +86,7 @@ class Transport:
         self._on_removed = on_removed
 
     def register_claim(self, get_claim: Callable[[], IncarnationClaim]) -> None:
-        """`get_claim` is called for each handshake."""
+        """Sets the function that returns this member's incarnation claim for each handshake."""
         self._get_claim = get_claim
 
     def set_peers(self, urls: Mapping[int, Sequence[str]], removed: Collection[int] = ()) -> None:

@@ -1,8 +1,11 @@
 """Runs one member of a cluster: it connects Raft to storage, peers and state machine.
 
 `replica.Replica` is the interface that the APIs use, and `start.start_replica` builds one from the
-configuration. `loop` decides when the member works, and `ready` in which order it persists, sends
-and applies what the Raft core produces.
+configuration. `cycle.loop` decides when the member works, and `cycle.ready` in which order it
+persists, sends and applies what the Raft core produces.
+
+The package may import `net`, `peer`, `storage`, `statemachine`, `raft`, `client` and `_base`, but
+neither aiohttp nor SQLite. Start with replica.py.
 """
 
 from vard_http._member.replica.callbacks import Callback as Callback

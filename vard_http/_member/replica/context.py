@@ -15,7 +15,10 @@ from vard_http.raft import Raft
 
 
 class ReplicaContext(msgspec.Struct, frozen=True, kw_only=True):
-    """None of these is replaced while the replica runs, so a component may keep those it uses."""
+    """Holds the objects that the components of a replica share.
+
+    None of these is replaced while the replica runs, so a component may keep those it uses.
+    """
 
     me: int
     settings: ReplicaSettings

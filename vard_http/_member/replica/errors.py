@@ -18,7 +18,10 @@ class DataLost(StartError):
     def __init__(
         self, cause: str, member: str, name: str, peer_urls: Sequence[str], survivor: str = ""
     ) -> None:
-        """`survivor` is the URL of an intact member, if the others are known to lack a quorum."""
+        """Builds a message with the `cause` and the steps that repair the member.
+
+        `survivor` is the URL of an intact member, if the others are known to lack a quorum.
+        """
         add = (
             f"`{add_command(name, peer_urls)}` against the other members, move its data directory"
             " away, and start it with --initial-cluster-state=existing and the --initial-cluster"
@@ -41,7 +44,10 @@ class DataLost(StartError):
 
 
 class OtherIncarnation(StartError):
-    """Only an operator knows which of two incarnations is wanted, so nothing repairs this."""
+    """Reports that this member's data is of another incarnation than that of its peers.
+
+    Only an operator knows which of two incarnations is wanted, so nothing repairs this.
+    """
 
     def __init__(self, data_dir: str, ours: str, theirs: str, choices: str = "") -> None:
         choices = choices or (

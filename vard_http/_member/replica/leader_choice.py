@@ -36,7 +36,7 @@ class Cause(Enum):
 
 
 class Follower(NamedTuple):
-    """A voter or a learner that has responded recently."""
+    """Describes a voter or a learner that has responded recently."""
 
     id: int
     priority: int
@@ -137,7 +137,10 @@ def _storing(leader: Leader, members: Collection[int], limit_seconds: float) -> 
 
 
 def _is_far_slower(seconds: float | None, other: float | None) -> bool:
-    """Compares the times that two disks take for a write. An unknown one is neither."""
+    """Returns whether a write of `seconds` is slow, and far slower than one of `other` seconds.
+
+    A disk whose time is unknown is neither slower nor faster.
+    """
     if seconds is None or other is None:
         return False
     return seconds >= max(SLOW_WRITE_SECONDS, SLOWER_FACTOR * other)

@@ -1,6 +1,6 @@
 """Calls from member to member: a POST with JSON to the peer port.
 
-Every call names its cluster, its history and its addressee in headers. A receiver that differs
+Every call names its cluster, its incarnation and its addressee in headers. A receiver that differs
 responds with 421 (`httpapi/peers.py`). Versions before 0.9.0 neither send nor check these headers.
 
 Without peer TLS, anyone may reach the peer port. A call that acts for an authorized client is
@@ -54,7 +54,10 @@ class Rejected(CallFailed):
 
 @dataclass(frozen=True)
 class PeerMethod(Generic[Query, Reply]):
-    """The path and both types are formats between versions. A call must be safe to repeat."""
+    """Describes a call that one member can make to another.
+
+    The path and both types are formats between versions. A call must be safe to repeat.
+    """
 
     path: bytes
     query_type: type[Query]
@@ -66,14 +69,14 @@ class PeerMethod(Generic[Query, Reply]):
     """If so, the query names its sender and has a `new_nonce`."""
 
     def decode_query(self, body: bytes) -> Query | None:
-        """Returns None for an invalid body."""
+        """Decodes the JSON of a query. Returns None for an invalid body."""
         try:
             return msgspec.json.decode(body, type=self.query_type)
         except _DECODE_ERRORS:
             return None
 
     def decode_reply(self, response: Response, body: bytes) -> Reply:
-        """Raises CallFailed."""
+        """Decodes a reply. Raises CallFailed for an error status or an invalid body."""
         if response.status == HTTPStatus.NOT_FOUND:
             raise Unsupported(f"the member's version has no {self.path.decode()}")
         if response.status != HTTPStatus.OK:
@@ -120,7 +123,10 @@ class PeerCalls:
         self._pending: list[bytes] = []
 
     async def call(self, member: int, method: PeerMethod[Query, Reply], query: Query) -> Reply:
-        """Raises Unreachable, Unsupported or Rejected."""
+        """Calls `method` on `member` and returns its reply.
+
+        Raises Unreachable, Unsupported or Rejected.
+        """
         return method.decode_reply(*await self.exchange(member, method, query))
 
     async def exchange(
@@ -164,7 +170,10 @@ class PeerCalls:
         return [(name, f"{value:x}") for name, value in ids.items() if value]
 
     def is_addressee(self, headers: Mapping[bytes, bytes]) -> bool:
-        """An ID that either side does not have is not compared."""
+        """Returns whether a call's headers name this cluster, this incarnation and this member.
+
+        An ID that either side does not have is not compared.
+        """
         own = self._address(self._me)
         return all(headers.get(name.encode()) in (None, value.encode()) for name, value in own)
 

@@ -56,7 +56,10 @@ class Replica(Generic[M]):
         applied: int,
         clock: Clock = clocks,
     ) -> None:
-        """`machine` must hold the state after the entry with the index `applied`."""
+        """Assembles a replica, which does not run until `start`.
+
+        `machine` must hold the state after the entry with the index `applied`.
+        """
         self.settings = settings
         self.clock = clock
         self.raft = raft
@@ -179,12 +182,15 @@ class Replica(Generic[M]):
 
     @property
     def voters(self) -> tuple[int, ...]:
-        """As of the last entry in the log, which may be ahead of `cluster`."""
+        """Returns the voters as of the last entry in the log, which may be ahead of `cluster`."""
         return self.raft.configuration.voters
 
     @property
     def learners(self) -> tuple[int, ...]:
-        """Unlike `cluster`, this includes new voters until they have caught up."""
+        """Returns the learners as of the last entry in the log.
+
+        Unlike `cluster`, this includes new voters until they have caught up.
+        """
         return self.raft.configuration.learners
 
     @property
@@ -194,7 +200,7 @@ class Replica(Generic[M]):
         return raft_log.last_index, raft_log.last_term
 
     def term_at(self, index: int) -> int | None:
-        """Returns None if the entry is compacted or missing."""
+        """Returns the term of the entry at `index`, or None if that is compacted or missing."""
         return self.raft.state.log.term_at(index)
 
     def entries_after(self, index: int) -> list[Entry]:
@@ -213,7 +219,7 @@ class Replica(Generic[M]):
 
     @property
     def is_ready_leader(self) -> bool:
-        """Like `is_current_leader`, but false while entries wait for a long command."""
+        """Works like `is_current_leader`, but is false while entries wait for a long command."""
         return self._handler.is_ready_leader
 
     async def while_leading(self, job: Callable[[], Coroutine[Any, Any, object]]) -> None:
@@ -263,7 +269,10 @@ class Replica(Generic[M]):
 
     @property
     def is_storage_busy(self) -> bool:
-        """Like `is_writing`, but false as soon as the job has ended, before its callback runs."""
+        """Returns whether the storage thread is running a job.
+
+        Unlike `is_writing`, it is false as soon as the job has ended, before its callback runs.
+        """
         return self.storage.worker.is_busy_in_other_thread
 
     @property

@@ -47,7 +47,7 @@ class SliceScheduler:
     def __init__(
         self, read_rows: ReadRows, clock: Callable[[], float], offload: RunInBackground
     ) -> None:
-        """`clock` returns seconds."""
+        """Starts with empty queues. `clock` returns seconds."""
         self._loop = asyncio.get_running_loop()
         self._queues = _Queues(read_rows, clock, offload)
         self._client = ""

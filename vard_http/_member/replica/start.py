@@ -84,12 +84,15 @@ class ServerReplica(Replica[ServerMachine]):
 
     @property
     def mvcc(self) -> MvccStore:
-        """The v3 store. A snapshot from the leader replaces it, so do not keep it."""
+        """Returns the v3 store. A snapshot from the leader replaces it, so do not keep it."""
         return self.v3.store
 
     @property
     def is_standby(self) -> bool:
-        """The flag decides only until the cluster has recorded its role."""
+        """Returns whether this member's cluster is a standby.
+
+        The flag decides only until the cluster has recorded its role.
+        """
         store = self.v3.store
         return self.settings.starts_as_standby if store.standby is None else store.is_standby
 
@@ -102,7 +105,10 @@ class ServerReplica(Replica[ServerMachine]):
         return self.machine.clients
 
     def applies_need_storage(self) -> bool:
-        """A standby deletes its staged rows from the disk while it applies their discarding."""
+        """Returns whether applying an entry may write to the storage.
+
+        A standby deletes its staged rows from the disk while it applies their discarding.
+        """
         return self.v3.store.revisions.staged > 0
 
     def request_history_flush(self) -> bool:
@@ -119,9 +125,12 @@ class ServerReplica(Replica[ServerMachine]):
 
     @property
     def history_id(self) -> int:
-        """Is 0 until it is committed. A restored or forced cluster never has its origin's."""
-        history = self.history_guard.claim().history
-        return 0 if history is None else history.id
+        """Returns the ID of the cluster's incarnation, or 0 until that is committed.
+
+        A restored or forced cluster never has the ID of its origin.
+        """
+        own_incarnation = self.history_guard.claim().history
+        return 0 if own_incarnation is None else own_incarnation.id
 
     @cached_property
     def calls(self) -> PeerCalls:
@@ -138,14 +147,17 @@ class ServerReplica(Replica[ServerMachine]):
         return {}
 
     def accept_peer(self, handshake: Handshake, connection: InboundConnection) -> None:
-        """Every read from a peer calls this, so it repeats no check whose inputs are the same."""
+        """Checks a peer's inbound connection, including its incarnation, and registers it.
+
+        Every read from a peer calls this, so it repeats no check whose inputs are the same.
+        """
         source = handshake.source
         cluster = self.machine.cluster
         accepted = self._accepted.get(source)
         if accepted is not None and accepted[0] is handshake and accepted[1] is cluster:
             self.transport.register_inbound(source, handshake.urls, connection)
             return
-        # This comes first: a removal in another history must not make the peer give up its data.
+        # This comes first: a removal in another incarnation must not make the peer drop its data.
         if handshake.cluster_id == self.cluster_id:
             self.history_guard.check_peer(handshake)
         super().accept_peer(handshake, connection)
@@ -449,8 +461,8 @@ def force_new_cluster(storage: Storage, recovered: Durable, clock: Clock | None 
     a quorum. Entries that were not known to be committed stay too, because each of them may have
     been acknowledged. Raises StartError if this member is not in its own configuration.
 
-    With a `clock` to date it, the same transaction begins a new history. A member that was alone
-    needs one too, because its directory may be a copy.
+    With a `clock` to date it, the same transaction begins a new incarnation. A member that was
+    alone needs one too, because its directory may be a copy.
     """
     me = storage.identity.node_id
     configuration, index = _end_of_log(recovered)
@@ -476,8 +488,8 @@ def force_new_cluster(storage: Storage, recovered: Durable, clock: Clock | None 
         entries.append(raft.Entry(index, state.term, raft.CONFIGURATION, data))
     if clock is not None:
         index += 1
-        history = Incarnation(random_id(), max(0, clock.time_ns()), "forced", index)
-        command = appliers.encode(incarnation.KIND, incarnation.encode(history))
+        new_incarnation = Incarnation(random_id(), max(0, clock.time_ns()), "forced", index)
+        command = appliers.encode(incarnation.KIND, incarnation.encode(new_incarnation))
         no_request = bytes(REQUEST_NUMBER_BYTES)
         entries.append(raft.Entry(index, state.term, raft.NORMAL, no_request + command))
     storage.append(entries, raft.HardState(state.term, state.vote, index))

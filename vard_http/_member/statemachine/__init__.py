@@ -1,7 +1,10 @@
-"""The state machine that Raft replicates.
+"""Implements the state machine that Raft replicates.
 
 `protocol` defines the interface that a replica uses, and `machine` implements it for the server.
 The other modules are components of that machine.
+
+The package may import `raft`, `client` and `_base` (except `config.claim`), but no other package of
+`_member`. Start with protocol.py.
 """
 
 from vard_http._member.statemachine.appliers import ApplierCommand as ApplierCommand

@@ -65,7 +65,10 @@ class BackupProgressApplier:
         return index
 
     def freeze(self) -> Iterator[bytes]:
-        """Returns no chunk while the feature is unused, so that older versions can read it all."""
+        """Returns the progress as one chunk of a snapshot.
+
+        There is no chunk while the feature is unused, so that older versions can read the snapshot.
+        """
         return iter([encode(self.progress)] if self.progress.timeline else [])
 
     def restore(self, chunks: Iterable[bytes]) -> None:

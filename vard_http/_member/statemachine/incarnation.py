@@ -1,4 +1,4 @@
-"""Replicates the ID of the cluster's history (raft/incarnation.py).
+"""Replicates the ID of the cluster's incarnation (raft/incarnation.py).
 
 It takes two entries. The first proposes an ID. The second is written once that one is committed,
 and repeats it with its index. A restarted member does not know how much of its log is committed,
@@ -20,7 +20,10 @@ _decode_chunk: Final = msgspec.msgpack.Decoder(tuple[Incarnation, bool]).decode
 
 
 class IncarnationApplier:
-    """Implements `appliers.Applier`. The first proposal wins; only a forced cluster replaces it."""
+    """Records the cluster's incarnation. It implements `appliers.Applier`.
+
+    The first proposal wins; only a forced cluster replaces it.
+    """
 
     is_persistent = False
     kinds = (KIND,)
@@ -37,12 +40,12 @@ class IncarnationApplier:
         raise ValueError("only the leader proposes the ID of the incarnation")
 
     def apply(self, index: int, kind: str, body: bytes) -> int:
-        history = decode(body)
-        if history.index:
-            self.history = history
+        incarnation = decode(body)
+        if incarnation.index:
+            self.history = incarnation
             self.is_confirmed = True
         elif self.history is None:
-            self.history = msgspec.structs.replace(history, index=index)
+            self.history = msgspec.structs.replace(incarnation, index=index)
         return index
 
     def freeze(self) -> Iterator[bytes]:
@@ -52,5 +55,5 @@ class IncarnationApplier:
         self.history, self.is_confirmed = next(map(_decode_chunk, chunks), (None, False))
 
     def digest(self) -> Iterator[str]:
-        """The ID is not data: an exact restore has another one."""
+        """Yields an empty digest, because the ID is not data: an exact restore has another one."""
         yield ""

@@ -38,7 +38,7 @@ PREFIX: Final = appliers.encode(KIND, b"")
 class AuthoredCommand(
     msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True
 ):
-    """An AuthoredCommand is a v2 write with its author; see `v3.mvcc.key_history.Change`."""
+    """Holds a v2 write with its author; see `mvcc.keys.key_history.Change`."""
 
     by: str
     command: Command
@@ -80,7 +80,10 @@ class KeyHistoryApplier:
         self._is_supported = is_supported
 
     def register_directory_expiry(self, directory_expiry: Callable[[bytes], int]) -> None:
-        """A key also expires with its directories, of which an event says nothing."""
+        """Sets the function that returns when the directories above a key expire.
+
+        A key also expires with its directories, of which an event says nothing.
+        """
         self._directory_expiry = directory_expiry
 
     @property

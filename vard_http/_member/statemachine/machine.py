@@ -8,7 +8,7 @@
 | `key_history` | `by`: a v2 command with its author | its own chunks |
 | `purges` | `history purge` | one chunk, after the first purge |
 | `backup_progress` | `backup progress` | one chunk, once a continuous backup has run |
-| `history_id` | `history id` | one chunk, once the history has an ID |
+| `history_id` | `history id` | one chunk, once the incarnation has an ID |
 | v3 store (`statemachine/mvcc/`) | several kinds; see `appliers` | its own chunks; see `appliers` |
 
 `sync` carries the leader's time. It is the only command that makes v2 keys expire.
@@ -98,7 +98,10 @@ class ServerMachine:
     """Caches whether all members of `_checked_cluster` support AuthoredCommand."""
 
     def __init__(self, appliers: Sequence[Applier] = ()) -> None:
-        """`appliers` are the components that were added after version 0.1. They must be empty."""
+        """Creates an empty state machine.
+
+        `appliers` are the components that were added after version 0.1. They must be empty.
+        """
         self.store = Store()
         self.clients = ClientCache()
         histories = [applier for applier in appliers if isinstance(applier, KeyHistoryApplier)]
@@ -116,9 +119,9 @@ class ServerMachine:
             self.store.register_recorder(applier.record)
             applier.register_directory_expiry(self.store.directory_expiry)
             applier.register_support_check(self._supports_authors)
-        for each in appliers:
-            if isinstance(each, V3Applier):
-                each.register_support_check(self.supports)
+        for component in appliers:
+            if isinstance(component, V3Applier):
+                component.register_support_check(self.supports)
 
     def _supports_authors(self) -> bool:
         # Every v2 write asks. A Cluster is immutable, so the same object has the same members.

@@ -76,7 +76,10 @@ def _parse_members(members: Mapping[bytes, Node | Directory]) -> Iterable[tuple[
 
 
 def with_attributes(member: Member, value: bytes | None) -> Member:
-    """`value` is a result of `attributes`, or None if the member has not published yet."""
+    """Returns `member` with the attributes that it has published, such as its name.
+
+    `value` is a result of `attributes`, or None if the member has not published yet.
+    """
     published = orjson.loads(value or b"{}")
     return replace(
         member,

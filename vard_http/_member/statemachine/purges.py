@@ -80,7 +80,10 @@ class PurgeApplier:
             store.history = EventHistory(store.history.since(purged[-1] + 1))
 
     def freeze(self) -> Iterator[bytes]:
-        """Returns no chunk before the first purge, so that older versions can read the snapshot."""
+        """Returns the purges as one chunk of a snapshot.
+
+        There is no chunk before the first purge, so that older versions can read the snapshot.
+        """
         return iter([encode((self.index, self._changes.purges))] if self.index else [])
 
     def restore(self, chunks: Iterable[bytes]) -> None:

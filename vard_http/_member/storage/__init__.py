@@ -3,6 +3,9 @@
 That state is the Raft log, the term and vote, the snapshots, the v3 store's rows and the key
 history. Raft state is made durable before the member responds to anyone. Start with `open_storage`
 in opening.py and with `Storage` in storage.py.
+
+The package may import SQLite, `statemachine` (except its `v2`), `raft`, `client` and `_base`
+(except `config`), but not aiohttp.
 """
 
 from vard_http._member.storage.database import FreeSpace as FreeSpace

@@ -38,7 +38,7 @@ class BlobTable:
     """
 
     def __init__(self, name: str, path: Path) -> None:
-        """`path` names the database in error messages."""
+        """Prepares access to the table `name`. `path` names the database in error messages."""
         self._name = name
         self._path = path
 

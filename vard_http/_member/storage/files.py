@@ -217,7 +217,10 @@ def _change_counter(content: bytes, start: int = 0) -> int:
 
 
 def randomize_change_counter(path: Path) -> None:
-    """Keeps the WAL of another database from passing for that of this new one. Raises OSError."""
+    """Gives a new database a random change counter. Raises OSError.
+
+    This keeps the WAL of another database from passing for that of this one.
+    """
     _set_change_counter(path, secure_rng.choice(_FIRST_CHANGE_COUNTERS))
 
 
@@ -415,7 +418,10 @@ class _FrameVerifier:
         return not is_split or self._is_intact(number)
 
     def _is_intact(self, number: int) -> bool:
-        """Each checksum continues from the one stored before it, the first from the header's."""
+        """Returns whether a frame has this WAL's salts and the right checksum.
+
+        Each checksum continues from the one stored before it, the first from the header's.
+        """
         frame = self._frames[number]
         if frame.salts != self._salts or not frame.page:
             return False

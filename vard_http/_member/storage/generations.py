@@ -50,7 +50,10 @@ class Generations:
     """Mirrors the table. After a restart, all generations but the current one are garbage."""
 
     def __init__(self, database: Database) -> None:
-        """Raises StorageError rather than guess, since a wrong guess would delete the store."""
+        """Loads the generations, and finds the current one.
+
+        Raises StorageError rather than guess, since a wrong guess would delete the store.
+        """
         self._database = database
         rows = database.query("SELECT id, is_current, crc FROM generation")
         if not (rows or self._has_later_generations()):

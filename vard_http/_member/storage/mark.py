@@ -25,7 +25,9 @@ from vard_http._member.storage.open_file import OpenFile
 
 
 class Mark:
-    """Keeps the main file open, because closing any descriptor would release SQLite's locks on it.
+    """Marks the main file as needing its WAL, and notices if either is lost or overwritten.
+
+    It keeps the main file open, because closing any descriptor would release SQLite's locks on it.
 
     The constructor, `set` and `close` raise OSError.
     """
@@ -53,12 +55,18 @@ class Mark:
         return self._wal is not None and self._wal.is_gone()
 
     def is_overwritten(self) -> bool:
-        """From `set` to the next checkpoint, the main file stays and the WAL can only grow."""
+        """Returns whether the sizes of the files show that another program has written to them.
+
+        From `set` to the next checkpoint, the main file stays and the WAL can only grow.
+        """
         assert self._wal is not None
         return self._main.growth_bytes() != 0 or self._wal.growth_bytes() < 0
 
     def close(self) -> None:
-        """Must follow the close of SQLite's last connection. Calling it again does nothing."""
+        """Closes both files. Calling it again does nothing.
+
+        It must follow the close of SQLite's last connection.
+        """
         if self._wal is not None:
             self._wal.file.close()
         if not self._file.closed:

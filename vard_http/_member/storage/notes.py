@@ -27,7 +27,10 @@ class OutdatedNote(msgspec.Struct, frozen=True):
 
     @property
     def is_about_first_run_by_0_9(self) -> bool:
-        """That release stored only this text, which is therefore a format."""
+        """Returns whether 0.9 wrote this note because the directory was new or restored.
+
+        That release stored only the text of the cause, which is therefore a format.
+        """
         return self.cause.endswith("it has run before, but its directory is new or restored")
 
 
@@ -35,19 +38,22 @@ class Notes(msgspec.Struct, frozen=True, omit_defaults=True):
     history: Incarnation | None = None
     verdict: OutdatedNote | None = None
     superseded_by: Incarnation | None = None
-    """The history of a forced cluster that has removed this member."""
+    """The incarnation of a forced cluster that has removed this member."""
     force_flag: bool | None = None
     """Whether the last start had --force-new-cluster. 0.9 does not record it."""
 
     def had_force_flag(self, history: Incarnation | None) -> bool:
-        """A forced `history` implies the flag, until a start of it without the flag is noted."""
+        """Returns whether the last start had --force-new-cluster.
+
+        A forced incarnation implies the flag, until a start of it without the flag is noted.
+        """
         if history is not None and history.origin == "forced":
             return history != self.history or self.force_flag is not False
         return bool(self.force_flag)
 
 
 def read_notes(data_dir: Path) -> Notes:
-    """Raises StorageError."""
+    """Returns the notes in `data_dir`, which are empty without the file. Raises StorageError."""
     path = data_dir / NOTES
     try:
         return msgspec.json.decode(path.read_bytes(), type=Notes)
@@ -63,6 +69,6 @@ def read_notes(data_dir: Path) -> Notes:
 
 
 def write_notes(data_dir: Path, notes: Notes) -> None:
-    """Raises OSError."""
+    """Replaces the notes in `data_dir` atomically. Raises OSError."""
     with atomic_write(data_dir / NOTES) as file:
         file.write(msgspec.json.encode(notes))

@@ -9,7 +9,10 @@ from pathlib import Path
 
 
 class OpenFile:
-    """Each check is true only with proof. A `stat` that fails, as on a sick disk, is none."""
+    """Keeps a file open, and checks whether it has been deleted, replaced or resized.
+
+    Each check is true only with proof. A `stat` that fails, as on a sick disk, is none.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path.absolute()
@@ -25,7 +28,7 @@ class OpenFile:
             return isinstance(error, FileNotFoundError | NotADirectoryError)
 
     def note_size(self) -> None:
-        """Raises OSError."""
+        """Records the file's current size for `growth_bytes`. Raises OSError."""
         self._noted_bytes = os.fstat(self.file.fileno()).st_size
 
     def growth_bytes(self) -> int:

@@ -419,8 +419,9 @@ class RowTable:
 
 
 def _cache_small_rows(batches: Sequence[tuple[int, list[StoredRow]]], cache: ValueCache) -> None:
-    """Saves a list of keys that were written in random order from reading a batch for each key.
+    """Caches all rows of `batches` whose values are not stored separately.
 
+    This saves a list of keys that were written in random order from reading a batch for each key.
     That only pays if the cache can hold all rows from the first batch to the last.
     """
     first_id, _ = batches[0]

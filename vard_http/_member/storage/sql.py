@@ -56,7 +56,10 @@ def connect_without_writing(path: Path, *, uses_wal: bool) -> sqlite3.Connection
 
 
 def as_parameter(blob: bytes) -> bytes | bytearray:
-    """sqlite3 looks for an adapter for `bytes`, which takes longer than to copy a few pages."""
+    """Returns `blob` in the form that sqlite3 binds fastest: a bytearray if it is small.
+
+    sqlite3 looks for an adapter for `bytes`, which takes longer than to copy a few pages.
+    """
     return bytearray(blob) if len(blob) <= _MAX_COPIED_BYTES else blob
 
 

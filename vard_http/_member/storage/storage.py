@@ -311,7 +311,7 @@ class Storage:
         self._revisions.build_index_slice()
 
     def erase_deleted_keys(self, number: int) -> int | None:
-        """See StoredIndex.erase_deleted."""
+        """Erases deleted keys from a slice of the stored index; see StoredIndex.erase_deleted."""
         return self._revisions.erase_deleted_keys(number)
 
     @property

@@ -164,7 +164,10 @@ class StoredIndex:
     # Deleting.
 
     def record_deleted(self, connection: sqlite3.Connection, numbers: Sequence[int]) -> None:
-        """Must be part of the transaction that deletes these rows."""
+        """Marks rows as deleted in their segments, and drops segments that are mostly deleted.
+
+        It must be part of the transaction that deletes these rows.
+        """
         numbers = sorted(number for number in numbers if number < self.end)
         if not numbers:
             return

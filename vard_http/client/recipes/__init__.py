@@ -1,1 +1,4 @@
-"""Locks, elections, keepalives and mirrors, built on `KeyApi` so that both APIs have them."""
+"""Builds locks, elections, keepalives and mirrors on `KeyApi`, so that both APIs have them.
+
+The package may import the rest of `client`, and `_base`. Start with locks.py.
+"""

@@ -97,7 +97,10 @@ class TranscodedResponse:
 
 
 class Transcoder:
-    """Has a pool of channels, which belong to the event loop in which it was created."""
+    """Sends requests for the JSON gateway as gRPC calls.
+
+    It has a pool of channels, which belong to the event loop in which it was created.
+    """
 
     def __init__(self, tls: ssl.SSLContext, connect_timeout: float) -> None:
         self.loop = asyncio.get_running_loop()

@@ -63,7 +63,10 @@ class Watcher(BaseWatcher[Event]):
     def __init__(
         self, api: Api, key: Data, *, prefix: bool, revision: int, previous: bool = False
     ) -> None:
-        """`revision` is the first revision to report; 0 means the next one to be committed."""
+        """Prepares to watch a key, or all keys with that prefix.
+
+        `revision` is the first revision to report; 0 means the next one to be committed.
+        """
         super().__init__(api.endpoints, revision - 1)
         self._api = api
         self._range = key_range(key, prefix)

@@ -41,7 +41,7 @@ ReadCallback = Callable[[StatusError | None], None]
 
 
 class _ReadGroup(list[ReadCallback]):
-    """Reads that wait in the replica as one, which saves a tenth of the cost of a Range."""
+    """Holds reads that wait in the replica as one, which saves a tenth of the cost of a Range."""
 
     def __call__(self, error: ReplicaError | None) -> None:
         callbacks = self.copy()
@@ -59,7 +59,10 @@ class V3Backend:
     def __init__(
         self, replica: ServerReplica, max_request_bytes: int, quota_bytes: int, memory: MemoryBudget
     ) -> None:
-        """The two limits are the values of --max-request-bytes and --quota-backend-bytes."""
+        """Sets up the services' access to `replica`.
+
+        The two limits are the values of --max-request-bytes and --quota-backend-bytes.
+        """
         self._replica = replica
         self._loop = asyncio.get_running_loop()
         self.applier = replica.v3

@@ -92,7 +92,10 @@ class Compactor:
         self._closed = True
 
     def _subtract(self) -> None:
-        """The sweep waits for the disk. The quota must not, or a hung disk would stop writes."""
+        """Subtracts a slice of the compacted rows from the store's size, and schedules the next.
+
+        The sweep waits for the disk. The quota must not, or a hung disk would stop writes.
+        """
         revisions = self._applier.store.revisions
         self._is_subtracting = not self._closed and revisions.release_compacted(SWEEP_SLICE_ROWS)
         if self._is_subtracting:

@@ -31,7 +31,10 @@ class CompactionHasher:
     """Keeps the hash of the latest compaction, if the claimed version has such hashes."""
 
     def __init__(self, replica: ServerReplica, on_done: Callable[[], None]) -> None:
-        """`on_done` is called when a hash no longer keeps compacted rows from being deleted."""
+        """Starts without a hash, at the store's current compaction.
+
+        `on_done` is called when a hash no longer keeps compacted rows from being deleted.
+        """
         self._replica = replica
         self._on_done = on_done
         self._is_enabled = replica.settings.claim.hashes_compacted_revision

@@ -218,7 +218,10 @@ class Proposer:
             self._memory.reserve(reservation, size, None, server_bytes=size)
 
     def _would_miss_hand_back(self, request: Message) -> bool:
-        """Changes of accounts pass every alarm when they are applied, and that is a format."""
+        """Returns whether `request` changes accounts while a hand-back has fenced the cluster.
+
+        Changes of accounts pass every alarm when they are applied, and that is a format.
+        """
         if type(request) not in _ACCOUNT_CHANGES:
             return False
         return any(map(is_hand_back_fence, self._replica.mvcc.alarms.members(pb.AlarmType.CORRUPT)))

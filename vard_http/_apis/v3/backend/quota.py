@@ -2,7 +2,7 @@
 
 A member that exceeds its quota raises the NOSPACE alarm. The alarm goes through the Raft log, so it
 stops writes on all members. With --auto-disarm-nospace, it also disarms the alarm again.
-`_recovery` has the other --quota-mode.
+`quota_recovery` has the other --quota-mode.
 
 A member sees neither the writes that others have accepted nor, while it lags, the current size. So
 the writes that it has in flight may take only a small share of the remaining space, and further
@@ -99,7 +99,10 @@ class SpaceQuota:
                 task.cancel()
 
     def tick(self) -> None:
-        """Must be called a few times a second."""
+        """Raises or disarms the alarm, as the store's size requires.
+
+        It must be called a few times a second.
+        """
         self.check_growth()
         self.disarm_if_possible()
 
@@ -162,7 +165,10 @@ class SpaceQuota:
         return Fit.NEEDS_COMPACTION if excess <= freed else Fit.EXCEEDS_QUOTA
 
     def _check_account(self, request: Message) -> None:
-        """As in etcd, the quota stops no change of users and roles. But they must be storable."""
+        """Raises StatusError if a change makes an account too large, or does not fit on the disk.
+
+        As in etcd, the quota stops no change of users and roles. But they must be storable.
+        """
         size = len(encode(request))
         if account_bytes(self._replica.mvcc.auth, request) + size > MAX_ACCOUNT_BYTES:
             raise _ACCOUNT_TOO_LARGE.error()
@@ -176,14 +182,17 @@ class SpaceQuota:
         done(outcome)
 
     def _max_growth(self, request: Message) -> int:
-        """Allows for copied values of any size, since an earlier write may still replace them."""
+        """Returns the most bytes that `request` can add to the store.
+
+        It allows for copied values of any size, since an earlier write may still replace them.
+        """
         return added_bytes(request) + len(copied_keys(request)) * self._max_value_bytes
 
     def _current_growth(self, request: Message) -> int:
         return added_bytes(request) + copied_bytes(self._replica.mvcc.revisions, request)
 
     def _allows(self, request: Message, size: int) -> bool:
-        """Returns False if the mode objects to a write, however little is in flight."""
+        """Returns whether the quota mode allows a write, regardless of what is in flight."""
         return True
 
     def _remaining_bytes(self) -> int:
@@ -292,7 +301,10 @@ class SpaceQuota:
         self._disarm()
 
     def _disarm(self) -> None:
-        """The leader also disarms alarms that name no member, as after a removal or a restore."""
+        """Proposes to disarm this member's NOSPACE alarm.
+
+        The leader also disarms alarms that name no member, as after a removal or a restore.
+        """
         replica = self._replica
         for member in sorted(replica.mvcc.alarms.members(AlarmType.NOSPACE)):
             if member == replica.me or (

@@ -33,7 +33,10 @@ class WatcherSyncer:
         when_free: Callable[[Callable[[None], None]], None],
         is_writing: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`when_free` calls back when a write in progress has had time to advance."""
+        """Prepares to serve the unsynced watchers of `applier`.
+
+        `when_free` calls back when a write in progress has had time to advance.
+        """
         self._when_free = when_free
         self._is_writing = is_writing
         self._applier = applier

@@ -1,1 +1,4 @@
-"""Renewal and expiry of leases. Both happen on the leader, so other members forward to it."""
+"""Renews and expires leases. Both happen on the leader, so other members forward to it.
+
+The package may import the rest of `v3`, and what that may import. Start with lessor.py.
+"""

@@ -45,7 +45,10 @@ class LeaseCheckpointer:
     def __init__(
         self, replica: ServerReplica, deadlines: Deadlines, unapplied: UnappliedLeaseChanges
     ) -> None:
-        """The entries of all earlier terms must have been applied."""
+        """Prepares to write checkpoints in the current term.
+
+        The entries of all earlier terms must have been applied.
+        """
         self._replica = replica
         self._term = replica.term
         self._leases = replica.mvcc.leases

@@ -243,9 +243,11 @@ class Lessor:
                 )
 
     def _may_change_data(self, term: _Term) -> bool:
-        """Returns False if an entry that is appended now could be applied under a CORRUPT alarm.
+        """Returns whether the leader may propose a command that changes data.
 
-        The cluster's own commands bypass alarms when they are applied, so this is the only check.
+        It may not on a standby, or if an entry that is appended now could be applied under a
+        CORRUPT alarm. The cluster's own commands bypass alarms when they are applied, so this is
+        the only check.
         """
         if self._replica.is_standby:
             return False
@@ -293,7 +295,10 @@ class Lessor:
         self._replica.confirm_quorum(confirmed)
 
     def _current_term(self) -> _Term | None:
-        """Returns None unless this member is the leader and has applied earlier terms' entries."""
+        """Returns the lessor's state for the current term, and creates it if necessary.
+
+        Returns None unless this member is the leader and has applied earlier terms' entries.
+        """
         replica = self._replica
         term = self._term
         role = (replica.term, replica.is_standby)

@@ -2,4 +2,6 @@
 
 Both transports present an RPC to the services through the interfaces in `calls`. Nothing here
 imports `vard_http._apis.v3.services`.
+
+The package may import what `v3` may import. Start with calls.py.
 """

@@ -142,10 +142,10 @@ class StreamHandler(Protocol):
         """Handles the next request."""
 
     def half_close(self) -> None:
-        """Is called when the client has sent its last request."""
+        """Handles the end of the client's requests."""
 
     def resume(self) -> None:
-        """Is called when the call is no longer `busy`."""
+        """Continues sending, now that the call is no longer `busy`."""
 
     def close(self) -> None:
         """Releases the handler's resources when the call closes.

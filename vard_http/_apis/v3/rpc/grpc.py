@@ -70,7 +70,10 @@ class GrpcServer:
         limits: GrpcLimits,
         observer_for: Callable[[bytes], CallObserver | None] = lambda _path: None,
     ) -> None:
-        """`observer_for` returns a method's observer, which also sees the JSON gateway's calls."""
+        """Creates a server for `methods`.
+
+        `observer_for` returns a method's observer, which also sees the JSON gateway's calls.
+        """
         self.methods = methods
         self.limits = limits
         self.read_head = functools.lru_cache(_HEAD_CACHE_ENTRIES)(read_head)

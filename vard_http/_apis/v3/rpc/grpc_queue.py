@@ -31,7 +31,7 @@ class Sink(Protocol):
         """Adds `size`, which may be negative, to the bytes held in memory for the client."""
 
     def resume(self) -> None:
-        """Is called when the queue has become empty."""
+        """Continues the call, now that the queue has become empty."""
 
     def end(self, error: StatusError | None = None) -> None: ...
 

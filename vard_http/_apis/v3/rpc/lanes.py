@@ -1,4 +1,4 @@
-"""Guesses the lane of a gRPC request before it is decoded (`net.fairness._lanes`)."""
+"""Guesses the lane of a gRPC request before it is decoded (`net.fairness.lanes`)."""
 
 from typing import Final
 
@@ -19,7 +19,10 @@ def range_lane(message: bytes) -> Lane:
 
 
 def txn_lane(message: bytes) -> Lane:
-    """Walks the fields up to the first write. Each has a tag of one byte, a length and a body."""
+    """Returns the lane of an encoded TxnRequest.
+
+    It walks the fields up to the first write. Each has a tag of one byte, a length and a body.
+    """
     lane: Lane = LOCAL_READ
     end = 0
     try:

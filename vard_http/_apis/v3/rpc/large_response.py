@@ -65,7 +65,10 @@ class LargeResponse:
         slices: SliceScheduler,
         laid_out: tuple[_Layout, int] | None = None,
     ) -> None:
-        """Raises StatusError, and closes `pending`, if the message is too large for gRPC."""
+        """Lays out the response, unless `laid_out` already has its layout.
+
+        Raises StatusError, and closes `pending`, if the message is too large for gRPC.
+        """
         self.slices = slices
         self._pending = pending
         self.read_seconds = 0.0

@@ -38,7 +38,10 @@ class EtcdDatabase:
     """
 
     def __init__(self, store: MvccStore, cluster: Cluster, applied: int) -> None:
-        """`applied` is the index of the last log entry that the member has applied."""
+        """Captures the current state of `store` and `cluster`.
+
+        `applied` is the index of the last log entry that the member has applied.
+        """
         self._revisions = store.revisions
         self._revision = store.revisions.revision
         self._compacted = store.revisions.compacted

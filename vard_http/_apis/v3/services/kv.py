@@ -98,7 +98,10 @@ class KvService(RpcService):
         on_learner=OnLearner.SERVE,
     )
     def range_stream(self, call: Call) -> RangeStreamCall:
-        """On a learner the handler rejects a linearizable request, which arrives only later."""
+        """Returns the handler of a RangeStream call.
+
+        On a learner the handler rejects a linearizable request, which arrives only later.
+        """
         return RangeStreamCall(self._backend, self._authorizer, call)
 
     @Rpc("Put", pb.PutRequest, "kv/put", Allow.PER_REQUEST)
@@ -178,7 +181,10 @@ class KvService(RpcService):
 
     @Rpc("Compact", pb.CompactionRequest, "kv/compaction", Allow.PER_REQUEST)
     async def compact(self, call: Call, request: pb.CompactionRequest) -> Message:
-        """With `physical`, it responds once the rows are deleted locally."""
+        """Proposes a compaction and returns its response.
+
+        With `physical`, it responds once the rows are deleted locally.
+        """
         response: Message = await call_locally(call, self._executor.propose, request)
         if request.physical:
             await self._backend.wait_until_compacted()

@@ -18,7 +18,7 @@ class LocalWatch(LocalCall):
     """Acts as the call of a watch stream whose responses are awaited with `next`."""
 
     def __init__(self, service: WatchService, call: Call) -> None:
-        """The stream has the credentials of `call`."""
+        """Opens a watch stream with the credentials of `call`."""
         super().__init__(call.metadata, call.peer, call.certificate_names)
         self._responses: asyncio.Queue[WatchResponse | LargeResponse] = asyncio.Queue()
         self._handler = service.watch(self)

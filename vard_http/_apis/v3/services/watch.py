@@ -1,7 +1,7 @@
 """The Watch service (v3 contract 2.3).
 
-It connects each call to a `mvcc.watch_stream.WatchStream`, which manages the watchers and their
-events. It adds what needs a server: authorization, response headers and the progress timer.
+It connects each call to a `mvcc.watch.watch_stream.WatchStream`, which manages the watchers and
+their events. It adds what needs a server: authorization, response headers and the progress timer.
 """
 
 import asyncio
@@ -58,7 +58,10 @@ class _SharedEncoder:
 
 
 class _ClientShare(NamedTuple):
-    """A JSON client's `peer` has no port, so all its streams count as one connection."""
+    """Counts the memory of a stream's watchers toward its client's share.
+
+    A JSON client's `peer` has no port, so all its streams count as one connection.
+    """
 
     shares: Shares
     peer: str

@@ -28,7 +28,7 @@ class Accounting:
     """
 
     def __init__(self, slow: SlowLog | None = None) -> None:
-        """Without `slow`, no request counts as slow."""
+        """Starts with no recorded traffic. Without `slow`, no request counts as slow."""
         self.slow = slow or SlowLog("", Thresholds(), lambda *_: 0.0, lambda *_: 0.0)
         self.traffic = TrafficLog(clocks.monotonic())
         self.collectors: list[Callable[[], None]] = []

@@ -31,7 +31,10 @@ BusyTime = Callable[[float, float], float]
 
 
 class Thresholds(msgspec.Struct, frozen=True):
-    """A request is slow after `apply` seconds of disk and read, or `request` seconds in total."""
+    """Holds the durations beyond which a request counts as slow.
+
+    A request is slow after `apply` seconds of disk and read, or `request` seconds in total.
+    """
 
     apply: float = inf
     request: float = inf
@@ -82,7 +85,10 @@ class SlowLog:
     def __init__(
         self, member: str, thresholds: Thresholds, writing: BusyTime, applying: BusyTime
     ) -> None:
-        """`writing` measures the member's disk writes, and `applying` its slow log entries."""
+        """Starts an empty list of the slow requests of `member`.
+
+        `writing` measures the member's disk writes, and `applying` its slow log entries.
+        """
         self._member = member
         self.thresholds = thresholds
         self._writing = writing

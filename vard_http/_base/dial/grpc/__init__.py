@@ -1,4 +1,4 @@
-"""The gRPC client: any number of concurrent calls on one connection.
+"""Implements the gRPC client, which makes any number of concurrent calls on one connection.
 
     with closing(await Channel.open("https://10.0.0.1:2379", ChannelSettings(tls=context))) as etcd:
         await etcd.call("/etcdserverpb.KV/Put", PutRequest(b"k", b"v"), PutResponse)
@@ -8,6 +8,9 @@
                 ...
 
 It needs h2 and msgspec, so the Python client must not import it before it is used.
+
+The package may import the rest of `dial`, `pb`, `gocompat`, `undo` and `util`. Start with
+channel.py.
 """
 
 from vard_http._base.dial.grpc.channel import Call as Call

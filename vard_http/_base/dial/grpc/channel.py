@@ -67,7 +67,7 @@ class Call(Generic[M]):
 
     @property
     def metadata(self) -> Mapping[str, str]:
-        """The response's headers and trailers, as far as they have arrived."""
+        """Returns the response's headers and trailers, as far as they have arrived."""
         return self._stream.metadata
 
     @property
@@ -76,7 +76,7 @@ class Call(Generic[M]):
 
     @property
     def has_response(self) -> bool:
-        """Whether a whole response has arrived, so that `receive` would not wait."""
+        """Returns whether a whole response has arrived, so that `receive` would not wait."""
         available = self.unread_bytes - PREFIX.size
         return available >= 0 and available >= PREFIX.unpack_from(self._stream.received)[1]
 
@@ -118,7 +118,7 @@ class Call(Generic[M]):
             raise self._fail(Code.INTERNAL, f"invalid response: {error}") from error
 
     async def receive_bytes(self) -> bytes | None:
-        """Is `receive` without decoding, for a message that is too large to decode at once."""
+        """Works like `receive` without decoding, for a message too large to decode at once."""
         stream = self._stream
         while (message := self._take_message()) is None:
             if stream.failure is not None:
@@ -156,8 +156,10 @@ class Call(Generic[M]):
 
 
 class Channel:
-    """One connection to a server. It neither reconnects nor retries: only the caller knows which
-    endpoint is next, and what is safe to repeat.
+    """Makes gRPC calls over one connection to a server.
+
+    It neither reconnects nor retries: only the caller knows which endpoint is next, and what is
+    safe to repeat.
     """
 
     def __init__(
@@ -191,7 +193,10 @@ class Channel:
 
     @property
     def is_open(self) -> bool:
-        """Whether it takes new calls. A stopping server may still be completing earlier ones."""
+        """Returns whether the channel takes new calls.
+
+        A stopping server may still be completing earlier ones.
+        """
         return not self._connection.close_reason
 
     def close(self) -> None:

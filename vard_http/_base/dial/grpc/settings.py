@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChannelSettings:
-    """A time of None is no limit."""
+    """Configures a channel. A time of None is no limit."""
 
     tls: ssl.SSLContext | None = None
     """None trusts the system's authorities. The channel makes the context offer only HTTP/2, so it

@@ -28,7 +28,7 @@ class Stream:
         self._progress.set()
 
     async def wait_for_progress(self, timeout: float | None) -> bool:
-        """Returns False if there was none within `timeout` seconds."""
+        """Waits until the stream makes progress. Returns False after `timeout` seconds without."""
         self._progress.clear()
         try:
             async with asyncio.timeout(timeout):

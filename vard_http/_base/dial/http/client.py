@@ -21,7 +21,7 @@ IDLE_TIMEOUT_SECONDS: Final = 90.0
 
 
 class Timeouts(NamedTuple):
-    """Limits in seconds. `write` and `read` apply to each piece, not to a whole body."""
+    """Holds time limits in seconds. `write` and `read` apply to each piece, not a whole body."""
 
     connect: float | None = None
     write: float | None = None
@@ -193,6 +193,9 @@ class HttpClient:
 
 
 async def _notice_closed_connections() -> None:
-    """A request on a connection that the server has closed would have an unknown outcome."""
+    """Yields to the event loop until it has noticed which connections are closed.
+
+    A request on a connection that the server has closed would have an unknown outcome.
+    """
     await asyncio.sleep(0)  # the loop polls the sockets
     await asyncio.sleep(0)  # the loop runs the read callbacks

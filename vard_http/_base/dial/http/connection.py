@@ -10,9 +10,10 @@ TRUNCATED_RESPONSE: Final = "the connection ended within the response"
 
 
 class Connection(asyncio.Protocol):
-    """Unlike asyncio's streams, it still delivers what arrived before the connection broke.
+    """Writes and reads the bytes of one connection to an HTTP server.
 
-    A server may reject a large request, and reset the connection without reading the rest.
+    Unlike asyncio's streams, it still delivers what arrived before the connection broke. A server
+    may reject a large request, and reset the connection without reading the rest.
     """
 
     transport: asyncio.Transport
@@ -64,7 +65,10 @@ class Connection(asyncio.Protocol):
 
     @property
     def sent(self) -> bool:
-        """Whether the server may have the whole request. TLS hides what its buffers hold."""
+        """Returns whether the server may have the whole request.
+
+        TLS hides what its buffers hold.
+        """
         return self._written and (self._uses_tls or not self._paused)
 
     def is_idle(self) -> bool:

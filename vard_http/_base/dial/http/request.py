@@ -39,7 +39,10 @@ class Request:
 
 
 def encode_head(method: str, target: str, headers: Headers) -> bytes:
-    """Raises ValueError for a line break, with which a value could add headers of its own."""
+    """Encodes the request line and the headers.
+
+    Raises ValueError for a line break, with which a value could add headers of its own.
+    """
     lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in headers)]
     if any("\r" in line or "\n" in line for line in lines):
         raise ValueError("a line break in the head of a request")

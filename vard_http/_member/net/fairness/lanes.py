@@ -24,7 +24,7 @@ _OTHER_READS: Final = re.compile(
 
 
 def path_lane(path: bytes) -> Lane:
-    """Is for a POST or an RPC whose lane does not depend on its content."""
+    """Returns the lane of a POST or an RPC whose lane does not depend on its content."""
     return QUORUM_READ if _OTHER_READS.search(path) else WRITE
 
 

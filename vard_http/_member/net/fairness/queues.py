@@ -374,7 +374,10 @@ class ClientQueue:
 
 
 def _run(work: Callable[[], object]) -> None:
-    """One connection's error must not stop the queue of the others."""
+    """Calls `work`, and logs any exception.
+
+    One connection's error must not stop the queue of the others.
+    """
     try:
         work()
     except Exception:

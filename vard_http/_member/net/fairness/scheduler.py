@@ -45,7 +45,10 @@ _MAX_SPEED: Final = 4.0
 
 
 class FairScheduler:
-    """Until `enable` is called, no request waits. A proxy and the peer port leave it at that."""
+    """Decides when each client's requests start, so that one client cannot delay the others.
+
+    Until `enable` is called, no request waits. A proxy and the peer port leave it at that.
+    """
 
     def __init__(self) -> None:
         self.capacity = inf
@@ -92,9 +95,10 @@ class FairScheduler:
             self._timer.cancel()
 
     def new_flow(self, address: str, names: Sequence[bytes] = ()) -> Flow:
-        """The first of `names` is the user.
+        """Returns the flow for a new connection from `address`.
 
-        It must be verified, or a client could multiply its share by inventing names.
+        The first of `names` is the user. It must be verified, or a client could multiply its share
+        by inventing names.
         """
         user = names[0].decode("utf-8", "backslashreplace") if names else ""
         return Flow(self.queue_of(ClientId(user, address), WRITE))
@@ -123,7 +127,10 @@ class FairScheduler:
         return [(client, seconds / REPORTED_SECONDS) for client, seconds in worst]
 
     def record_active(self, flow: Flow) -> None:
-        """Is called for the first request of a connection in each period."""
+        """Records that `flow` is active in this period.
+
+        It is called for the first request of a connection in each period.
+        """
         if self._is_enabled:
             self._active.append(flow)
             self._start_period()
@@ -163,7 +170,10 @@ class FairScheduler:
             self._speed = min(max(cost / seconds, _MIN_SPEED), _MAX_SPEED)
 
     def _record_waits(self) -> None:
-        """A client counts as held back if on average at least one of its requests has waited."""
+        """Records how long clients have waited in this period, and which were held back.
+
+        A client counts as held back if on average at least one of its requests has waited.
+        """
         waits: defaultdict[ClientId, float] = defaultdict(float)
         for client in self._waiting:
             self.waited_seconds += client.waited_seconds

@@ -37,7 +37,7 @@ _ORDINARY_SCANS: Final = 8
 
 
 class Budget(StrEnum):
-    """The values are labels of a metric."""
+    """Names the budgets that clients share. The values are labels of a metric."""
 
     CONNECTIONS = "connections"
     BUFFERS = "buffers"
@@ -99,7 +99,10 @@ class Shares:
         self._by_connection: Counter[str] = Counter()
 
     def take(self, address: str, amount: int = 1, connection: str = "") -> bool:
-        """Returns False, and takes nothing, if that would exceed the client's share."""
+        """Takes `amount` of the budget for a client, and returns True.
+
+        Returns False, and takes nothing, if that would exceed the client's share.
+        """
         free = self._limit - self._used
         # No share is reached while more is free than any client has to leave.
         is_scarce = self._limit > 0 and free - amount < self._limit // _CONNECTION_DIVISOR
@@ -139,7 +142,7 @@ def _subtract(counts: Counter[str], key: str, amount: int) -> None:
 
 
 class Slots:
-    """A semaphore of which one address cannot hold all, unless it is very small."""
+    """Works like a semaphore of which one address cannot hold all, unless it is very small."""
 
     def __init__(self, budget: Budget, limit: int, policy: SharePolicy | None) -> None:
         self._budget = budget
@@ -178,7 +181,7 @@ class Slots:
 
 
 class ScanLock(asyncio.Lock):
-    """A lock for which nobody waits behind more than one request of each other address."""
+    """Locks so that nobody waits behind more than one request of each other address."""
 
     def __init__(self, policy: SharePolicy) -> None:
         super().__init__()

@@ -14,7 +14,10 @@ _CONNECTION_RATIO: Final = 20
 
 
 class RecentUsage:
-    """Covers _PERIODS periods, so that a client with one request a second stays known."""
+    """Tracks the costs of the lightest and the heaviest recent client.
+
+    It covers _PERIODS periods, so that a client with one request a second stays known.
+    """
 
     def __init__(self) -> None:
         self.lightest: float | None = None
@@ -35,9 +38,10 @@ class RecentUsage:
         self._last_used = used
 
     def _clients(self) -> list[float]:
-        """A regular client counts with its heaviest period, since all are light when they stop.
+        """Returns the cost of each recent client in one period.
 
-        One that was seen only once counts in that period alone, and not if it may be a scrape.
+        A regular client counts with its heaviest period, since all are light when they stop. One
+        that was seen only once counts in that period alone, and not if it may be a scrape.
         """
         costs = defaultdict(list)
         for period in self._periods:
@@ -45,9 +49,9 @@ class RecentUsage:
                 costs[client].append(cost)
         latest = self._periods[-1]
         return [
-            max(each)
-            for client, each in costs.items()
-            if len(each) > 1 or (client in latest and latest[client] < REPORT)
+            max(period_costs)
+            for client, period_costs in costs.items()
+            if len(period_costs) > 1 or (client in latest and latest[client] < REPORT)
         ]
 
     def _light_connections(self, used: Mapping[Flow, float]) -> list[float]:

@@ -1,6 +1,8 @@
 """Implements TLS: loading certificates, verifying peers and accepting TLS connections.
 
 A member has two `TlsContexts`, one for clients and one for peers, each built from `TlsSettings`.
+
+The package may import the rest of `net`, and what that may import. Start with security.py.
 """
 
 from vard_http._base.config.model import TlsSettings as TlsSettings

@@ -20,7 +20,7 @@ def tls_hosts(urls: Iterable[str]) -> list[str]:
 
 
 def shake_hands(server: TlsContexts, client: TlsContexts, host: str) -> None:
-    """Raises ssl.SSLError if either end rejects the other."""
+    """Runs a TLS handshake in memory. Raises ssl.SSLError if either end rejects the other."""
     to_server = ssl.MemoryBIO()
     to_client = ssl.MemoryBIO()
     ends = (
@@ -41,7 +41,7 @@ class SelfTest:
         """Handshakes block the event loop, so a success counts until the files or hosts change."""
 
     def find_problem(self, urls: Iterable[str]) -> str:
-        """Returns "" if there is none."""
+        """Returns why reloading the files or a handshake for `urls` fails, or "" on success."""
         context = self._tls.server_context()
         if self._tls.reload_error:
             return self._tls.reload_error

@@ -1,1 +1,4 @@
-"""Membership: joining, announcing this member, and checking and proposing changes."""
+"""Manages membership: it joins a cluster, announces this member, and checks and proposes changes.
+
+The package may import the rest of `replica`, and what that may import. Start with components.py.
+"""

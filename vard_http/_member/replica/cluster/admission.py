@@ -41,7 +41,10 @@ class Admission:
     def __init__(
         self, context: ReplicaContext, get_applied: Callable[[], int] | None = None
     ) -> None:
-        """Without `get_applied`, every delivered entry counts as applied."""
+        """Prepares to admit proposals to the Raft core of `context`.
+
+        Without `get_applied`, every delivered entry counts as applied.
+        """
         self._get_applied = get_applied or (lambda: context.raft.last_delivered)
         self._me = context.me
         self._raft = context.raft
@@ -58,7 +61,10 @@ class Admission:
 
     @property
     def has_unapplied_change(self) -> bool:
-        """If so, the member list is older than Raft's configuration, and no basis for a change."""
+        """Returns whether the log has a membership change that is not applied yet.
+
+        If so, the member list is older than Raft's configuration, and no basis for a change.
+        """
         return self._raft.has_change_after(self._get_applied())
 
     def propose_change(self, change: Change) -> None:

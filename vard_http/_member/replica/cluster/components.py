@@ -10,7 +10,10 @@ from vard_http._member.replica.requests.waiting import WaitingRequests
 
 
 class Membership:
-    """`reconfiguration` proposes a change, `admission` checks it, and `presence` acts on it."""
+    """Groups the components that manage a replica's membership.
+
+    `reconfiguration` proposes a change, `admission` checks it, and `presence` acts on it.
+    """
 
     def __init__(
         self, context: ReplicaContext, requests: WaitingRequests, get_applied: Callable[[], int]

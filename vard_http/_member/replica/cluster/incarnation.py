@@ -1,4 +1,4 @@
-"""Gives the cluster's history its ID, and keeps out the peers of any other (raft/incarnation.py)."""
+"""Gives the incarnation its ID, and keeps out the peers of any other (raft/incarnation.py)."""
 
 import asyncio
 import contextlib
@@ -34,7 +34,10 @@ def random_id() -> int:
 
 
 def describe_history(history: Incarnation | None) -> str:
-    """Users read "incarnation", because "history" means the key history to them."""
+    """Describes an incarnation for a message, with its ID, origin and date.
+
+    Users read "incarnation", because "history" means the key history to them.
+    """
     if history is None:
         return "an incarnation that has no ID yet"
     date = datetime.fromtimestamp(history.time_ns // NANOSECONDS_PER_SECOND, UTC)
@@ -44,17 +47,20 @@ def describe_history(history: Incarnation | None) -> str:
 
 def describe_peers(histories: Mapping[str, Incarnation | None]) -> str:
     return " and ".join(
-        f"the member at {url} has {describe_history(history)}" for url, history in histories.items()
+        f"the member at {url} has {describe_history(theirs)}" for url, theirs in histories.items()
     )
 
 
 class IncarnationGuard:
-    """A member belongs to one history for life: forcing a cluster removes all other members."""
+    """Establishes the ID of this member's incarnation, and rejects the peers of any other.
+
+    A member belongs to one incarnation for life: forcing a cluster removes all other members.
+    """
 
     def __init__(self, replica: Replica[ServerMachine]) -> None:
-        """The replica must not have been started."""
+        """Reads the first claim from the log. The replica must not have been started."""
         self.settled = asyncio.Event()
-        """Is set once the history has an ID, or cannot get one for now.
+        """Is set once the incarnation has an ID, or cannot get one for now.
 
         Clients wait for it, so that a log with one of their writes has the ID too.
         """
@@ -73,14 +79,17 @@ class IncarnationGuard:
 
     @property
     def is_claim_final(self) -> bool:
-        """If so, the result of `check_peer` depends only on the handshake and the members."""
+        """Returns whether the claim names an incarnation, after which it never changes.
+
+        If so, the result of `check_peer` depends only on the handshake and the members.
+        """
         return self._claim.history is not None
 
     def claim(self) -> IncarnationClaim:
         replica = self._replica
         if self._claim.history is not None:
             return self._claim
-        # Until a new member has received its own addition, its log may end in an earlier history.
+        # Until a new member receives its own addition, its log may end in an earlier incarnation.
         is_member = replica.me in replica.voters + replica.learners
         if not is_member or replica.applied < replica.raft.snapshot_index:
             return self._claim
@@ -91,13 +100,16 @@ class IncarnationGuard:
             logged.history,
             committed_without_id=replica.commit_index if lacks_id else 0,
             predates_ids=lacks_id
-            and any(incarnation.KIND not in each.commands for each in started),
+            and any(incarnation.KIND not in member.commands for member in started),
             first_run=replica.machine.first_run,
         )
         return self._claim
 
     def check_peer(self, handshake: Handshake) -> None:
-        """Raises HandshakeRejected. It can run for every read, so it avoids the log."""
+        """Rejects a peer of another incarnation, or one that has run before on another directory.
+
+        Raises HandshakeRejected. It can run for every read, so it avoids the log.
+        """
         theirs = handshake.claim
         ours = self._claim if theirs.history is None else self.claim()
         cluster = self._replica.cluster
@@ -121,7 +133,7 @@ class IncarnationGuard:
                     )
 
     async def establish(self) -> None:
-        """Returns once the history has an ID, and proposes one whenever this member leads."""
+        """Returns once the incarnation has an ID, and proposes one whenever this member leads."""
         replica = self._replica
         await asyncio.shield(replica.published)
         while not self._applier.is_confirmed:
@@ -141,7 +153,10 @@ class IncarnationGuard:
         log.info(f"the data belongs to {describe_history(self.claim().history)}")
 
     def _may_have_old_members(self) -> bool:
-        """A member that repairs itself has no published version for a while."""
+        """Returns whether some member may run a version that has no incarnation IDs.
+
+        A member that repairs itself has no published version for a while.
+        """
         replica = self._replica
         is_unknown = any(not member.has_started for member in rejoining(replica.cluster))
         return is_unknown or not replica.machine.supports(incarnation.KIND)

@@ -79,7 +79,10 @@ def join(
 
 
 def already_bootstrapped(member: int, name: str, cluster: InitialCluster) -> DataLost:
-    """Start scripts look for etcd's wording, with which the message begins."""
+    """Returns the error for a member that has run before, but whose directory is empty.
+
+    Start scripts look for etcd's wording, with which the message begins.
+    """
     cause = f"member {format_id(member)} has already been bootstrapped, but its directory is empty"
     return DataLost(cause, format_id(member), name, cluster[name])
 

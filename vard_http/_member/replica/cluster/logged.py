@@ -1,4 +1,4 @@
-"""Reads the members and the history from the whole log, including its unapplied end.
+"""Reads the members and the incarnation from the whole log, including its unapplied end.
 
 After a restart, that end is not applied until there is a leader. Whether there may be one depends
 on what it says.
@@ -40,7 +40,7 @@ class LoggedState:
     """Is set only if it is known to be committed."""
     has_proposed_history: bool = False
     has_old_version: bool = False
-    """In the unapplied log, a member has published a version that has no history IDs."""
+    """In the unapplied log, a member has published a version that has no incarnation IDs."""
     last_entry: tuple[int, int] = (0, 0)
     """The term and the index at which the stored log ends. Only `read_stored` sets it."""
 
@@ -75,9 +75,11 @@ def _read(machine: ServerMachine, entries: Iterable[Entry], commit_index: int) -
             _read_change(logged.members, entry, commit_index)
         elif data.startswith(_HISTORY_PREFIX, REQUEST_NUMBER_BYTES):
             logged.has_proposed_history = True
-            history = incarnation.decode(data[REQUEST_NUMBER_BYTES + len(_HISTORY_PREFIX) :])
-            if history.index:
-                logged.history = history
+            logged_incarnation = incarnation.decode(
+                data[REQUEST_NUMBER_BYTES + len(_HISTORY_PREFIX) :]
+            )
+            if logged_incarnation.index:
+                logged.history = logged_incarnation
         elif entry.kind == NORMAL and MEMBERS in data[:_HEAD_BYTES]:
             _read_attributes(logged, data[REQUEST_NUMBER_BYTES:])
     return logged

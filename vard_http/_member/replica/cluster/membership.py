@@ -104,7 +104,10 @@ def validate(cluster: Cluster, change: Change, max_learners: int = 1) -> None:
 
 
 def _predecessor(cluster: Cluster, member: int) -> int | None:
-    """Raises MemberRemoved if an operator has removed it in the meantime."""
+    """Returns the ID of the member that `member` succeeds, or None.
+
+    Raises MemberRemoved if an operator has removed that predecessor in the meantime.
+    """
     old = next(predecessors(cluster, Member(member, ())), None)
     if old in cluster.removed:
         raise MemberRemoved("membership: ID removed")

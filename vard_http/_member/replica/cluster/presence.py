@@ -56,7 +56,10 @@ class Presence:
         self._handle_removal: Callable[[], None] = self.leave
 
     def register_removal_handler(self, handle: Callable[[], None]) -> None:
-        """It takes the place of `leave` if only a peer, and not the log, tells of the removal."""
+        """Sets the function that handles a peer's report that this member was removed.
+
+        It takes the place of `leave` if only a peer, and not the log, tells of the removal.
+        """
         self._handle_removal = handle
 
     def publish(self) -> None:

@@ -108,7 +108,10 @@ class Reconfiguration:
         await self._change("learn", successor, old.peer_urls, learner=True)
 
     async def remove_predecessor(self, member: int) -> None:
-        """Needs no strict check: a quorum without `member` has just added its successor."""
+        """Removes a member that a successor replaces.
+
+        This needs no strict check: a quorum without `member` has just added its successor.
+        """
         await self._change("remove", member, ())
 
     async def update(self, member: int, peer_urls: tuple[str, ...]) -> None:

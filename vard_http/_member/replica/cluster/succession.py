@@ -11,7 +11,10 @@ from vard_http._member.statemachine import Cluster, Member
 
 
 def successor_id(old: int, *, will_vote: bool = True) -> int:
-    """The successor of a permanent learner has another ID, by which it is not promoted."""
+    """Derives the ID of the member that replaces the member `old`.
+
+    The successor of a permanent learner has another ID, by which it is not promoted.
+    """
     return member_id((), f"{'voter' if will_vote else 'learner'} after {old:x}")
 
 

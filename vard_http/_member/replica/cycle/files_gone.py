@@ -16,7 +16,10 @@ RESCUE_ADVICE: Final = (
 
 
 class FilesGone(DiskFull):
-    """Callers treat it as a full disk: the member cannot write, but may later."""
+    """Reports that the member's data files were deleted or moved while it runs.
+
+    Callers treat it as a full disk: the member cannot write, but may later.
+    """
 
     def __init__(self) -> None:
         ReplicaError.__init__(self, FILES_GONE.encode())

@@ -41,7 +41,10 @@ _REPORTED_HANG_SECONDS: Final = 2.0
 
 
 class LeaderPlacement:
-    """The Raft loop calls `check` whenever `next_check` has passed."""
+    """Watches the members' disks and links, and transfers leadership to a better leader.
+
+    The Raft loop calls `check` whenever `next_check` has passed.
+    """
 
     def __init__(
         self, context: ReplicaContext, writer: StorageWriter, applied: Callable[[], int]

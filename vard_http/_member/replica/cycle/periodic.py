@@ -15,7 +15,10 @@ LEADER_TICK_INTERVAL_SECONDS: Final = 0.5
 
 
 class PeriodicWork:
-    """The Raft loop compares the due times itself, which saves two calls in every cycle."""
+    """Runs a member's housekeeping and the leader's ticks.
+
+    The Raft loop compares the due times itself, which saves two calls in every cycle.
+    """
 
     def __init__(self, context: ReplicaContext, disk: Disk, proposals: Proposals) -> None:
         self.next_housekeeping = 0.0

@@ -43,7 +43,10 @@ class ReplicaReadyHandler:
         applied: int,
         needs_storage: Callable[[], bool] = lambda: False,
     ) -> None:
-        """While `needs_storage`, only durable entries are applied, and only between two jobs."""
+        """Starts with a state machine that has applied the log up to `applied`.
+
+        While `needs_storage`, only durable entries are applied, and only between two jobs.
+        """
         self.applied = applied
         """The index of the last entry that the state machine has applied."""
         self.unapplied: deque[Entry] = deque()

@@ -26,7 +26,10 @@ class Disk:
         writer: StorageWriter,
         bytes_in_flight: Callable[[], int],
     ) -> None:
-        """`bytes_in_flight` measures the proposals that the quota must leave room for."""
+        """Creates the components that work on `storage`.
+
+        `bytes_in_flight` measures the proposals that the quota must leave room for.
+        """
         settings = context.settings
         free_disk_bytes = partial(free_bytes, settings.data_dir)
         self.storage = storage

@@ -36,7 +36,10 @@ class _Incoming:
 
 
 class SnapshotReceiver:
-    """`persist` runs in the storage thread, and the other methods while that is idle."""
+    """Stores the chunks of the leader's snapshot, and builds the new state from them.
+
+    `persist` runs in the storage thread, and the other methods while that is idle.
+    """
 
     def __init__(self, storage: Storage, machine: Machine, clock: Clock) -> None:
         self._storage = storage
@@ -45,7 +48,10 @@ class SnapshotReceiver:
         self._incoming: _Incoming | None = None
 
     def persist(self, chunk: Chunk, hard_state: HardState | None) -> None:
-        """After StorageFull, it may be called again with the same chunk."""
+        """Stores a chunk, and installs the snapshot after the last one.
+
+        After StorageFull, it may be called again with the same chunk.
+        """
         incoming = self._incoming
         if not chunk.number and (incoming is None or chunk is not incoming.added):
             incoming = self._begin(chunk.meta)

@@ -48,7 +48,10 @@ RESEND_BUFFER_BYTES: Final = 16 << 20
 
 
 class TransferProgress(NamedTuple):
-    """`expected_bytes` is an estimate, but never less than `sent_bytes`."""
+    """Says how much of a snapshot has been sent.
+
+    `expected_bytes` is an estimate, but never less than `sent_bytes`.
+    """
 
     sent_bytes: int
     expected_bytes: int

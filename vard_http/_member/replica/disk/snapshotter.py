@@ -143,7 +143,10 @@ class Snapshotter:
         self._get_applied: Callable[[], int] = lambda: context.raft.last_delivered
 
     def register_applied(self, get_applied: Callable[[], int]) -> None:
-        """The state machine's index is behind the core's while entries wait for a long command."""
+        """Sets the function that returns the state machine's applied index.
+
+        The state machine's index is behind the core's while entries wait for a long command.
+        """
         self._get_applied = get_applied
 
     def _has_persistent_chunks(self) -> bool:

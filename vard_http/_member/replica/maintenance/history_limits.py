@@ -32,7 +32,10 @@ def deletion_limits(config: Config) -> DeletionLimits:
 
 
 def max_history_rows(config: Config) -> int:
-    """Returns 0 for no limit. An operator who has chosen the history's size gets all of it."""
+    """Returns how many rows the key history may keep, or 0 for no limit.
+
+    An operator who has chosen the history's size gets all of it.
+    """
     if config.quota_mode != "recover" or config.history_bytes != HISTORY_BYTES:
         return 0
     return max(0, config.memory_limit_bytes) // _LIMIT_BYTES_PER_ROW
@@ -60,7 +63,10 @@ def limit_deleted_keys(
 
 
 def spare_disk_bytes(replica: Replica[ServerMachine], added: int = 0) -> int:
-    """Is negative if deleted keys have to give way to writes or backups, after `added` bytes."""
+    """Returns how many bytes the disk can spare after `added` more have been written.
+
+    The result is negative if deleted keys have to give way to writes or backups.
+    """
     spare = replica.quota.room_beside_expendable_bytes - _MIN_DISK_ROOM_BYTES
     if (max_size := replica.quota.max_size_for_backups) is not None:
         spare = min(spare, max_size - replica.machine.snapshot_bytes)

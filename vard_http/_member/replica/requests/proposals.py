@@ -35,7 +35,7 @@ class PendingProposal(msgspec.Struct, gc=False):
 
 
 class _LeaderProposal(msgspec.Struct):
-    """A _LeaderProposal may be appended only by this member, in `term`, and while it is `valid`."""
+    """Holds a proposal that only this member may append, in `term`, and while it is `valid`."""
 
     proposal: Proposal
     term: int
@@ -52,7 +52,7 @@ class PendingProposals(dict[bytes, PendingProposal]):
     __slots__ = ("_numbers",)
 
     def __init__(self, me: int, first: int) -> None:
-        """The counter starts at `first`, which must be chosen at random on every start.
+        """Starts the counter of requests at `first`, which must be random on every start.
 
         A timestamp would not work. A host without a real-time clock boots with the same date each
         time, and the member would mistake entries of its previous run for its current requests.
@@ -68,7 +68,10 @@ class PendingProposals(dict[bytes, PendingProposal]):
         return number
 
     def total_bytes(self) -> int:
-        """The storage thread calls this too, while the event loop adds and expires proposals."""
+        """Returns the size of all pending proposals.
+
+        The storage thread calls this too, while the event loop adds and expires proposals.
+        """
         return sum([proposal.size for proposal in self.copy().values()])
 
     def pop_expired(self, before: float) -> Iterator[PendingProposal]:

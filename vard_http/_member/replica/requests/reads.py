@@ -66,7 +66,10 @@ class LinearizableReads:
         return self.are_waiting()
 
     def are_waiting(self) -> bool:
-        """Every cycle asks, and a method costs half as much as `__bool__`."""
+        """Returns whether any read is waiting.
+
+        Every cycle asks, and a method costs half as much as `__bool__`.
+        """
         return len(self._new) + len(self._batches) > 0
 
     def add(

@@ -79,7 +79,10 @@ class AlarmStore:
 
 
 def without_hand_back_fence(metadata: Mapping[str, bytes]) -> dict[str, bytes]:
-    """A fence is of one cluster. No hand-back would remove it from a restored one."""
+    """Returns `metadata` without the alarms with which a hand-back fences a cluster.
+
+    A fence is of one cluster. No hand-back would remove it from a restored one.
+    """
     return {
         name: value
         for name, value in metadata.items()

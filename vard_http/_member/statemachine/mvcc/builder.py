@@ -20,7 +20,7 @@ class StoreBuilder:
     """Takes all metadata, then all rows in order. Its owner makes the storage write them."""
 
     def __init__(self, rows: Rows) -> None:
-        """`rows` must be empty."""
+        """Starts a new store on `rows`, which must be empty."""
         self.store = MvccStore(rows, load=False)
         self._rows = rows
         self._state: dict[str, bytes] = {}
@@ -28,7 +28,7 @@ class StoreBuilder:
         self._has_rows = False
 
     def add_metadata(self, metadata: Mapping[str, bytes]) -> None:
-        """A name that occurs again continues its value."""
+        """Adds a part of the store's metadata. A name that occurs again continues its value."""
         state = self.store.load_leases(metadata)
         for name, value in metadata.items():
             if name in state:

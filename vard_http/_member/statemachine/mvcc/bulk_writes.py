@@ -9,7 +9,10 @@ _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 60)]
 
 
 class BulkWrite(msgspec.Struct, frozen=True):
-    """`added` is the size of all new rows, and `growth` the part that adds to the live data."""
+    """Describes the space that many writes need together.
+
+    `added` is the size of all new rows, and `growth` the part that adds to the live data.
+    """
 
     added: _Count = 0
     growth: _Count = 0

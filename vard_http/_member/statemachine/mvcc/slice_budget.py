@@ -22,7 +22,10 @@ Sliced = Generator[None, None, T]
 
 
 class SliceBudget:
-    """All stages of one Txn share a budget, so that a small Txn takes a single slice."""
+    """Counts the work done in a slice, and says when that slice has to end.
+
+    All stages of one Txn share a budget, so that a small Txn takes a single slice.
+    """
 
     _spent = 0
 

@@ -58,7 +58,9 @@ class ChosenBranch(msgspec.Struct, gc=False):
 
 
 def decide_simple(revisions: Revisions, leases: Leases, request: pb.TxnRequest) -> bool | None:
-    """The fast path of `Evaluation`: returns whether the comparisons hold, or None to decline.
+    """Returns whether the comparisons of a simple Txn hold, or None to decline.
+
+    This is the fast path of `Evaluation`.
 
     It takes Txns like those of Kubernetes and of locks, which the index alone decides and whose
     chosen branch is flat, deletes only single keys and cannot fail. No write may be in progress.
@@ -100,7 +102,10 @@ class Evaluation:
         self._range_error: Status | None = None
 
     def choose_branch(self, request: pb.TxnRequest, nested: bool = False) -> Sliced[ChosenBranch]:
-        """Raises StatusError if an operation would fail, so that the Txn is rejected whole."""
+        """Evaluates a Txn's comparisons, and returns the branch to execute.
+
+        Raises StatusError if an operation would fail, so that the Txn is rejected whole.
+        """
         budget = self._budget
         succeeded = True
         for index, compare in enumerate(request.compare):
@@ -167,7 +172,7 @@ class Evaluation:
         return result
 
     def _holds_for(self, item: Item, compare: pb.Compare) -> bool | None:
-        """Returns None if the key does not exist at this revision."""
+        """Returns whether a comparison holds for a key, or None if this revision lacks the key."""
         stamp = item.before(self.bound)
         if stamp & DELETION:
             return None

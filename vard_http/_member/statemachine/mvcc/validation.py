@@ -110,7 +110,10 @@ def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> int:
 
 
 def _may_conflict(branch: Sequence[pb.RequestOp]) -> bool:
-    """Returns False if the branch writes only single keys, each once, as most do."""
+    """Returns whether two operations of a branch might write the same key.
+
+    Returns False if the branch writes only single keys, each once, as most do.
+    """
     keys = []
     for operation in branch:
         if (put := operation.request_put) is not None:

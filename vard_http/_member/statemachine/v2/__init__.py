@@ -1,7 +1,10 @@
-"""etcd's v2 store as a deterministic state machine without I/O.
+"""Implements etcd's v2 store as a deterministic state machine without I/O.
 
 `store.Store` is the entry point. `command` defines the entries of the Raft log that change it,
 `keyspace` implements the operations, and `snapshot` serializes the content.
+
+The package may import the rest of `statemachine`, `raft`, `client` and `_base` (except
+`config.claim`), but nothing that uses I/O, a clock or randomness. Start with store.py.
 """
 
 from vard_http._base.gocompat.encoding import json_string as json_string

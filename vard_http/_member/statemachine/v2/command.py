@@ -24,7 +24,7 @@ class CommandError(ValueError):
 class _Timestamped(
     msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True
 ):
-    """Every command carries the proposer's clock, in nanoseconds since 1970."""
+    """Gives every command the time of the proposer's clock, in nanoseconds since 1970."""
 
     now: int
 

@@ -68,7 +68,10 @@ _Entry = TypeVar("_Entry")
 
 
 class _Body(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    """Chunks are numbered from 0, so that a missing or reordered one is detected."""
+    """Gives the body of every chunk its number.
+
+    Chunks are numbered from 0, so that a missing or reordered one is detected.
+    """
 
     number: int
 

@@ -49,7 +49,10 @@ def _copy_tables(pages: Pages, connection: sqlite3.Connection) -> Gaps:
 
 
 def _root_pages(pages: Pages, usual: dict[str, int]) -> dict[str, int]:
-    """If the schema is damaged, tries the `usual` pages. The checksums expose a wrong guess."""
+    """Returns the root page of each table, as the schema records it.
+
+    If the schema is damaged, it tries the `usual` pages. The checksums expose a wrong guess.
+    """
     roots: dict[str, int] = {}
     for record in TableScan(pages.read, _SCHEMA_PAGE):
         match record and record.columns:

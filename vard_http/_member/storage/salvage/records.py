@@ -34,14 +34,20 @@ _MALFORMED: Final = (ValueError, IndexError, struct.error)
 
 
 class Record(NamedTuple):
-    """A column that is the table's INTEGER PRIMARY KEY is None, because `rowid` has its value."""
+    """Holds one row of a table.
+
+    A column that is the table's INTEGER PRIMARY KEY is None, because `rowid` has its value.
+    """
 
     rowid: int
     columns: list[Any]
 
 
 class _Cell(NamedTuple):
-    """The bytes from `start` to `end` hold a child's page number, or a payload of `size` bytes."""
+    """Locates one cell in a page of a table's B-tree.
+
+    The bytes from `start` to `end` hold a child's page number, or a payload of `size` bytes.
+    """
 
     rowid: int
     start: int
@@ -68,7 +74,10 @@ class TableScan:
         return page
 
     def _subtree(self, number: int, above: float, up_to: float) -> Iterator[Record | None]:
-        """The bounds on the row IDs expose a page that belongs elsewhere."""
+        """Yields the records in and below the page `number`, and None for each damaged part.
+
+        The bounds on the row IDs expose a page that belongs elsewhere.
+        """
         try:
             page = self._read(number)
             cells, right_child, is_whole = _parse_page(page, number)

@@ -119,7 +119,10 @@ class Remains:
             )
 
     def _current_generation(self) -> Generation:
-        """If its record is damaged, takes the complete store that has applied the most."""
+        """Returns the generation of the current v3 store.
+
+        If its record is damaged, it takes and records the complete store that has applied the most.
+        """
         database = self._database
         with suppress(StorageDamaged):
             return Generations(database).current

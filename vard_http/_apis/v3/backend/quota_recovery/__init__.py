@@ -2,4 +2,6 @@
 
 `policy` and `attribution` are pure. `measuring` reads their input from the store, `monitor` follows
 it over time, and `quota` and `reclaiming` act on their decisions.
+
+The package may import the rest of `v3`, and what that may import. Start with policy.py.
 """

@@ -21,7 +21,7 @@ NO_DIRECTORY: Final = b""
 
 
 class SampledKey(NamedTuple):
-    """A live key with its revisions. It stands for `size` bytes of itself and its neighbours."""
+    """Describes a live key, which stands for `size` bytes of itself and its neighbours."""
 
     key: bytes
     created: int
@@ -31,7 +31,7 @@ class SampledKey(NamedTuple):
 
 
 class Fault(NamedTuple):
-    """The prefixes of the newest keys, those of the newest values, and those with many locks.
+    """Holds the prefixes of the newest keys, those of the newest values, and those with many locks.
 
     The first two differ if one client rewrites old keys while another creates new ones. The keys do
     not show which of them has filled the store, so each is limited only in what it does.

@@ -38,7 +38,10 @@ _RESAMPLED_KEYS_PER_SECOND: Final = 20_000
 
 
 class Forecast(NamedTuple):
-    """The names are printable. `seconds_left` is 0 during rejections, and may be infinite."""
+    """Says which prefix and client are filling a resource, and when it will be full.
+
+    The names are printable. `seconds_left` is 0 during rejections, and may be infinite.
+    """
 
     prefix: str
     client: str
@@ -46,7 +49,10 @@ class Forecast(NamedTuple):
 
 
 class ResourceMonitor:
-    """Is the one source of what the policy, the log and the metrics know about a resource."""
+    """Tracks the level of one resource, and the prefixes that fill it.
+
+    It is the one source of what the policy, the log and the metrics know about the resource.
+    """
 
     def __init__(
         self, replica: ServerReplica, resource: Resource, capacity: Callable[[], int]
@@ -77,7 +83,10 @@ class ResourceMonitor:
 
     @property
     def is_enforced(self) -> bool:
-        """Returns False for a cgroup's limit, against which an estimate may only warn."""
+        """Returns whether writes are rejected when this resource is full.
+
+        That is False for a cgroup's limit, against which an estimate may only warn.
+        """
         return self.resource is Resource.QUOTA or not self._replica.settings.follows_cgroup
 
     @property
@@ -158,7 +167,7 @@ class ResourceMonitor:
     # Reporting.
 
     def forecasts(self) -> list[Forecast]:
-        """Returns nothing unless the operator should act."""
+        """Returns a forecast for each reported prefix, or none unless the operator should act."""
         level = self.usage().level
         if level < _WATCHED_LEVEL or self._resample_at == -math.inf:
             return []

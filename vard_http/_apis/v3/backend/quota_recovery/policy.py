@@ -29,7 +29,7 @@ class Resource(StrEnum):
 
 
 class Usage(NamedTuple):
-    """The bytes of one resource that live data and old values take.
+    """Holds the bytes of one resource that live data and old values take.
 
     The rows of deletions do not count, so deleting a key never adds to the sum of the two.
     """
@@ -49,7 +49,7 @@ class Usage(NamedTuple):
 
 
 class Put(NamedTuple):
-    """A key with its stored sizes. `old_size` is 0 for a new key."""
+    """Describes a put by its key and its stored sizes. `old_size` is 0 for a new key."""
 
     key: bytes
     old_size: int

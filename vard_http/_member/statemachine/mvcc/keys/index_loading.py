@@ -35,7 +35,10 @@ class _Run(NamedTuple):
 
 
 class IndexLoader:
-    """`obsolete_rows` is complete only after `parts` has been consumed."""
+    """Merges stored segments into the items of the key index.
+
+    `obsolete_rows` is complete only after `parts` has been consumed.
+    """
 
     def __init__(self, segments: Iterable[Segment]) -> None:
         self.total_bytes = 0

@@ -6,9 +6,10 @@ from typing import Self
 
 
 class Peak:
-    """Lets each key reuse the space that the latest deletions before its creation have freed.
+    """Computes the most bytes that the added keys took at one time.
 
-    The space that all keys need in this way is their peak, as in the partitioning of intervals.
+    Each key reuses the space that the latest deletions before its creation have freed. The space
+    that all keys need in this way is their peak, as in the partitioning of intervals.
     """
 
     def __init__(self) -> None:

@@ -100,7 +100,10 @@ class V3Applier:
     )
 
     def __init__(self, rows: Rows, history: KeyHistory | None = None) -> None:
-        """Without a `history`, compacted rows are dropped as soon as possible."""
+        """Loads the store from `rows`.
+
+        Without a `history`, compacted rows are dropped as soon as possible.
+        """
         self._history = history
         self.store = MvccStore(rows)
         self.hub = WatchHub(self.store.revisions)
@@ -118,7 +121,10 @@ class V3Applier:
         self._freeing: deque[Iterator[bool]] = deque()
 
     def register_support_check(self, supports: Callable[[str], bool]) -> None:
-        """Is called by the machine that owns this applier, which knows the members' versions."""
+        """Sets the function that returns whether all members support a kind of command.
+
+        It is called by the machine that owns this applier, which knows the members' versions.
+        """
         self._supports = supports
 
     # The v3 services are created after this applier, so they register their listeners instead of

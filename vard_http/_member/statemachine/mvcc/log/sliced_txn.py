@@ -41,7 +41,10 @@ def check_sliced_txn(body: bytes) -> None:
 
 
 def apply_sliced_txn(store: MvccStore, body: bytes) -> Sliced[Outcome]:
-    """As in the other kinds, a request without a client needs no user and bypasses alarms."""
+    """Authorizes and applies a Txn in slices, and returns its response or its StatusError.
+
+    As in the other kinds, a request without a client needs no user and bypasses alarms.
+    """
     batch = decode_batch(body)
     (write,) = batch.writes
     request = write.request

@@ -76,7 +76,9 @@ def is_single_key_read(request: pb.RangeRequest) -> bool:
 def select_short(
     revisions: Revisions, request: pb.RangeRequest, bound: int
 ) -> tuple[list[int], int, bool] | None:
-    """The fast path of `Selection`: returns the stamps, `count` and `more`, or None to decline.
+    """Returns the stamps, `count` and `more` of a short range, or None to decline.
+
+    This is the fast path of `Selection`.
 
     It takes a single key or a short range, without sorting, filters or `keys_only`.
     """

@@ -80,7 +80,10 @@ class Compact(msgspec.Struct, tag="compact"):
 
 
 class SetLeases(msgspec.Struct, tag="leases"):
-    """Never deletes a key: a lease in `ended` stays until the source's events have emptied it."""
+    """Grants leases, changes their TTLs, and removes those that have ended.
+
+    It never deletes a key: a lease in `ended` stays until the source's events have emptied it.
+    """
 
     ttls: dict[_Int64, _Ttl] = {}
     ended: list[_Int64] = []
@@ -103,7 +106,10 @@ class SetState(msgspec.Struct, tag="state"):
 
 
 class Promote(msgspec.Struct, tag="promote"):
-    """`serial` is that of the current state. With `bump_to`, the store is compacted there."""
+    """Turns a standby into a cluster that accepts writes.
+
+    `serial` is that of the current state. With `bump_to`, the store is compacted there.
+    """
 
     after: _Count
     serial: int

@@ -72,12 +72,12 @@ class CatchUp:
         """What an unfinished window waits for."""
 
     def run_slice(self) -> bool:
-        """Returns whether it should be called again."""
+        """Serves unsynced watchers for one slice. Returns whether it should be called again."""
         if self.pause is None:
             ready = self._choose_ready()
             if not ready:
                 return False
-            self.is_replay = all(each.is_replaying for each in chain(*ready.values()))
+            self.is_replay = all(watcher.is_replaying for watcher in chain(*ready.values()))
             self._unfinished = self._serve(ready)
         self.pause = next(self._unfinished, None)
         return self.pause is not None or bool(self._groups.unsynced)
@@ -107,7 +107,10 @@ class CatchUp:
                 del self._groups.current[group]
 
     def _find_ready(self, groups: Iterable[tuple[WatcherGroup, Iterable[RangeWatcher]]]) -> _Ready:
-        """Also includes compacted watchers, which are cancelled even if their client is busy."""
+        """Returns, by group, up to a slice of the watchers whose clients can take events.
+
+        It also includes compacted watchers, which are cancelled even if their client is busy.
+        """
         compacted = self._revisions.compacted
         ready: _Ready = {}
         count = 0
@@ -138,10 +141,13 @@ class CatchUp:
             yield from window.send(ready)
 
     def _cancel_compacted(self, ready: _Ready) -> bool:
-        """Returns whether there was a watcher to cancel."""
+        """Cancels a slice of the compacted watchers, and returns whether there were any."""
         compacted = self._revisions.compacted
         late = [
-            each for group in ready.values() for each in group if each.next_revision < compacted
+            watcher
+            for group in ready.values()
+            for watcher in group
+            if watcher.next_revision < compacted
         ]
         for watcher in filter(self._groups.is_unsynced, late[:RESPONSES_PER_SLICE]):
             self._groups.remove(watcher)

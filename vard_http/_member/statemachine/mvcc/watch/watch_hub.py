@@ -180,7 +180,10 @@ class WatchHub:
         return has_more
 
     def flush_postponed(self) -> None:
-        """Precedes a compaction, which would cancel watchers whose clients are not to blame."""
+        """Sends the postponed events, for up to MAX_FLUSHED_SLICES slices.
+
+        This precedes a compaction, which would cancel watchers whose clients are not to blame.
+        """
         for _ in range(MAX_FLUSHED_SLICES):
             if self._owes_events:
                 self.catch_up()

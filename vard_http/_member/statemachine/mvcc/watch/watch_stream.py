@@ -58,7 +58,10 @@ class WatchStream:
         self.is_blocked = False
 
     def resume(self) -> None:
-        """Must be called when the client may have stopped being busy, before `catch_up`."""
+        """Marks the stream as no longer blocked.
+
+        It must be called when the client may have stopped being busy, before `catch_up`.
+        """
         self.is_blocked = False
 
     def close(self) -> None:
