@@ -7,9 +7,9 @@ So a mass deletion fits, while a queue keeps a few backlogs. A restart finds the
 | --- | --- | --- |
 | the latest | the peak | The oldest counts as an earlier one. |
 | the earlier ones of a directory | twice its own peak | The key that lived shortest leaves. |
-| all earlier ones | three times the peak | The key that lived shortest leaves. |
+| all earlier ones | four times the peak | The key that lived shortest leaves. |
 
-Three peaks hold a mass deletion beside a directory that uses up its two, as a queue's does.
+Four peaks hold two directories that use up their budgets, such as a queue's and an accident's.
 """
 
 import copy
@@ -34,7 +34,7 @@ DELETED_KEY_MEMORY_BYTES: Final = 500
 """The index takes this much for a deleted key with its two rows, besides the key's name."""
 
 _DIRECTORY_PEAKS: Final = 2
-_STORE_PEAKS: Final = _DIRECTORY_PEAKS + 1
+_STORE_PEAKS: Final = 2 * _DIRECTORY_PEAKS
 
 
 def _rank_of(value: DeletedRow) -> int:

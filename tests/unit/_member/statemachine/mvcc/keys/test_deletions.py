@@ -63,12 +63,12 @@ class Store:
 
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("backlog", [0, 3, 20])
-def test_a_queue_of_any_shape_keeps_four_backlogs_at_most(seed, backlog):
+def test_a_queue_of_any_shape_keeps_five_backlogs_at_most(seed, backlog):
     store = Store(seed)
     store.write(puts=[b"/live/%d" % number for number in range(200)])
     store.run_queue(500, backlog)
     store.compact()
-    assert store.revisions.obsolete.protected_bytes <= 4 * (backlog + 1) * ROW_BYTES
+    assert store.revisions.obsolete.protected_bytes <= 5 * (backlog + 1) * ROW_BYTES
 
 
 @pytest.mark.parametrize("seed", range(20))
