@@ -2,7 +2,7 @@
 
 A backup is due one interval after the newest intact file, so a restart neither skips nor repeats
 one. The event loop reads the member's state in slices, and threads do all work on the files
-(backup/background/directory.py). No failure here stops the member.
+(_features/backup/background/directory.py). No failure here stops the member.
 """
 
 from __future__ import annotations

@@ -75,7 +75,10 @@ def v3_api(v3: V3Api) -> Feature:
 
 
 def fairness(replica: ServerReplica, scheduler: FairScheduler, *, enabled: bool = True) -> Feature:
-    """Even if it is not `enabled`, the other members may ask about this one's disk."""
+    """Returns the feature that shares the cluster fairly among its clients.
+
+    Even if it is not `enabled`, the other members may ask about this one's disk.
+    """
     if enabled:
         scheduler.timeout_seconds = replica.settings.request_timeout
         scheduler.enable()
@@ -152,7 +155,7 @@ def rejoin(
     initial = config.initial_cluster
     urls = [url for name in initial if name != config.name for url in initial[name]]
 
-    async def establish_history() -> None:
+    async def establish_incarnation() -> None:
         await replica.history_guard.establish()
         detector.note_history()
 
@@ -161,7 +164,7 @@ def rejoin(
         metrics=[supervisor.metrics],
         jobs=[
             partial(introduce_members, replica, urls, make_context),
-            establish_history,
+            establish_incarnation,
             supervisor.run,
             detector.run,
         ],
@@ -189,7 +192,10 @@ def standby(service: StandbyService) -> Feature:
 def http_api(
     service: Service, config: Config, v3: V3Api, eraser: HistoryEraser, client_tls: TlsContexts
 ) -> Feature:
-    """Has the reports and the web UI too, because the UI repeats the routes of the others."""
+    """Returns the feature that serves the member's HTTP routes.
+
+    It has the reports and the web UI too, because the UI repeats the routes of the others.
+    """
     statistics = ApiStatistics(service, v3.counters, v3.quota_bytes)
     service.v3_fit = v3.fit
     collector = PartCollector(service)

@@ -30,7 +30,10 @@ RETRY_SECONDS: Final = 1.0
 
 
 def backup_search(config: Config) -> Callable[[str], Backups] | None:
-    """Returns None unless this member would decide with which data a new cluster begins."""
+    """Returns the function that looks in --backup-dir for a newer state of the cluster.
+
+    Returns None unless this member would decide with which data a new cluster begins.
+    """
     is_joiner = read_flags(config).restorer not in ("", config.name)
     if not config.backup_dir or config.standby_of or is_joiner:
         return None
@@ -70,7 +73,10 @@ async def restore_as_only_member(config: Config) -> None:
 
 
 def read_root_password(config: Config) -> str:
-    """Returns "" without the flag. A final line ending is not part of it. Raises ConfigError."""
+    """Returns the password in --initial-root-password-file, or "" without that flag.
+
+    A final line ending is not part of it. Raises ConfigError.
+    """
     path = config.initial_root_password_file
     if not path:
         return ""
@@ -86,9 +92,10 @@ def read_root_password(config: Config) -> str:
 
 
 async def enable_auth(replica: ServerReplica, v3: V3Api, password: str) -> None:
-    """Returns once v3 auth is on. An existing root keeps its password, and a standby its users.
+    """Creates the user root and enables v3 auth, and returns once that is on.
 
-    All members do this at once, and any may crash, so a step that fails is usually already done.
+    An existing root keeps its password, and a standby its users. All members do this at once, and
+    any may crash, so a step that fails is usually already done.
     """
     steps: dict[str, dict[str, str]] = {
         "auth/user/add": {"name": ROOT, "password": password},
@@ -108,7 +115,10 @@ async def enable_auth(replica: ServerReplica, v3: V3Api, password: str) -> None:
 
 
 async def enable_auth_after_takeover(replica: ServerReplica, v3: V3Api, password: str) -> None:
-    """A copy of a cluster without auth would otherwise stay open until some member restarts."""
+    """Enables v3 auth once this standby has been promoted.
+
+    A copy of a cluster without auth would otherwise stay open until some member restarts.
+    """
     while replica.is_standby:
         await asyncio.sleep(RETRY_SECONDS)
         await enable_auth(replica, v3, password)

@@ -1,7 +1,7 @@
 """`Member`, which wires up the components of one cluster member.
 
 A member affects nothing but its sockets and its data directory, so several can share a process or
-an event loop. `server.standalone` adds what concerns a whole process, such as signals.
+an event loop. `_server.standalone` adds what concerns a whole process, such as signals.
 
 Besides etcd's APIs, a member can serve the protocol of vard, Verdi's key-value store.
 """
@@ -83,10 +83,11 @@ MAX_AUXILIARY_STREAMS: Final = 100
 
 
 class Member:
-    """One member of a cluster. It runs once, within one event loop.
+    """Runs one member of a cluster.
 
-    `start` is short for the steps `bind`, `discover`, `load` and `serve`. Call `stop` even if one
-    of them has failed. `async with Member(config)` does all of this.
+    It runs once, within one event loop. `start` is short for the steps `bind`, `discover`, `load`
+    and `serve`. Call `stop` even if one of them has failed. `async with Member(config)` does all of
+    this.
     """
 
     # `bind` sets these attributes.

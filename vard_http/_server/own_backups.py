@@ -37,7 +37,7 @@ from vard_http._member.statemachine.appliers import chunk_kind
 
 
 class _Series(NamedTuple):
-    """The end of a timeline, or of one member's scheduled backups."""
+    """Describes the end of a timeline, or of one member's scheduled backups."""
 
     time_ns: int
     full_backup: str
@@ -45,11 +45,14 @@ class _Series(NamedTuple):
 
 
 def find_newer_backup(config: Config, cluster_id: str) -> Backups:
-    """Blocks. `cluster_id` is that of the flags."""
+    """Looks for the cluster's newest backup, and returns it if the start would leave it behind.
+
+    Blocks. `cluster_id` is that of the flags.
+    """
     source = Source(open_place(config.backup_dir), encryption.Identities())
     try:
         candidates = _newest_first(source.place.files())
-        own = (each for each in candidates if _may_be_own(source, each, config, cluster_id))
+        own = (series for series in candidates if _may_be_own(source, series, config, cluster_id))
         newest = next(own, None)
     except NotADirectoryError:
         return NoNewerBackup()
@@ -69,7 +72,10 @@ def find_newer_backup(config: Config, cluster_id: str) -> Backups:
 
 
 def _newest_first(files: Iterable[StoredFile]) -> list[_Series]:
-    """The names of a series sort by time, with a timeline's full backups before its segments."""
+    """Returns the end of each series of backups, newest first.
+
+    The names of a series sort by time, with a timeline's full backups before its segments.
+    """
     found: dict[str, _Series] = {}
     for file in files:
         if piece := parse_piece(file):
@@ -84,7 +90,10 @@ def _newest_first(files: Iterable[StoredFile]) -> list[_Series]:
 
 
 def _may_be_own(source: Source, series: _Series, config: Config, cluster_id: str) -> bool:
-    """Raises OSError."""
+    """Returns whether a series has this cluster's ID or one of its peer URLs, or is unreadable.
+
+    Raises OSError.
+    """
     machine = ServerMachine()
     try:
         with source.open(series.full_backup) as file:
@@ -97,7 +106,9 @@ def _may_be_own(source: Source, series: _Series, config: Config, cluster_id: str
     except TransferError:
         return True
     own_urls = {url for urls in config.initial_cluster.values() for url in urls}
-    return any(own_urls.intersection(each.peer_urls) for each in machine.cluster.members.values())
+    return any(
+        own_urls.intersection(member.peer_urls) for member in machine.cluster.members.values()
+    )
 
 
 def _restore_reaches(config: Config, newest: _Series, path: str) -> bool:

@@ -54,7 +54,10 @@ def divide_connections(available: int, config: Config) -> tuple[int, int]:
 
 
 def log_readiness(*sides: TlsContexts) -> None:
-    """The line always begins as etcd's does, because some wrapper scripts wait for it forever."""
+    """Logs that the member is ready, as an error if a certificate is not valid now.
+
+    The line always begins as etcd's does, because some wrapper scripts wait for it forever.
+    """
     for side in sides:
         for path, validity in side.validities().items():
             if problem := validity.problem():

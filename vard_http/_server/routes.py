@@ -1,8 +1,9 @@
 """Lists the whole HTTP API: every path with its methods, its handler and its guard.
 
-`httpapi.app.create_app` turns these routes into an aiohttp application, and the built-in listener
-(`httpapi.handler`) serves the same ones. A guard authorizes the client before the handler runs.
-Keys have no guard, because their permissions depend on the operation that the handler parses.
+`_apis.httpapi.app.create_app` turns these routes into an aiohttp application, and the built-in
+listener (`_apis.httpapi.handler`) serves the same ones. A guard authorizes the client before the
+handler runs. Keys have no guard, because their permissions depend on the operation that the handler
+parses.
 """
 
 from functools import partial

@@ -42,7 +42,7 @@ T = TypeVar("T")
 SUFFIX: Final = ".backup"
 MAGIC: Final = b"vard-http backup\n"
 VERSIONS: Final = (1, 2)
-"""Version 2 also holds the state of the appliers, such as the v3 store (statemachine/appliers.py).
+"""Version 2 adds the appliers' state, such as the v3 store (_member/statemachine/appliers.py).
 """
 
 _LENGTH_BYTES: Final = 4
@@ -104,7 +104,10 @@ class FrameReader:
         self.checksum = ""
 
     def read_header(self, magic: bytes, what: str, header_type: type[T], max_version: int) -> T:
-        """Raises TransferError unless the file is `what`, in a known version."""
+        """Reads and returns the file's header.
+
+        Raises TransferError unless the file is `what`, in a known version.
+        """
         if self._read_exactly(len(magic)) != magic:
             raise DamagedFile(f"{self._name} is not {what}")
         frame = self._read_frame()
@@ -179,7 +182,7 @@ def _frame(data: bytes) -> bytes:
 
 
 class Chunks(Protocol):
-    """Snapshot chunks that can be read repeatedly, from memory or from a file."""
+    """Holds snapshot chunks that can be read repeatedly, from memory or from a file."""
 
     def __len__(self) -> int: ...
     def __iter__(self) -> Iterator[bytes]: ...

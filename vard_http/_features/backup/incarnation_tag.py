@@ -1,4 +1,4 @@
-"""Marks backups with the history that they belong to (raft/incarnation.py). The tags are a format.
+"""Marks backups with their incarnation (raft/incarnation.py). The tags are a format.
 
 A cluster that has been upgraded from 0.8 keeps the tag 0, which its existing files have. So it
 continues and rotates them, whereas a wiped or forced copy of it does not.
@@ -23,7 +23,10 @@ def tag_of(history: Incarnation | None) -> int:
 
 
 def new_timeline_id(tag: int) -> int:
-    """The tag is the upper half of the ID, so that the names of the files show it."""
+    """Returns a random timeline ID that contains the incarnation's `tag`.
+
+    The tag is the upper half of the ID, so that the names of the files show it.
+    """
     if not tag:
         return secure_rng.getrandbits(_UNTAGGED_TIMELINE_BITS) + 1
     return tag << _BITS | secure_rng.getrandbits(_BITS)

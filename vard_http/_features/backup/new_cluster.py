@@ -128,7 +128,7 @@ def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
     meta = SnapshotMeta(index, content.term, configuration)
     with closing(open_storage(data_dir, plan.identity)) as storage:
         image = with_new_members(content.machine.image(), plan.members)
-        # The first leader gives the new history an ID of its own.
+        # The first leader gives the new incarnation an ID of its own.
         kept = (chunk for chunk in content.applier_chunks if chunk_kind(chunk) != incarnation.KIND)
         all_chunks = chain(encode_store_snapshot(image), _as_ordinary(kept))
         with progress_bar(
@@ -146,7 +146,10 @@ def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
 
 
 def _as_ordinary(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """A cluster that is restored from a standby's backup serves clients, and follows nothing."""
+    """Yields the chunks without the state that makes a cluster a standby.
+
+    A cluster that is restored from a standby's backup serves clients, and follows nothing.
+    """
     kind = V3Applier.kinds[0]
     remaining = iter(chunks)
     for chunk in remaining:

@@ -23,7 +23,10 @@ HELP_LAYOUT: Final = {"max_content_width": 100}
 
 
 def parse_path(value: str | Path) -> Path:
-    """Raises ValueError. `Path` alone takes an unset variable for the working directory."""
+    """Converts an argument to a path. Raises ValueError if it is empty or mistyped.
+
+    `Path` alone takes an unset variable for the working directory.
+    """
     if problem := describe_mistyped_path(str(value)) if value else "the path is empty":
         raise ValueError(problem)
     return Path(value)

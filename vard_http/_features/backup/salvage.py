@@ -29,9 +29,10 @@ _EFFECT: Final = "may be missing, have an older value, or be back after a deleti
 
 
 def salvage_member(data_dir: Path, workspace: Path, *, allow_gaps: bool) -> Content:
-    """Only reads `data_dir`, and needs space for a copy of it in the directory `workspace`.
+    """Returns the state that can be rebuilt from a damaged data directory.
 
-    Raises TransferError, StorageError and OSError.
+    Only reads `data_dir`, and needs space for a copy of it in the directory `workspace`. Raises
+    TransferError, StorageError and OSError.
     """
     with (
         scratch_directory(workspace) as scratch,

@@ -16,7 +16,7 @@ REPLACEMENT_CHARACTER: Final = "\ufffd".encode()
 
 
 class TreeEntry(msgspec.Struct, frozen=True):
-    """A key with its value, or a directory, whose `value` is None.
+    """Holds a key with its value, or a directory, whose `value` is None.
 
     `ttl` is in seconds, or None. `modified` is the modifiedIndex, or 0 if the entry comes from a
     file.

@@ -1,5 +1,8 @@
-"""What an operator learns about a cluster.
+"""Tells an operator how a cluster is doing.
 
 `reports` runs in a member and says what its clients do and what fills its store. `diagnosis` polls
 the members from outside and finds problems.
+
+It may import `_apis` and the layers below that, but no other feature. Start with diagnosis/poll.py
+or reports/endpoints.py.
 """

@@ -41,7 +41,7 @@ SERVING_INTERVAL_SECONDS: Final = 10.0
 
 
 class LossDetector:
-    """Stops a member whose data is outdated or of another history, and keeps its notes."""
+    """Stops a member whose data is outdated or of another incarnation, and keeps its notes."""
 
     def __init__(
         self,
@@ -87,16 +87,19 @@ class LossDetector:
         self.note_history()
 
     def note_history(self) -> None:
-        """Drops obsolete notes. A repair needs the history even if the database is damaged."""
+        """Records the incarnation in the notes, and drops obsolete ones.
+
+        A repair needs the incarnation even if the database is damaged.
+        """
         notes = self._notes
-        history = self._replica.history_guard.claim().history
+        incarnation = self._replica.history_guard.claim().history
         is_needed = (
             notes != Notes()
-            or (self._flags.auto_rejoin and history is not None)
-            or notes.had_force_flag(history) != self._flags.force_new_cluster
+            or (self._flags.auto_rejoin and incarnation is not None)
+            or notes.had_force_flag(incarnation) != self._flags.force_new_cluster
         )
         if is_needed and not self._replica.is_halted:
-            self._store(Notes(history))
+            self._store(Notes(incarnation))
 
     def _store(self, notes: Notes) -> None:
         notes = replace(notes, force_flag=self._flags.force_new_cluster)
@@ -109,7 +112,10 @@ class LossDetector:
             log.error("cannot write", path=str(self._data_dir / NOTES), cause=str(error))
 
     async def check_before_start(self) -> None:
-        """Raises DataLost or OtherIncarnation."""
+        """Asks the peers, where necessary, whether this member may start Raft on its data.
+
+        Raises DataLost or OtherIncarnation.
+        """
         peers = self._replica.known_peer_urls()
         if self._flags.auto_resize:
             peers = sorted({*peers, *map(tuple, self._initial_peers)})
@@ -186,7 +192,10 @@ class LossDetector:
                 await self._check(replica.known_peer_urls(), TIMEOUT_SECONDS)
 
     async def _check_removal(self) -> None:
-        """If a forced cluster has removed this member, its directory must not be deleted."""
+        """Waits until this member is removed, and checks with the peers before it leaves.
+
+        If a forced cluster has removed this member, its directory must not be deleted.
+        """
         await self._is_removed.wait()
         await self._check(self._replica.known_peer_urls(), PEER_TIMEOUT_SECONDS)
         self._replica.presence.leave()
@@ -200,10 +209,11 @@ class LossDetector:
             timeout_seconds = TIMEOUT_SECONDS
 
     async def _check(self, peers: Collection[Sequence[str]], timeout_seconds: float) -> bool:
-        """Asks again if this member has committed in a new term meanwhile.
+        """Asks the peers, and returns whether this member may take part now.
 
-        The reports would not show that it has diverged with those entries, and a peer that it has
-        left behind could then prove it outdated.
+        Asks again if this member has committed in a new term meanwhile. The reports would not show
+        that it has diverged with those entries, and a peer that it has left behind could then prove
+        it outdated.
         """
         while True:
             term, index = last_committed(self._raft.state)

@@ -33,7 +33,10 @@ WAIT_SECONDS: Final = 10.0
 def may_force(
     make_context: SslContextFactory, me: Identity, logged: LoggedState, flags: Flags | None = None
 ) -> bool:
-    """Blocks. Without `flags`, the command counts as newly given. Raises StorageError."""
+    """Returns whether --force-new-cluster may take effect, and logs the objections.
+
+    Blocks. Without `flags`, the command counts as newly given. Raises StorageError.
+    """
     local = DataToForce(
         cluster_id=format_id(me.cluster_id),
         member_id=format_id(me.node_id),

@@ -232,4 +232,6 @@ def _ours(local: Local) -> str:
 
 def _theirs(reason: Reason, reports: Reports) -> str:
     peers = responses(reports).items()
-    return describe_peers({url: each.claim.history for url, each in peers if url in reason.peers})
+    return describe_peers(
+        {url: report.claim.history for url, report in peers if url in reason.peers}
+    )

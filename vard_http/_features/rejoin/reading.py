@@ -57,12 +57,17 @@ def list_member(member: Member, voters: Collection[int], acknowledged: int = 0) 
 def read_data(
     replica: ServerReplica, notes: Notes, reports: Reports, committed: tuple[int, int] = (0, 0)
 ) -> Data:
-    """`committed` is `last_committed` from before the reports were asked for."""
+    """Returns the facts about the replica's loaded data.
+
+    `committed` is `last_committed` from before the reports were asked for.
+    """
     state = replica.raft.state
     claim = replica.history_guard.claim()
     members = read_logged(replica).members
     verdict = _valid_verdict(replica, notes, members.get(replica.me))
-    indexes = {each.index for report in responses(reports).values() for each in report.committed}
+    indexes = {
+        digest.index for report in responses(reports).values() for digest in report.committed
+    }
     return Data(
         cluster_id=format_id(replica.cluster_id),
         member_id=format_id(replica.me),
@@ -71,7 +76,7 @@ def read_data(
         log=LogFacts(
             last_entry=(state.log.last_term, state.log.last_index),
             committed=committed,
-            digests={each.index: each for each in digests(state, indexes)},
+            digests={digest.index: digest for digest in digests(state, indexes)},
             has_conflict=state.has_conflict,
         ),
         is_new=state.current_term == BOOTSTRAP_TERM and not state.snapshot.index,
@@ -105,7 +110,10 @@ def last_committed(state: State) -> tuple[int, int]:
 
 
 def indexes_to_compare(state: State) -> tuple[int, ...]:
-    """Two leaders of the same term begin with equal no-ops, and differ in their first commands."""
+    """Returns the indexes of the entries to compare with the peers' logs.
+
+    Two leaders of the same term begin with equal no-ops, and differ in their first commands.
+    """
     log = state.log
     uncommitted = reversed(log.slice(state.commit_index + 1, log.last_index + 1))
     first_commands = {entry.term: entry.index for entry in uncommitted if entry.kind == NORMAL}
@@ -113,7 +121,7 @@ def indexes_to_compare(state: State) -> tuple[int, ...]:
 
 
 def digests(state: State, indexes: Iterable[int]) -> Iterator[EntryDigest]:
-    """Skips the entries that are not in memory."""
+    """Yields a digest of the entry at each index, but skips those that are not in memory."""
     log = state.log
     for index in sorted(indexes):
         if log.offset < index <= log.last_index:

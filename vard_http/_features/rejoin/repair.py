@@ -1,8 +1,8 @@
 """The member's side: gets from an empty, outdated or damaged directory to one that may start.
 
-Old files are set aside only once the cluster of their history has responded, and before the old ID
-is given up. A crash at any step therefore leaves either the same fault or an empty directory, and
-the next start continues from there.
+Old files are set aside only once the cluster of their incarnation has responded, and before the old
+ID is given up. A crash at any step therefore leaves either the same fault or an empty directory,
+and the next start continues from there.
 """
 
 import asyncio
@@ -68,7 +68,10 @@ BACKUP_RETRY_SECONDS: Final = 10.0
 
 
 class Repair:
-    """One attempt, which lasts until it succeeds or is cancelled."""
+    """Finds the cluster and the identity for a member without usable data.
+
+    It is one attempt, which lasts until it succeeds or is cancelled.
+    """
 
     def __init__(
         self,
@@ -78,11 +81,12 @@ class Repair:
         request_addition: Callable[[], Awaitable[str]] | None = None,
         find_newer_backup: Callable[[str], Backups] | None = None,
     ) -> None:
-        """`known_peers` are from the lost data. Raises ConfigError.
+        """Checks the bootstrap flags, and collects the peers to ask.
 
-        `request_addition` returns the leader's refusal, if any. It is called only if this member
-        can join, since a learner that never starts keeps all others out. `find_newer_backup`
-        gets the ID of the new cluster, and may block.
+        `known_peers` are from the lost data. Raises ConfigError. `request_addition` returns the
+        leader's refusal, if any. It is called only if this member can join, since a learner that
+        never starts keeps all others out. `find_newer_backup` gets the ID of the new cluster, and
+        may block.
         """
         check_bootstrap(config, resolve=resolve_address)
         self._config = config
@@ -195,10 +199,13 @@ class Repair:
             self._explain(reason)
 
     def _has_waited(self, reports: Reports) -> bool:
-        """The wait begins with the first member that has a log, as others may be starting too."""
+        """Returns whether this member has waited long enough for the silent ones.
+
+        The wait begins with the first member that has a log, as others may be starting too.
+        """
         now = asyncio.get_running_loop().time()
         if self._waiting_since is None or not any(
-            each.members for each in responses(reports).values()
+            report.members for report in responses(reports).values()
         ):
             self._waiting_since = now
         return now - self._waiting_since > SILENCE_SECONDS
@@ -237,7 +244,10 @@ class Repair:
 
 
 async def wait_until_rejoined(replica: ServerReplica) -> None:
-    """Clients still have this member's URL, and as a learner it would reject their requests."""
+    """Waits until this member, if it is rejoining, has been promoted.
+
+    Clients still have this member's URL, and as a learner it would reject their requests.
+    """
     loop = asyncio.get_running_loop()
     next_warning = loop.time() + LOG_INTERVAL_SECONDS
     while _awaits_promotion(replica):

@@ -58,7 +58,7 @@ class ListedMember(msgspec.Struct, frozen=True):
 
 
 class Report(msgspec.Struct, frozen=True):
-    """One member's view of its cluster."""
+    """Holds one member's view of its cluster."""
 
     cluster_id: Id
     """A member without data names the cluster that its flags describe."""
@@ -97,7 +97,10 @@ class Report(msgspec.Struct, frozen=True):
 
     @property
     def has_directory(self) -> bool:
-        """A member that has just joined lists nobody, and 0.8 does not report its own ID."""
+        """Returns whether the reporting member has a data directory in use.
+
+        A member that has just joined lists nobody, and 0.8 does not report its own ID.
+        """
         return bool(self.members or self.member_id)
 
     def acknowledged_by(self, member_id: str) -> int:
@@ -111,7 +114,10 @@ class Silence(Enum):
 
 
 class NoReport(str):
-    """Why a peer has sent none. It is a string, because earlier releases returned only the text."""
+    """Says why a peer has sent no report.
+
+    It is a string, because earlier releases returned only the text.
+    """
 
     cause: Silence
 

@@ -5,7 +5,8 @@
 2. The old ID is removed.
 3. The successor is promoted once it has caught up.
 
-Each step follows from the membership alone (`replica.cluster.succession`), so any leader continues.
+Each step follows from the membership alone (`_member.replica.cluster.succession`), so any leader
+continues.
 """
 
 from __future__ import annotations
@@ -44,7 +45,10 @@ CATCH_UP_ELECTION_TIMEOUTS: Final = 2
 
 
 async def start_from_snapshot(replica: ServerReplica, raft: Raft, member: int) -> None:
-    """A replay of the log takes as long as its Txns took, and never catches up under load."""
+    """Makes the leader send `member` a snapshot, and first takes one if there is none.
+
+    A replay of the log takes as long as its Txns took, and never catches up under load.
+    """
     with contextlib.suppress(TimeoutError):  # The disk may have no space for one.
         async with asyncio.timeout(TIMEOUT_SECONDS):
             while not raft.snapshot_index:
@@ -55,11 +59,14 @@ async def start_from_snapshot(replica: ServerReplica, raft: Raft, member: int) -
 
 
 class _Duplicate(MembershipError):
-    """See `Report.is_duplicate`."""
+    """Rejects a second process that has a running member's settings. See `Report.is_duplicate`."""
 
 
 class Supervisor:
-    """Every member reports. It replaces others only if it `replaces_members` and leads."""
+    """Reports this member's view to its peers, and replaces members that have lost their data.
+
+    Every member reports. It replaces others only if it `replaces_members` and leads.
+    """
 
     def __init__(
         self,
@@ -70,7 +77,10 @@ class Supervisor:
         make_context: SslContextFactory | None = None,
         has_force_flag: bool = False,
     ) -> None:
-        """Without `make_context`, it does not check who asks for a replacement."""
+        """Starts without any recorded acknowledgements.
+
+        Without `make_context`, it does not check who asks for a replacement.
+        """
         self._make_context = make_context
         self._has_force_flag = has_force_flag
         self._replica = replica
@@ -200,7 +210,10 @@ class Supervisor:
             log.info("a member has rejoined", name=successor.name, id=format_id(successor.id))
 
     async def _catches_up(self, member: int) -> bool:
-        """etcd's rule, 90% of the entries, would pass a learner that is gigabytes behind."""
+        """Returns whether a learner reaches the present commit index in time, and is connected.
+
+        etcd's rule, 90% of the entries, would pass a learner that is gigabytes behind.
+        """
         target = self._raft.commit_index
         seconds = CATCH_UP_ELECTION_TIMEOUTS * self._replica.settings.election_timeout
         for _ in range(1 + int(seconds / CHECK_INTERVAL_SECONDS)):
@@ -211,13 +224,16 @@ class Supervisor:
         return False
 
     def metrics(self) -> Iterator[Metric]:
-        """All members derive the same values from the membership, also after a restart."""
+        """Yields the number of rejoins, and the members that are rejoining.
+
+        All members derive the same values from the membership, also after a restart.
+        """
         cluster = self._replica.cluster
         members = cluster.members.values()
         rejoins = sum(len([*predecessors(cluster, member)]) for member in members)
         yield family("vard_member_rejoins_total", rejoins)
         yield family(
             "vard_member_rejoining",
-            {(format_id(each.id),): 1 for each in rejoining(cluster)},
+            {(format_id(learner.id),): 1 for learner in rejoining(cluster)},
             "member",
         )

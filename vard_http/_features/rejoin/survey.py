@@ -84,7 +84,10 @@ async def _ask(client: HttpClient, url: str, query: Query) -> Report | NoReport:
 
 
 def _silence(error: BaseException) -> Silence:
-    """The HTTP client wraps the error of the connection."""
+    """Returns the kind of silence that an error or one of its causes stands for.
+
+    The HTTP client wraps the error of the connection.
+    """
     if isinstance(error, ConnectionRefusedError):
         return Silence.REFUSED
     if isinstance(error, TimeoutError):

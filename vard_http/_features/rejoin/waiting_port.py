@@ -58,7 +58,10 @@ class WaitingPort(RequestHandler):
     async def listening(
         self, sockets: Sequence[BoundSocket], tls: TlsContexts
     ) -> AsyncIterator[None]:
-        """Uses duplicates of the sockets, so that they stay bound for the member."""
+        """Serves the peer ports during the block.
+
+        Uses duplicates of the sockets, so that they stay bound for the member.
+        """
         limiter = ConnectionLimiter(MAX_CONNECTIONS, evict_oldest=True)
         with ExitStack() as stack:
             stack.callback(limiter.close)

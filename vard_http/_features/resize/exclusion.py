@@ -21,16 +21,17 @@ EXCLUSION_SECONDS: Final = 600.0
 
 
 class _Record(msgspec.Struct, frozen=True):
-    """The format of the file."""
+    """Defines the format of the file."""
 
     urls: frozenset[str] = frozenset()
     time_ns: int = 0
 
 
 class Exclusion:
-    """The URLs of the latest Remove. Followers keep them too, as one may be the next leader.
+    """Holds the URLs of the latest Remove.
 
-    They are stored, because the same upgrade may restart the leader.
+    Followers keep them too, as one may be the next leader. They are stored, because the same
+    upgrade may restart the leader.
     """
 
     def __init__(self, data_dir: Path) -> None:

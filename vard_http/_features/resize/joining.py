@@ -31,7 +31,10 @@ async def request_addition(config: Config, make_context: Callable[[], SSLContext
 
 
 async def become_voter(replica: ServerReplica) -> None:
-    """A promotion begins with a linearizable read, so it times out while this member is behind."""
+    """Asks for this member's promotion until it is no longer a learner.
+
+    A promotion begins with a linearizable read, so it times out while this member is behind.
+    """
     while (me := replica.cluster.members.get(replica.me)) is not None and me.learner:
         try:
             await replica.reconfiguration.promote(me.id)

@@ -18,7 +18,7 @@ ELECTION_SECONDS: Final = 3.0
 
 
 async def pod_exists(peer_url: str) -> bool:
-    """Is also true if DNS fails."""
+    """Returns whether the pod's name is in DNS. If DNS itself fails, the pod counts as existing."""
     try:
         await asyncio.get_running_loop().getaddrinfo(urlsplit(peer_url).hostname, None)
     except socket.gaierror as error:
@@ -27,7 +27,10 @@ async def pod_exists(peer_url: str) -> bool:
 
 
 async def ready_pods(peer_urls: Sequence[str]) -> set[str]:
-    """An election makes all unready for a moment, which must not pass for an outage."""
+    """Returns the peer URLs of the ready pods, and probes a second time if there are none.
+
+    An election makes all unready for a moment, which must not pass for an outage.
+    """
     if ready := await _probe_all(peer_urls):
         return ready
     await asyncio.sleep(ELECTION_SECONDS)

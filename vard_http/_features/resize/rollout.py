@@ -32,7 +32,10 @@ class Rollout(NamedTuple):
 
 
 def refusal(rollout: Rollout, keep: Sequence[str], ready: Set[str], replies: Replies) -> str | None:
-    """`keep` has the peer URLs of the pods that stay or are added, by ordinal."""
+    """Returns why the rollout must not go ahead, or None if it may.
+
+    `keep` has the peer URLs of the pods that stay or are added, by ordinal.
+    """
     has_reply = any(isinstance(reply, Reply) for reply in replies.values())
     shrinks = rollout.previous_size > len(keep)
     if shrinks and not has_reply:
@@ -49,7 +52,7 @@ def refusal(rollout: Rollout, keep: Sequence[str], ready: Set[str], replies: Rep
     if not from_leader(replies):
         return _without_leader(ready, replies)
     for ordinal, url in reversed(list(enumerate(keep))):
-        down = [each for each in keep[:ordinal] if each not in ready]
+        down = [lower_url for lower_url in keep[:ordinal] if lower_url not in ready]
         if url in ready and 2 * (len(down) + 1) >= len(keep):
             return (
                 f"restarting {_pod(url)} would cost the quorum. Repair"

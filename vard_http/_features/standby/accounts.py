@@ -40,7 +40,10 @@ class Accounts:
 async def read_accounts(
     connection: SourceConnection, governor: Governor, known: Accounts
 ) -> Accounts:
-    """The result is of one moment only if the auth revision is the same before and after."""
+    """Reads the source's users and roles, without passwords.
+
+    The result is of one moment only if the auth revision is the same before and after.
+    """
     call = connection.call
     users = {}
     user_list = await call("Auth/UserList", admin.AuthUserListRequest(), admin.AuthUserListResponse)
@@ -84,7 +87,10 @@ def _ranges(permissions: Sequence[admin.Permission]) -> set[tuple[bytes, bytes]]
 
 
 def with_known_passwords(accounts: Accounts, auth: AuthStore, revision: int) -> SetAccounts:
-    """Leaves out new users. Without root, auth stays off, or nobody could manage the standby."""
+    """Returns the command that stores `accounts` with the passwords that the copy already has.
+
+    Leaves out new users. Without root, auth stays off, or nobody could manage the standby.
+    """
     known = (user for name, user in auth.users.items() if name in accounts.users)
     return SetAccounts(
         enabled=accounts.is_enabled and ROOT in auth.users,

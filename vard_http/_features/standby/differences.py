@@ -30,7 +30,10 @@ _KUBERNETES_COMPACTION_KEY: Final = b"compact_rev_key"
 
 @dataclass(frozen=True, kw_only=True)
 class SourceSettings:
-    """None is unknown. The two limits are lower bounds."""
+    """Holds what is known about the source's settings.
+
+    None is unknown. The two limits are lower bounds.
+    """
 
     version: tuple[int, ...]
     has_auth: bool = False

@@ -4,15 +4,15 @@ from collections.abc import Sequence
 
 
 class Interrupted(Exception):
-    """Another attempt may succeed."""
+    """Reports a failure after which another attempt may succeed."""
 
 
 class SnapshotNeeded(Interrupted):
-    """A watch cannot deliver the next revisions."""
+    """Reports that a watch cannot deliver the next revisions."""
 
 
 class Postponed(Interrupted):
-    """A snapshot would harm the source now."""
+    """Reports that a snapshot would harm the source now."""
 
     def __init__(self, reason: str, remedy: str) -> None:
         super().__init__(reason)
@@ -20,7 +20,7 @@ class Postponed(Interrupted):
 
 
 class Diverged(Exception):
-    """The source does not continue the history that the standby has."""
+    """Reports that the source does not continue the history that the standby has."""
 
     def __init__(self, reason: str, keys: Sequence[bytes] = ()) -> None:
         super().__init__(reason)
@@ -28,12 +28,15 @@ class Diverged(Exception):
 
 
 class Replaced(Diverged):
-    """One member is behind the standby, or in another cluster. The others may be intact."""
+    """Reports that one member is behind the standby, or in another cluster.
+
+    The others may be intact.
+    """
 
 
 class OtherCluster(Replaced):
-    """Its cluster ID differs, so it can never be mistaken for the source."""
+    """Reports that a member has another cluster ID, so it can never be mistaken for the source."""
 
 
 class Refused(Exception):
-    """A takeover or a promotion would not be safe."""
+    """Reports that a takeover or a promotion would not be safe."""

@@ -63,7 +63,10 @@ class EventCopier:
                 await self._flush()
 
     async def _compare(self, entries: Iterable[list[Change]]) -> None:
-        """A restored source may have the same ID, and may have passed the copy's revision again."""
+        """Raises Diverged unless the copy has the changes of the watch's first revision.
+
+        A restored source may have the same ID, and may have passed the copy's revision again.
+        """
         for changes in entries:
             if self._start <= self._local.revisions.compacted:
                 return

@@ -34,7 +34,10 @@ _ATTEMPT_MASK: Final = 0xFFFF
 
 
 def fence_id(cluster_id: int, attempt: int) -> int:
-    """Each attempt has its own, so that a deposed leader cannot remove the fence of a later one."""
+    """Returns the ID under which an attempt at a takeover raises its fence.
+
+    Each attempt has its own, so that a deposed leader cannot remove the fence of a later one.
+    """
     return cluster_id & ~_ATTEMPT_MASK | attempt & _ATTEMPT_MASK
 
 
@@ -98,7 +101,10 @@ class Fence:
         log.warning("the takeover is aborted", reason=reason)
 
     async def remove_if_late(self) -> None:
-        """A request to raise the fence may arrive after the abort of its takeover."""
+        """Removes any fence that an aborted attempt has left on the source.
+
+        A request to raise the fence may arrive after the abort of its takeover.
+        """
         state = self._local.state
         if state.attempt and state.phase is Phase.FOLLOWING:
             for error in (await self._connection.status()).errors:
@@ -135,7 +141,10 @@ class Fence:
         return not is_same
 
     async def _may_have_changed_accounts(self) -> bool:
-        """An abort must not end without an answer: the accounts are copied right after it."""
+        """Returns whether the source's accounts have changed, or True if it refuses to tell.
+
+        An abort must not end without an answer: the accounts are copied right after it.
+        """
         try:
             return await self._have_accounts_changed()
         except CallFailed as error:
@@ -144,7 +153,10 @@ class Fence:
             return True
 
     async def _copy_leases(self) -> None:
-        """All TTLs were read just before the fence. A few are cheap to read again."""
+        """Copies the leases, and raises Refused if the two sides still differ in them.
+
+        All TTLs were read just before the fence. A few are cheap to read again.
+        """
         are_few = len(self._local.store.leases) <= CONCURRENT_CALLS
         listed = await self._reconciler.copy_leases(all_ttls=are_few)
         if different := listed ^ {lease.id for lease in self._local.store.leases}:
@@ -154,7 +166,10 @@ class Fence:
             )
 
     async def _compare_counts(self) -> None:
-        """A hash would make the pause grow with the data. This finds what a watch can omit."""
+        """Raises Refused unless the source and the copy have the same number of keys.
+
+        A hash would make the pause grow with the data. This finds what a watch can omit.
+        """
         theirs = await self._connection.count_keys()
         ours = self._local.revisions.count(ALL_KEYS, ALL_KEYS)
         if theirs != ours:

@@ -55,7 +55,7 @@ class Follower:
         self._logged: dict[str, tuple[str, float]] = {}
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Follows the source and supervises takeovers until cancelled."""
         local = self._local
         if not self._source.urls:
             local.progress.problem = "the leader was started without --standby-of"
@@ -121,7 +121,10 @@ class Follower:
         return untried[ranks.index(min(ranks))]
 
     async def _rank(self, url: str) -> tuple[bool, bool, bool]:
-        """Lower is better. Work on a follower delays fewer clients than work on the leader."""
+        """Returns a sort key for how well the member at `url` suits being followed.
+
+        Lower is better. Work on a follower delays fewer clients than work on the leader.
+        """
         is_learned = url not in self._source.urls
         with contextlib.suppress(*TRANSIENT_ERRORS):
             async with asyncio.timeout(_CHOICE_SECONDS):
@@ -149,10 +152,11 @@ class Follower:
             raise
 
     async def _may_be_intact_elsewhere(self, url: str, error: Replaced) -> bool:
-        """One reinstalled member is no reason to stop.
+        """Returns whether another member than the one at `url` may still have the source's data.
 
-        Members that cannot be reached are waited for only if this one has another cluster ID.
-        With the same ID, it might pass the copy's revision meanwhile.
+        One reinstalled member is no reason to stop. Members that cannot be reached are waited for
+        only if this one has another cluster ID. With the same ID, it might pass the copy's revision
+        meanwhile.
         """
         for other in self._source.urls_in(self._local.state):
             if other == url:
@@ -169,7 +173,10 @@ class Follower:
         return False
 
     async def _become_standby(self, url: str) -> None:
-        """A cluster with data follows only the one that has fenced it, once that serves."""
+        """Turns this cluster into a standby of the source at `url`.
+
+        A cluster with data follows only the one that has fenced it, once that serves.
+        """
         local = self._local
         fences = local.store.alarms.members(AlarmType.CORRUPT)
         if not fences:
@@ -177,7 +184,9 @@ class Follower:
             return
         async with self._source.connect(url) as connection:
             source_id = (await connection.header()).cluster_id
-        fence = next((each for each in fences if is_fence_of(source_id, each)), None)
+        fence = next(
+            (raised_fence for raised_fence in fences if is_fence_of(source_id, raised_fence)), None
+        )
         if fence is None:
             raise Interrupted("this cluster has data, and the source has not taken over from it")
         old = local.state

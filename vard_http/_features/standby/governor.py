@@ -39,12 +39,15 @@ _MAX_DIALS: Final = 12
 
 
 class Governor:
-    """Nothing waits while `is_urgent`: a fenced source is helped most by a quick takeover."""
+    """Paces the standby's work on the source, so that the source's clients do not suffer.
+
+    Nothing waits while `is_urgent`: a fenced source is helped most by a quick takeover.
+    """
 
     def __init__(
         self, progress: Progress, is_urgent: Callable[[], bool], *, is_enabled: bool = True
     ) -> None:
-        """Unless `is_enabled`, it only spaces out snapshots."""
+        """Starts without a backoff. Unless `is_enabled`, it only spaces out snapshots."""
         self._is_enabled = is_enabled
         self._progress = progress
         self._is_urgent = is_urgent
@@ -150,7 +153,7 @@ class Governor:
 
 @asynccontextmanager
 async def _second_connection(first: SourceConnection) -> AsyncIterator[SourceConnection]:
-    """Reaches the same member, even through a load balancer."""
+    """Yields another connection to the same member, even through a load balancer."""
     member_id = header_of(await first.status()).member_id
     for _ in range(_MAX_DIALS):
         async with first.source.connect(first.url) as second:

@@ -25,7 +25,10 @@ class Size(NamedTuple):
 
 
 def assumed_quota(size: Size) -> int:
-    """A member that does not tell its quota is taken to be nearly full, unless it is small."""
+    """Returns the quota to assume for a member of this size.
+
+    A member that does not tell its quota is taken to be nearly full, unless it is small.
+    """
     assumed = max(
         _MIN_ASSUMED_QUOTA_BYTES,
         int(size.file_bytes / _ASSUMED_FILE_USAGE),
@@ -41,7 +44,10 @@ class Headroom:
     """
 
     def __init__(self, start: Size, quota_bytes: int | None) -> None:
-        """A negative quota is none, and None is an unknown one."""
+        """Sets the limit halfway between the size at the `start` and the quota.
+
+        A negative quota is none, and None is an unknown one.
+        """
         quota = quota_bytes or assumed_quota(start)
         self._quota = math.inf if quota < 0 else quota
         self._max_used = (start.used_bytes + self._quota) / 2

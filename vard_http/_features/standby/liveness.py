@@ -67,7 +67,7 @@ class Evidence:
 
 
 def judge(evidence: Evidence) -> LivenessFinding:
-    unclosed = [each for each in evidence.own_ports if not each.refuses]
+    unclosed = [own_port for own_port in evidence.own_ports if not own_port.refuses]
     is_minority = bool(evidence.own_ports) and 2 * len(unclosed) <= len(evidence.own_ports)
     if evidence.responding_urls:
         reason = f"the source still serves at {evidence.responding_urls[0]}"
@@ -97,7 +97,10 @@ def judge(evidence: Evidence) -> LivenessFinding:
 async def survey(
     local: LocalCopy, source: Source, *, known_urls_only: bool = False
 ) -> LivenessFinding:
-    """`known_urls_only` skips the URLs that were silent before the fence: each costs a timeout."""
+    """Probes the source's client and peer ports, and returns whether it has stopped.
+
+    `known_urls_only` skips the URLs that were silent before the fence: each costs a timeout.
+    """
     state = local.state
     own_urls = state.stop_urls or state.fence_urls
     advertised = (url for member in state.source_members for url in member.client_urls)
@@ -117,7 +120,10 @@ async def survey(
 async def _probe_clients(
     local: LocalCopy, source: Source, own_urls: Collection[str], others: Sequence[str]
 ) -> Evidence:
-    """Ends as soon as a member serves, so that a silent one does not delay an abort."""
+    """Probes the client URLs, and returns what they show.
+
+    Ends as soon as a member serves, so that a silent one does not delay an abort.
+    """
     source_id = local.state.source_id
     own_ports = []
     responding_urls = []

@@ -50,7 +50,7 @@ TRANSIENT_ERRORS: Final = (
 
 
 class _Fields(TypedDict, total=False):
-    """The fields of `StandbyState` that change without its phase."""
+    """Holds the fields of `StandbyState` that change without its phase."""
 
     source_id: int
     source_term: int
@@ -69,7 +69,10 @@ class _Fields(TypedDict, total=False):
 
 
 class LocalCopy:
-    """Proposals raise ReplicaError, ValueError, OSError and Interrupted."""
+    """Reads the standby's own store, and proposes changes to it.
+
+    Proposals raise ReplicaError, ValueError, OSError and Interrupted.
+    """
 
     def __init__(self, replica: ServerReplica, *, is_throttled: bool = True) -> None:
         self.replica = replica
@@ -146,7 +149,10 @@ class LocalCopy:
         self._changed = asyncio.Event()
 
     async def commit(self, command: commands.Commit) -> None:
-        """Applying millions of rows takes longer than a proposal may wait."""
+        """Proposes a commit, and waits until it is applied even if the proposal times out.
+
+        Applying millions of rows takes longer than a proposal may wait.
+        """
         try:
             await self.propose(command)
         except ReplicaError:
@@ -193,7 +199,10 @@ class LocalCopy:
             await self.propose(commands.SetState(replace(new, serial=new.serial + 1)))
 
     async def set_accounts(self, command: commands.SetAccounts) -> None:
-        """Has no effect during a takeover, when anybody may have changed the source's accounts."""
+        """Replaces the copy's users and roles.
+
+        Has no effect during a takeover, when anybody may have changed the source's accounts.
+        """
         async with self._state_lock:
             if not self.is_in_takeover:
                 await self.propose(command)
@@ -233,7 +242,7 @@ class LocalCopy:
 
 
 def change_of(kv: pb.KeyValue, position: int) -> Change:
-    """The KeyValue of a deletion has version 0."""
+    """Converts a KeyValue of the source to a Change. The KeyValue of a deletion has version 0."""
     return Change(
         kv.key, kv.mod_revision, position, kv.create_revision, kv.version, kv.lease, kv.value
     )

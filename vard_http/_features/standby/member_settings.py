@@ -10,7 +10,10 @@ from vard_http._member.replica.peer_calls import PeerMethod
 
 
 class MemberSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Nothing in it is secret."""
+    """Holds the settings of a standby's member that matter for a takeover.
+
+    Nothing in it is secret.
+    """
 
     name: str
     version: str

@@ -43,7 +43,7 @@ SHUTTING_DOWN: Final = "the source is shutting down"
 
 
 class AbortReason(str):
-    """Why a takeover was aborted. The replicated state has only this text, and no flags."""
+    """Says why a takeover was aborted. The replicated state has only this text, and no flags."""
 
     @property
     def has_changed_accounts(self) -> bool:
@@ -51,10 +51,11 @@ class AbortReason(str):
 
 
 class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Every action is safe to repeat. "progress" is a linearizable "status".
+    """Asks the standby to perform an action.
 
-    "prepare" does the part of "fence" that may take minutes. A request outlives its client, so
-    "fence" alone could stop the source's writes long after that client has been killed.
+    Every action is safe to repeat. "progress" is a linearizable "status". "prepare" does the part
+    of "fence" that may take minutes. A request outlives its client, so "fence" alone could stop the
+    source's writes long after that client has been killed.
     """
 
     action: Action

@@ -17,7 +17,7 @@ FENCED: Final = (Phase.FENCING, Phase.DRAINED)
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """What the checks before a takeover have found. `StandbyState` explains the fields."""
+    """Holds what the checks before a takeover have found. `StandbyState` explains the fields."""
 
     source_members: tuple[SourceMember, ...]
     fence_urls: tuple[str, ...]
@@ -38,10 +38,11 @@ def next_state(
     revision: int = 0,
     reason: str = "",
 ) -> StandbyState:
-    """Returns `state` itself if the change no longer applies to it.
+    """Returns the state after a change to the phase `to`.
 
-    A takeover begins with a `plan`, is drained at a `revision`, and is aborted for a `reason`.
-    Raises AssertionError for a change that is never allowed.
+    Returns `state` itself if the change no longer applies to it. A takeover begins with a `plan`,
+    is drained at a `revision`, and is aborted for a `reason`. Raises AssertionError for a change
+    that is never allowed.
     """
     if state.phase not in only_from:
         return state
@@ -62,9 +63,10 @@ def next_state(
 
 
 def is_overdue(state: StandbyState, now_ns: int, observed_ns: int) -> bool:
-    """`observed_ns` is how long this leader has known the deadline, since its clock may be slow.
+    """Returns whether a takeover has passed its deadline.
 
-    A takeover that version 0.8 has begun has no deadline.
+    `observed_ns` is how long this leader has known the deadline, since its clock may be slow. A
+    takeover that version 0.8 has begun has no deadline.
     """
     has_deadline = state.phase in FENCED and state.wait_ns > 0
     return has_deadline and (now_ns >= state.deadline_ns or observed_ns >= state.wait_ns)

@@ -37,10 +37,13 @@ class Assessment(NamedTuple):
 async def assess(
     local: LocalCopy, connection: SourceConnection, query: Query, own: MemberSettings | None
 ) -> Assessment:
-    """Raises Refused. The leader's settings are `own`, since it may not reach its own peer URL."""
+    """Checks that a takeover is safe, and returns its plan, warnings and estimated pause.
+
+    Raises Refused. The leader's settings are `own`, since it may not reach its own peer URL.
+    """
     source = connection.source
     settings = await all_of(
-        _settings_of(local, each, own) for each in local.replica.cluster.members
+        _settings_of(local, member_id, own) for member_id in local.replica.cluster.members
     )
     await preconditions.check_alarms(connection)
     members = await preconditions.list_members(connection)

@@ -26,7 +26,10 @@ def check_upgraded(local: LocalCopy) -> None:
 
 
 def check_accounts(local: LocalCopy) -> None:
-    """What anybody could change under the last fence has been copied since."""
+    """Raises Refused if the source's accounts may have changed during the last, aborted takeover.
+
+    What anybody could change under the last fence has been copied since.
+    """
     reason = AbortReason(local.state.abort_reason)
     if reason.has_changed_accounts:
         raise Refused(
@@ -81,7 +84,10 @@ async def check_quota(source: Source, url: str) -> None:
 
 
 async def check_agreement(followed: SourceConnection, url: str) -> None:
-    """Bugs of etcd can leave a member without some writes, and it may be the followed one."""
+    """Raises Refused if the member at `url` and the followed one disagree about the revision.
+
+    Bugs of etcd can leave a member without some writes, and it may be the followed one.
+    """
     before = (await followed.header()).revision
     try:
         async with followed.source.connect(url) as connection:
@@ -98,7 +104,10 @@ async def check_agreement(followed: SourceConnection, url: str) -> None:
 
 
 async def check_v2(source: Source, urls: Sequence[str], version: str = "") -> None:
-    """etcd 3.6 has no v2. vard_http may claim that version, but has no port for gRPC alone."""
+    """Raises Refused if the source has v2 keys, or may have some that cannot be listed.
+
+    etcd 3.6 has no v2. vard_http may claim that version, but has no port for gRPC alone.
+    """
     found = await all_of(source.has_v2_keys(url) for url in urls)
     if any(found):
         raise Refused(

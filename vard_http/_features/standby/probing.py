@@ -25,7 +25,10 @@ class Port(Enum):
 
 
 class Probe(NamedTuple):
-    """The IDs are 0 unless a server has told them."""
+    """Holds what a probe has found at one client URL.
+
+    The IDs are 0 unless a server has told them.
+    """
 
     url: str
     responds: bool = False
@@ -42,7 +45,10 @@ async def probe_all(source: Source, urls: Iterable[str]) -> list[Probe]:
 
 
 async def probe(source: Source, url: str) -> Probe:
-    """Logs in only if the server demands it, because that needs a quorum."""
+    """Returns whether a server responds at `url`, and which member it is.
+
+    Logs in only if the server demands it, because that needs a quorum.
+    """
     found = await _probe(source if url in source.tokens else source.anonymous(), url)
     if is_denial(found.error) and source.user:
         return (await _probe(source, url))._replace(responds=True, refuses=False)
@@ -77,7 +83,10 @@ def failed_probe(url: str, error: CallFailed, *, is_connected: bool) -> Probe:
 
 
 def _is_rejection(error: Exception) -> bool:
-    """A server that rejects this client, or that this client rejects, may serve others."""
+    """Returns whether an error comes from a TLS alert or a failed certificate check.
+
+    A server that rejects this client, or that this client rejects, may serve others.
+    """
     cause: BaseException | None = error
     while cause is not None and not isinstance(cause, ssl.SSLError):
         cause = cause.__cause__
@@ -97,7 +106,10 @@ async def serves(source: Source, url: str, cluster_id: int) -> bool:
 def peer_urls_of(
     source: Source, members: Sequence[SourceMember], own_urls: Container[str]
 ) -> list[str]:
-    """Leaves out the URLs at which somebody other than the source would respond."""
+    """Returns the peer URLs of the source's members.
+
+    Leaves out the URLs at which somebody other than the source would respond.
+    """
     urls = (url for member in members for url in member.peer_urls)
     return [url for url in urls if source.may_be_at(url) and url not in own_urls]
 
@@ -112,7 +124,10 @@ async def responds_to_peers(source: Source, url: str) -> bool:
 
 
 async def probe_port(url: str) -> Port:
-    """Needs no certificate, and also finds a process that hangs."""
+    """Returns whether a TCP port is open, refuses connections or is silent.
+
+    Needs no certificate, and also finds a process that hangs.
+    """
     try:
         parts = split_url(url)
         async with asyncio.timeout(_PEER_TIMEOUT_SECONDS):

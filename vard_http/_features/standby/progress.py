@@ -15,7 +15,7 @@ _FRESH_SECONDS: Final = 1.0
 
 
 class Comparison(NamedTuple):
-    """A comparison of keys that another connection can continue."""
+    """Holds a comparison of keys that another connection can continue."""
 
     started_ns: int
     revision: int
@@ -28,8 +28,8 @@ def stored_bound_ns(replica: ServerReplica) -> int:
     A seeding erases the time of the last verification. No copy is older than its cluster.
     """
     state = replica.mvcc.standby
-    history = replica.machine.history_id.history
-    return (state.verified_at_ns if state else 0) or (history.time_ns if history else 0)
+    incarnation = replica.machine.history_id.history
+    return (state.verified_at_ns if state else 0) or (incarnation.time_ns if incarnation else 0)
 
 
 class Progress:
@@ -79,7 +79,10 @@ class Progress:
 
     @property
     def lag_seconds(self) -> float:
-        """An upper bound, which keeps growing while the source cannot be reached."""
+        """Returns how far the copy is behind the source.
+
+        It is an upper bound, which keeps growing while the source cannot be reached.
+        """
         seconds = max(0, self._now_ns() - self._complete_at_ns) / NANOSECONDS_PER_SECOND
         return seconds if self._unreached or seconds > _FRESH_SECONDS else 0.0
 

@@ -57,7 +57,10 @@ class Reconciler:
         )
 
     async def copy_compaction(self) -> None:
-        """Leaves a compaction that is ahead of the copy for a later call."""
+        """Compacts the copy as far as the source is compacted.
+
+        Leaves a compaction that is ahead of the copy for a later call.
+        """
         local = self._local
         revision = await self._connection.compacted_beyond(local.revisions.compacted)
         if 0 < revision <= local.revision:
@@ -90,7 +93,7 @@ class Reconciler:
             await self.copy_leases()
 
     async def has_same_accounts(self) -> bool | None:
-        """Returns None if only a snapshot can tell."""
+        """Returns whether both sides have equal accounts, or None if only a snapshot can tell."""
         connection = self._connection
         auth = self._local.store.auth
         if status := await connection.auth_status():
@@ -118,7 +121,10 @@ class Reconciler:
         return describe_changes(ours, theirs)
 
     async def copy_accounts(self) -> None:
-        """Takes a snapshot only if a password may have changed. Raises Postponed."""
+        """Brings the copy's users and roles up to date.
+
+        Takes a snapshot only if a password may have changed. Raises Postponed.
+        """
         local = self._local
         progress = local.progress
         async with local.accounts_lock:
@@ -153,7 +159,7 @@ class Reconciler:
         return False
 
     async def _log_position(self) -> int:
-        """Moves when accounts may have changed.
+        """Returns a position in the source's log that moves when accounts may have changed.
 
         Asking etcd 3.4 downloads all of its /metrics, so its entries that wrote keys do not count.
         """

@@ -40,7 +40,10 @@ class Routes:
 
     @property
     def sees_peer_ports(self) -> bool:
-        """A firewall may refuse for a running member too, so a port must have been open."""
+        """Returns whether the peer ports can show that the source's members have stopped.
+
+        A firewall may refuse for a running member too, so a port must have been open.
+        """
         running = filter(self.urls_of, self.members)
         is_any_silent = Port.SILENT in self.peer_ports.values()
         return all(map(self._open_peer_urls_of, running)) and not is_any_silent
@@ -67,7 +70,10 @@ class Routes:
         return tuple(urls)
 
     def _require_down(self, member: SourceMember) -> None:
-        """The source serves, so if a majority refuses, a firewall does that."""
+        """Raises Refused unless a member that was not reached is evidently down.
+
+        The source serves, so if a majority refuses, a firewall does that.
+        """
         reached = list(filter(self.urls_of, self.members))
         has_majority = 2 * len(reached) > len(self.members)
         refuses = all(probe.refuses for probe in self.probes if probe.url in member.client_urls)

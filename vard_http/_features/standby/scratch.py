@@ -22,7 +22,10 @@ def temporary_file(replica: ServerReplica) -> BinaryIO:
 
 
 def append_to(file: BinaryIO, replica: ServerReplica, data: bytes | bytearray) -> None:
-    """Blocks. Raises OSError rather than fill the disk of the data directory."""
+    """Appends `data` to the file and syncs it.
+
+    Blocks. Raises OSError rather than fill the disk of the data directory.
+    """
     require_space(replica, Path(replica.settings.data_dir), len(data))
     file.write(data)
     file.flush()
@@ -30,7 +33,10 @@ def append_to(file: BinaryIO, replica: ServerReplica, data: bytes | bytearray) -
 
 
 def discard(file: BinaryIO) -> None:
-    """Blocks, and closes the file even if the rest of a failed write cannot be flushed."""
+    """Shrinks a temporary file step by step, and closes it.
+
+    Blocks, and closes the file even if the rest of a failed write cannot be flushed.
+    """
     with contextlib.suppress(OSError), file:
         for size in reversed(range(SHRINK_BYTES, file.seek(0, os.SEEK_END), SHRINK_BYTES)):
             file.truncate(size)

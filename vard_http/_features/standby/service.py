@@ -1,6 +1,7 @@
 """The part of a standby that every member runs: its endpoint, and following while it leads.
 
-The other members pass each query to the leader, in a confirmed call (`replica/peer_calls.py`).
+The other members pass each query to the leader, in a confirmed call
+(`_member/replica/peer_calls.py`).
 """
 
 import asyncio
@@ -89,7 +90,7 @@ class StandbyService:
     def __init__(
         self, replica: ServerReplica, config: Config, peers: PeerHttpClient | None, quota_bytes: int
     ) -> None:
-        """`peers` is unused, and stays for earlier callers."""
+        """Sets up the service for one member. `peers` is unused, and stays for earlier callers."""
         self.own_problem = ""
         """Why this member does not serve its --takeover-client-urls."""
         self._replica = replica
@@ -224,7 +225,10 @@ class StandbyService:
         return await self._perform(query)
 
     async def _forward(self, query: Query) -> Status:
-        """A check may take minutes, so it is not a timeout that ends the wait, but an election."""
+        """Passes a query to the leader, and returns its reply.
+
+        A check may take minutes, so it is not a timeout that ends the wait, but an election.
+        """
         replies = []
 
         async def ask() -> None:

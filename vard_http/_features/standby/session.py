@@ -108,7 +108,10 @@ class StandbySession:
         )
 
     async def _compare(self, compacted: int) -> bool:
-        """Returns False if the comparison is left to the first revision of the watch."""
+        """Compares the copy with the source, by hash or key by key.
+
+        Returns False if the comparison is left to the first revision of the watch.
+        """
         local = self._local
         connection = self._connection
         # There, HashKV fails or describes an earlier compaction, and a watch is incomplete.

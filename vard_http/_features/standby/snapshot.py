@@ -24,7 +24,10 @@ _DIGEST_BYTES: Final = hashlib.sha256().digest_size
 
 
 class Snapshot:
-    """All but `changes` block. They raise TransferError and ValueError for a damaged file."""
+    """Reads the accounts, leases and changes in a snapshot of the source.
+
+    All methods but `changes` block. They raise TransferError and ValueError for a damaged file.
+    """
 
     def __init__(self, file: BinaryIO) -> None:
         self._bucket = DatabaseReader(file, "the source's snapshot").bucket
@@ -67,7 +70,10 @@ class Snapshot:
 
 @asynccontextmanager
 async def download(local: LocalCopy, member: SourceConnection) -> AsyncIterator[Snapshot]:
-    """Uses a connection of its own, on which no short call has to wait behind the data."""
+    """Downloads a member's snapshot into a temporary file, and yields it.
+
+    Uses a connection of its own, on which no short call has to wait behind the data.
+    """
     await local.governor.until_snapshot_is_due()
     file = temporary_file(local.replica)
     try:

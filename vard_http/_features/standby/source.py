@@ -75,7 +75,10 @@ class Source:
         return replace(self, user="", password="", tokens={})
 
     def may_be_at(self, url: str) -> bool:
-        """A remote member that advertises "localhost" does not mean the standby's machine."""
+        """Returns whether `url` can lead to the source from this machine.
+
+        A remote member that advertises "localhost" does not mean the standby's machine.
+        """
         return not is_local(url) or any(map(is_local, self.urls))
 
     def trusts(self, url: str) -> bool:
@@ -91,7 +94,10 @@ class Source:
 
     @asynccontextmanager
     async def connect(self, url: str) -> AsyncIterator["SourceConnection"]:
-        """Reads the certificates again, so that renewed ones take effect."""
+        """Yields a connection to the member at `url`.
+
+        Reads the certificates again, so that renewed ones take effect.
+        """
         settings = ChannelSettings(
             tls=self.tls.context() if uses_tls(url) else None,
             dial_seconds=TIMEOUT_SECONDS,
@@ -117,7 +123,10 @@ class Source:
             return response.status, bytes(body)
 
     async def try_get(self, url: str, path: str) -> tuple[int | None, bytes]:
-        """The status is None without a response, as from a port that serves only gRPC."""
+        """Returns the status and the body as `get` does, but raises no OSError.
+
+        The status is None without a response, as from a port that serves only gRPC.
+        """
         with suppress(OSError):
             return await self.get(url, path)
         return None, b""
@@ -137,7 +146,10 @@ class Source:
         return flags
 
     async def has_v2_keys(self, url: str) -> bool | None:
-        """Returns None if that cannot be told. No listing shows a hidden key."""
+        """Returns whether the member lists v2 keys, or None if that cannot be told.
+
+        No listing shows a hidden key.
+        """
         status, body = await self.try_get(url, "/v2/keys/")
         if status == HTTPStatus.NOT_FOUND:
             return False
@@ -145,7 +157,10 @@ class Source:
 
 
 class SourceConnection:
-    """Its methods raise CallFailed and Interrupted."""
+    """Makes gRPC calls to one member of the source.
+
+    Its methods raise CallFailed and Interrupted.
+    """
 
     def __init__(self, source: Source, url: str, channel: Channel) -> None:
         self.source = source
@@ -159,7 +174,10 @@ class SourceConnection:
 
     @property
     def has_jwt(self) -> bool:
-        """Every JWT begins with the base64 of a brace and a quote."""
+        """Returns whether the member has issued a JWT as its token.
+
+        Every JWT begins with the base64 of a brace and a quote.
+        """
         return bool(self._token and self._token.startswith("eyJ") and self._token.count(".") > 1)
 
     @property
@@ -175,7 +193,10 @@ class SourceConnection:
         *,
         metadata: Mapping[str, str] | None = None,
     ) -> M:
-        """Logs in before the first call, and again if the token is rejected."""
+        """Makes a unary call, and returns its response.
+
+        Logs in before the first call, and again if the token is rejected.
+        """
 
         async def send() -> M:
             path = f"/etcdserverpb.{method}"
@@ -204,7 +225,10 @@ class SourceConnection:
         return await send()
 
     async def _log_in(self) -> str:
-        """Returns no token while auth is off. A learner issues none, but accepts the others'."""
+        """Logs in and returns the token, which is empty while auth is off.
+
+        A learner issues none, but accepts the others'.
+        """
         request = admin.AuthenticateRequest(name=self.source.user, password=self.source.password)
         path = "/etcdserverpb.Auth/Authenticate"
         try:
@@ -225,12 +249,15 @@ class SourceConnection:
                 raise
 
     def stream(self, method: str, response: type[M], timeout: float | None = None) -> Call[M]:
-        """A unary call must precede it, which renews the token."""
+        """Opens a streaming call. A unary call must precede it, which renews the token."""
         path = f"/etcdserverpb.{method}"
         return self._channel.stream(path, response, metadata=self._credentials, timeout=timeout)
 
     async def header(self) -> pb.ResponseHeader:
-        """Reads linearizably, so the member has applied every acknowledged write afterwards."""
+        """Returns the response header of a linearizable read.
+
+        The member has therefore applied every acknowledged write afterwards.
+        """
         request = pb.RangeRequest(ALL_KEYS, count_only=True)
         return header_of(await self.call("KV/Range", request, pb.RangeResponse))
 
@@ -242,7 +269,7 @@ class SourceConnection:
         return (await self.call("KV/Range", request, pb.RangeResponse)).count
 
     async def quota_bytes(self) -> int | None:
-        """Returns a negative number if the member has no quota, and None if that is unknown."""
+        """Returns the member's quota: a negative number if it has none, and None if unknown."""
         return (
             (await self.status()).dbSizeQuota
             or await self.metric("etcd_server_quota_backend_bytes")
@@ -278,13 +305,16 @@ class SourceConnection:
         raise Interrupted("the source did not report its compaction")
 
     async def members(self) -> tuple[SourceMember, ...]:
-        """Returns none for etcd's gRPC proxy, which lists only itself, without an ID."""
+        """Returns the source's members, sorted by ID.
+
+        Returns none for etcd's gRPC proxy, which lists only itself, without an ID.
+        """
         request = pb.MemberListRequest()
         listed = await self.call("Cluster/MemberList", request, pb.MemberListResponse)
         return tuple(
-            SourceMember(each.ID, each.name, tuple(each.clientURLs), tuple(each.peerURLs))
-            for each in sorted(listed.members, key=lambda member: member.ID)
-            if each.ID
+            SourceMember(member.ID, member.name, tuple(member.clientURLs), tuple(member.peerURLs))
+            for member in sorted(listed.members, key=lambda member: member.ID)
+            if member.ID
         )
 
     async def lease_ids(self) -> set[int]:
@@ -294,7 +324,10 @@ class SourceConnection:
         return {lease.ID for lease in listed.leases}
 
     async def granted_ttls(self, ids: Sequence[int]) -> dict[int, int]:
-        """Leaves out the leases that have ended."""
+        """Returns the granted TTL of each lease by its ID.
+
+        Leaves out the leases that have ended.
+        """
         ttls: dict[int, int] = {}
         for start in range(0, len(ids), CONCURRENT_CALLS):
             requests = map(pb.LeaseTimeToLiveRequest, ids[start : start + CONCURRENT_CALLS])
@@ -302,13 +335,18 @@ class SourceConnection:
                 self.call("Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
                 for request in requests
             )
-            ttls |= {each.ID: each.grantedTTL for each in responses if each.grantedTTL > 0}
+            ttls |= {
+                response.ID: response.grantedTTL
+                for response in responses
+                if response.grantedTTL > 0
+            }
         return ttls
 
     async def auth_status(self) -> admin.AuthStatusResponse | None:
-        """Returns None if a member may be etcd 3.4, which lacks the method.
+        """Returns the source's auth status.
 
-        3.5 puts the request into the log, and 3.4 panics on that entry, again at every restart.
+        Returns None if a member may be etcd 3.4, which lacks the method. 3.5 puts the request into
+        the log, and 3.4 panics on that entry, again at every restart.
         """
         if not self._may_ask_auth_status:
             if (await self.status()).version.startswith("3.5.") and await self._may_have_3_4():

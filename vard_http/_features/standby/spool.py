@@ -101,7 +101,7 @@ class Spool:
             self.end(None)
 
     async def _write_block(self) -> bool:
-        """Returns False if there is no room for it."""
+        """Moves the unwritten messages to the file. Returns False if there is no room for them."""
         async with self._file_lock:
             if not self._unwritten:
                 return True

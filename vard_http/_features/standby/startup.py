@@ -58,7 +58,10 @@ async def serve_once_promoted(
     urls: Sequence[str],
     listen: Callable[[], Awaitable[None]],
 ) -> None:
-    """`listen` is repeated while it raises OSError: the ports may not be free yet."""
+    """Waits for the promotion, and then serves and advertises --takeover-client-urls.
+
+    `listen` is repeated while it raises OSError: the ports may not be free yet.
+    """
     while replica.is_standby:  # noqa: ASYNC110
         await asyncio.sleep(POLL_SECONDS)
     while True:
@@ -76,7 +79,10 @@ async def serve_once_promoted(
 
 
 def _advertised(urls: Sequence[str]) -> list[str]:
-    """Leaves out wildcards, and loopback addresses beside others: no other machine can use them."""
+    """Returns those of `urls` that are worth advertising.
+
+    Leaves out wildcards, and loopback addresses beside others: no other machine can use them.
+    """
     specific = [url for url in urls if _host_of(url) not in ("0.0.0.0", "::")]
     return [url for url in specific if not _is_loopback(_host_of(url))] or specific
 

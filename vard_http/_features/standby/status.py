@@ -35,7 +35,10 @@ _SOURCE_IS_DOWN: Final = (
 
 
 def status_of(replica: ServerReplica, progress: Progress | None, caught_up_ns: int = 0) -> Status:
-    """`progress` is the leader's, and None on a member that cannot reach a leader."""
+    """Returns the standby's status.
+
+    `progress` is the leader's, and None on a member that cannot reach a leader.
+    """
     store = replica.mvcc
     revision = store.revisions.revision
     if not replica.is_standby:

@@ -226,7 +226,10 @@ class Takeover:
             await local.update(*FENCED, wait_ns=query.wait_ns, deadline_ns=deadline_ns)
 
     async def _recheck_fence(self, *, is_isolated: bool) -> None:
-        """The fence may have been removed while the standby was down."""
+        """Checks again that the source is fenced and drained.
+
+        The fence may have been removed while the standby was down.
+        """
         self._closed_since = None
         for url in self._source.urls_in(self._local.state):
             with contextlib.suppress(CallFailed):
@@ -266,7 +269,10 @@ class Takeover:
         return "" if liveness in NOT_RESPONDING else reason
 
     async def _find_unstopped(self) -> str:
-        """Is stricter than `_find_running`: it needs evidence that every process has ended."""
+        """Returns why the source does not count as stopped, or "" if it does.
+
+        It is stricter than `_find_running`: it needs evidence that every process has ended.
+        """
         if not self._local.state.stop_urls:
             raise Refused("this takeover was started with --source-isolated, and needs it again")
         liveness, reason = await survey(self._local, self._source, known_urls_only=True)
@@ -306,7 +312,10 @@ class Takeover:
             await self._compare_again()
 
     async def _compare_again(self) -> None:
-        """Without a known term, the next session compares everything before it copies."""
+        """Forgets why the following has stopped, the last verification and the source's term.
+
+        Without a known term, the next session compares everything before it copies.
+        """
         progress = self._local.progress
         progress.forget_samples()
         progress.problem = "the standby is being compared with the source"

@@ -13,12 +13,15 @@ def now() -> float:
 
 
 async def all_of(jobs: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
-    """Unlike `gather`, this does not lose a cancellation that arrives with a job's error."""
+    """Runs the jobs concurrently, and returns their results or raises the first error.
+
+    Unlike `gather`, this does not lose a cancellation that arrives with a job's error.
+    """
     return await _run(jobs, asyncio.FIRST_EXCEPTION)
 
 
 async def first_of(*jobs: Coroutine[Any, Any, object]) -> None:
-    """Cancels the other jobs when one ends."""
+    """Runs the jobs concurrently until one ends, and cancels the others."""
     await _run(jobs, asyncio.FIRST_COMPLETED)
 
 

@@ -155,7 +155,10 @@ async def verify_keys(
 async def _verify_page(
     local: LocalCopy, connection: SourceConnection, first: bytes
 ) -> bytes | None:
-    """Returns the key to continue from, or None after the last page."""
+    """Compares one page of keys, and raises Diverged if any differ.
+
+    Returns the key to continue from, or None after the last page.
+    """
     await local.until(lambda: not local.is_in_takeover)
     revision = local.revision
     try:
@@ -184,7 +187,10 @@ async def compare_keys(local: LocalCopy, connection: SourceConnection, revision:
 async def _compare_page(
     local: LocalCopy, connection: SourceConnection, revision: int, first: bytes
 ) -> tuple[list[bytes], bytes | None]:
-    """The copy's keys bound the page, because etcd visits a whole range in spite of a limit."""
+    """Returns the keys that differ in the page from `first` on, and where the next page begins.
+
+    The copy's keys bound the page, because etcd visits a whole range in spite of a limit.
+    """
     revisions = local.revisions
     stamps, end = revisions.stamps_at(first, None, revision, _PAGE_KEYS)
     count = count_fitting(sizes_of(stamps), _PAGE_BYTES)

@@ -193,7 +193,10 @@ def _is_https(url: str) -> bool:
 
 
 def _prefers_peer_port(client_url: str) -> bool:
-    """This member's certificates may not suit that port, which would log each failed handshake."""
+    """Returns whether to query a member through its peer port instead of `client_url`.
+
+    This member's certificates may not suit the client port, which would log each failed handshake.
+    """
     return _is_https(client_url)
 
 

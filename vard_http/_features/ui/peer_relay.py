@@ -118,7 +118,10 @@ async def read_locally(service: Service, path: str) -> Response:
 
 
 async def transfer_leadership(replica: ServerReplica, to: int | None) -> Response:
-    """Returns 200 with the new leader, 409 if this member is not the leader, 503 on a timeout."""
+    """Transfers the leadership.
+
+    Returns 200 with the new leader, 409 if this member is not the leader, 503 on a timeout.
+    """
     if not replica.is_leader:
         return message_response(409, "This member is not the leader")
     if to != replica.me and not await replica.transfer_leadership(to):

@@ -1,4 +1,4 @@
-"""Checks the host and origin of requests below /ui. server/routes.py lists them."""
+"""Checks the host and origin of requests below /ui. _server/routes.py lists them."""
 
 import asyncio
 import importlib
@@ -87,7 +87,10 @@ class WebUi:
         return await (await self._load_poller()).figures(service, request)
 
     async def _load_poller(self) -> "PeerPoller":
-        """Imports in a thread, because the client takes long enough to delay heartbeats."""
+        """Returns the poller, whose module it first imports in a thread.
+
+        Importing the client takes long enough to delay heartbeats.
+        """
         if not self._is_poller_imported:
             await asyncio.to_thread(importlib.import_module, "vard_http._features.ui.peer_poller")
             self._is_poller_imported = True
@@ -184,7 +187,10 @@ async def relay(service: Service, request: Request) -> Response:
 
 
 class MoveLeaderRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """`to` is the new leader's ID in hexadecimal, or None for the most up-to-date follower."""
+    """Asks for a transfer of the leadership.
+
+    `to` is the new leader's ID in hexadecimal, or None for the most up-to-date follower.
+    """
 
     to: str | None = None
     forward: bool = False

@@ -66,12 +66,18 @@ def _takes(command: click.Command, option: click.Option, following: str) -> bool
 
 
 def _is_in_program(command: click.Command, argument_count: int) -> bool:
-    """`exec-watch KEY PROGRAM -u` passes options to PROGRAM even without `--`."""
+    """Returns whether the next word belongs to the program that the command runs.
+
+    `exec-watch KEY PROGRAM -u` passes options to PROGRAM even without `--`.
+    """
     return isinstance(command, GoCommand) and command.keeps_double_dash and argument_count > 1
 
 
 def _is_value(command: click.Command, ctx: click.Context, following: str | None) -> bool:
-    """As in etcdctl, `set KEY --debug` stores that word, if only its own options follow."""
+    """Returns whether a word that looks like a global option is the command's VALUE.
+
+    As in etcdctl, `set KEY --debug` stores that word, if only its own options follow.
+    """
     arguments = (param for param in command.params if isinstance(param, click.Argument))
     takes_value = any("VALUE" in (argument.metavar or "") for argument in arguments)
     if not (isinstance(command, GoCommand) and takes_value):

@@ -111,7 +111,7 @@ class Session:
 
     @property
     def tls(self) -> Tls | None:
-        """Raises CommandError."""
+        """Returns the TLS settings of the options, if any. Raises CommandError."""
         return _tls_settings(self.options)
 
     @cached_property

@@ -27,7 +27,10 @@ _FILE_SETTINGS: Final = ("-file", "-cacert", "-cert", "-key")
 
 @dataclass(frozen=True)
 class Bundle:
-    """`text` is the configuration to install, and `files` has what it names, by file name."""
+    """Holds what is installed for one member.
+
+    `text` is the configuration to install, and `files` has what it names, by file name.
+    """
 
     config: Config
     text: str
@@ -46,7 +49,10 @@ def read_config(path: Path) -> Config:
 
 
 def read_bundle(folder: Path) -> Bundle:
-    """Raises OSError or DeployError unless the configuration and its certificates are usable."""
+    """Reads a member's folder, and rewrites its relative paths to the installed ones.
+
+    Raises OSError or DeployError unless the configuration and its certificates are usable.
+    """
     path = folder / CONFIG_FILE
     if not path.exists():
         raise DeployError(f"{path} is missing; name a member's folder, such as site/node1")
@@ -94,7 +100,10 @@ def differing_settings(first: str, second: str) -> list[str]:
 
 
 def _scalars(node: yaml.Node | None) -> Iterator[tuple[str, yaml.ScalarNode]]:
-    """Includes those of sections, such as etcd's client-transport-security."""
+    """Yields the name and the node of each scalar setting.
+
+    Includes those of sections, such as etcd's client-transport-security.
+    """
     if isinstance(node, yaml.MappingNode):
         for key, value in node.value:
             if isinstance(value, yaml.ScalarNode):

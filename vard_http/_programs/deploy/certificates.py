@@ -37,7 +37,7 @@ class Authority:
 
     @classmethod
     def load(cls, cert_file: Path, key_file: Path) -> Self:
-        """Raises OSError or DeployError."""
+        """Reads a CA from its certificate and key files. Raises OSError or DeployError."""
         key = load_key(key_file)
         try:
             text = pem.certificates(cert_file.read_bytes())
@@ -49,7 +49,10 @@ class Authority:
         return cls(key, certificate)
 
     def renewed(self) -> Self:
-        """Keeps the subject and the key, so either version verifies what the other has issued."""
+        """Returns this CA with a new certificate.
+
+        Keeps the subject and the key, so either version verifies what the other has issued.
+        """
         return self._self_signed(self.key, self.certificate.subject)
 
     def is_foreign(self, content: bytes) -> bool:
@@ -86,7 +89,7 @@ def new_key() -> Key:
 
 
 def load_key(path: Path) -> Key:
-    """Raises OSError or DeployError."""
+    """Reads an unencrypted EC key in PEM format. Raises OSError or DeployError."""
     try:
         key = serialization.load_pem_private_key(pem.normalize(path.read_bytes()).encode(), None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
@@ -111,7 +114,10 @@ def encode_certificate(certificate: x509.Certificate) -> bytes:
 
 
 def encode_pkcs12(name: str, key: Key, certificate: x509.Certificate, password: bytes) -> bytes:
-    """Uses the old algorithms, because not all key stores of operating systems read the new."""
+    """Returns a PKCS #12 file with the key and the certificate.
+
+    Uses the old algorithms, because not all key stores of operating systems read the new.
+    """
     encryption = (
         PrivateFormat.PKCS12.encryption_builder()
         .key_cert_algorithm(pkcs12.PBES.PBESv1SHA1And3KeyTripleDESCBC)

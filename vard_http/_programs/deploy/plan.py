@@ -29,7 +29,10 @@ class DeployError(Exception):
 
 
 class PlannedMember(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`port` is for clients. Peers use the next one, and metrics the one after that."""
+    """Holds the name and the addresses of one member of a site.
+
+    `port` is for clients. Peers use the next one, and metrics the one after that.
+    """
 
     name: str
     host: str
@@ -75,7 +78,10 @@ class PlannedMember(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Application(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`user` is its certificate's common name, and may be empty."""
+    """Names a client that gets a certificate.
+
+    `user` is its certificate's common name, and may be empty.
+    """
 
     name: str
     user: str
@@ -93,7 +99,10 @@ ADMIN: Final = Application("admin", "root")
 
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`token` tells this site from any other. Raises DeployError if the entries conflict."""
+    """Lists the members and the applications of a site.
+
+    `token` tells this site from any other. Raises DeployError if the entries conflict.
+    """
 
     token: str
     members: tuple[PlannedMember, ...]

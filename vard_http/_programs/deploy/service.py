@@ -37,7 +37,10 @@ _HIDDEN_DIRECTORIES: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 
 
 class Installer:
-    """Writes below `root`, and starts the service only if that is /. `report` gets each outcome."""
+    """Installs a member as a systemd service.
+
+    Writes below `root`, and starts the service only if that is /. `report` gets each outcome.
+    """
 
     def __init__(self, root: Path, report: Callable[[str], None]) -> None:
         self._root = root.resolve()
@@ -45,7 +48,10 @@ class Installer:
         self._config_file = self._below_root(CONFIG_DIRECTORY / CONFIG_FILE)
 
     def install(self, folder: Path, *, replace_config: bool) -> None:
-        """Raises OSError or DeployError."""
+        """Installs a member's folder, or updates an installation from it.
+
+        Raises OSError or DeployError.
+        """
         bundle = read_bundle(folder)
         _check_machine()
         is_first = not self._config_file.exists()
@@ -193,7 +199,10 @@ def _check_machine() -> None:
 
 
 def _write(path: Path, content: bytes, mode: int, group: int) -> None:
-    """Sets the permissions before the file appears, because a running member reads it at once."""
+    """Writes a file atomically, with root as its owner.
+
+    Sets the permissions before the file appears, because a running member reads it at once.
+    """
     with atomic_write(path, inherits_owner=False) as file:
         file.write(content)
         os.fchown(file.fileno(), 0, group)

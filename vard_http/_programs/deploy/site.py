@@ -59,9 +59,12 @@ class Site:
         self._create_application(application)
 
     def add_member(self, member: PlannedMember) -> list[Path]:
-        """Also lists it in the others' files. Returns those whose list the operator has edited."""
+        """Adds a member to the site, and lists it in the others' files.
+
+        Returns the files whose list the operator has edited.
+        """
         old = self._plan
-        others = [each for each in old.members if each.name != member.name]
+        others = [other for other in old.members if other.name != member.name]
         self._set_plan(replace(old, members=(*others, member)))
         self._create_member(member, "existing")
         for ca in _AUTHORITIES:
@@ -71,8 +74,8 @@ class Site:
                 del self._pending[self._path / member.name / f"{stem}.pem"]
                 self._pending[self._path / member.name / trusted.name] = trusted.read_bytes()
         lines = {
-            self._path / each.name / templates.CONFIG_FILE: templates.cluster_line
-            for each in others
+            self._path / other.name / templates.CONFIG_FILE: templates.cluster_line
+            for other in others
         }
         for application in (ADMIN, *old.applications):
             lines[self._path / application.name / templates.ENV_FILE] = templates.endpoints_line
@@ -87,9 +90,10 @@ class Site:
         return edited
 
     def renew(self) -> dict[str, bool]:
-        """Returns for each name whether it was renewed, which needs its folder.
+        """Renews the certificates of the CAs, the members and the applications.
 
-        Keys are kept, so that a reader never finds a certificate beside the wrong key.
+        Returns for each name whether it was renewed, which needs its folder. Keys are kept, so that
+        a reader never finds a certificate beside the wrong key.
         """
         for name in _AUTHORITIES:
             self._authorities[name] = self._authorities[name].renewed()
@@ -99,7 +103,7 @@ class Site:
             ADMIN,
             *self._plan.applications,
         ]
-        is_present = {each.name: (self._path / each.name).is_dir() for each in holders}
+        is_present = {holder.name: (self._path / holder.name).is_dir() for holder in holders}
         for holder in holders:
             if not is_present[holder.name]:
                 continue
@@ -119,7 +123,10 @@ class Site:
         return None
 
     def save(self) -> None:
-        """Undoes its changes after an error or Ctrl-C, so that the command can be repeated."""
+        """Writes the changed files.
+
+        Undoes its changes after an error or Ctrl-C, so that the command can be repeated.
+        """
         with contextlib.ExitStack() as undo:
             for path, content in self._pending.items():
                 if not path.parent.exists():
@@ -184,7 +191,10 @@ class Site:
         )
 
     def _check_issuer(self, path: Path, ca: str) -> None:
-        """A cluster on the operator's own CA would reject the replacement."""
+        """Raises DeployError if the certificate at `path` is not from the site's CA `ca`.
+
+        A cluster on the operator's own CA would reject the replacement.
+        """
         if path.exists() and self._authorities[ca].is_foreign(path.read_bytes()):
             raise DeployError(
                 f"{path} is from another CA than {self._path / 'ca' / ca}.pem; renew it there,"
@@ -216,7 +226,10 @@ class Site:
 
 
 def create_site(path: Path, members: Sequence[PlannedMember], days: int) -> None:
-    """Raises OSError or DeployError."""
+    """Writes a new site with its CAs into a missing or empty directory.
+
+    Raises OSError or DeployError.
+    """
     plan = Plan(f"site-{secrets.token_hex(4)}", tuple(members))
     authorities = {name: Authority.create(f"{plan.token} {name}") for name in _AUTHORITIES}
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -233,7 +246,10 @@ def create_site(path: Path, members: Sequence[PlannedMember], days: int) -> None
 
 @contextlib.contextmanager
 def changing_site(path: Path, days: int) -> Iterator[Site]:
-    """Saves the site unless the block raises. Raises OSError or DeployError."""
+    """Locks and yields an existing site, and saves it unless the block raises.
+
+    Raises OSError or DeployError.
+    """
     plan_file = path / _PLAN_FILE
     if not plan_file.exists():
         raise DeployError(
@@ -264,7 +280,10 @@ def _write(path: Path, content: bytes) -> None:
 
 @contextlib.contextmanager
 def _locked(directory: Path) -> Iterator[None]:
-    """Without this, one of two concurrent commands would be left out of later renewals."""
+    """Locks the directory during the block.
+
+    Without this, one of two concurrent commands would be left out of later renewals.
+    """
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)

@@ -120,7 +120,7 @@ class DevSession:
         self._processes = list(self._members.values())
 
     def add_standby(self, flags: Sequence[str]) -> None:
-        """It starts once the cluster is ready. Raises PlanError."""
+        """Adds a standby, which starts once the cluster is ready. Raises PlanError."""
         endpoint, command = self._plan.standby(self._data_dir, flags)
         process = MemberProcess(
             endpoint.member_id,

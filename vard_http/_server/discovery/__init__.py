@@ -1,6 +1,9 @@
 """Finds the other members of a new cluster (v2 contract 17).
 
 `service` uses a v2 discovery service, `registry` a v3 one, and `srv` uses DNS SRV records.
+
+It may import the rest of `_server`, and what that package may. Start with `discover_cluster` in
+this file.
 """
 
 from contextlib import aclosing

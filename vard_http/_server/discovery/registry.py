@@ -189,7 +189,10 @@ def _tls(config: Config) -> Tls:
 
 
 def _url(endpoint: str, config: Config) -> str:
-    """As in etcd, the flags decide about TLS for an endpoint without a scheme, and for `unix:`."""
+    """Returns the URL of a discovery endpoint.
+
+    As in etcd, the flags decide about TLS for an endpoint without a scheme, and for `unix:`.
+    """
     scheme, address = split_endpoint(endpoint)
     if _tls(config) != Tls() or not config.discovery_insecure_transport:
         scheme = {"": "https", "unix": "unixs"}.get(scheme, scheme)

@@ -180,7 +180,10 @@ class DiscoveryClient:
             raise DiscoveryError("discovery: bad discovery endpoint") from error
 
     async def _follow_redirects(self, request: Request) -> Response:
-        """Like etcd, it keeps the method and the body. Credentials stay with their server."""
+        """Sends a request, follows its redirects, and returns the last response.
+
+        Like etcd, it keeps the method and the body. Credentials stay with their server.
+        """
         for _ in range(MAX_REDIRECTS):
             response = await self._http.send(request)
             body = await response.read(MAX_RESPONSE_BYTES)

@@ -1,6 +1,8 @@
-"""etcd's v2 proxy, which forwards requests to members (v2 contract 17).
+"""Implements etcd's v2 proxy, which forwards requests to members (v2 contract 17).
 
 `main` runs the process, `endpoints` tracks the members, and `forwarding` handles each request.
+
+It may import the rest of `_server`, and what that package may. Start with main.py.
 """
 
 from typing import Final

@@ -1,8 +1,8 @@
 """Manages one member's files among the scheduled backups (--backup-dir).
 
 A file is named `NAME-ID-TIME[-hTAG].backup`, after the member, the UTC time at which the backup
-began, and the history (incarnation_tag.py). The names are all that the schedule depends on, and let
-several members and histories share a place.
+began, and the incarnation (incarnation_tag.py). The names are all that the schedule depends on, and
+let several members and incarnations share a place.
 
 Every method blocks, so the member calls them in a thread.
 """

@@ -24,7 +24,10 @@ _MAX_UNLISTED: Final = 1000
 
 
 class OwnFiles:
-    """The first use of `times_ns` blocks, and so does `add`."""
+    """Remembers the times of the backups that were begun from this data directory.
+
+    The first use of `times_ns` blocks, and so does `add`.
+    """
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / _FILE_NAME
@@ -38,11 +41,11 @@ class OwnFiles:
     def foreign_among(self, times_ns: Iterable[int]) -> set[int]:
         own = self.times_ns
         oldest = min(own, default=None)
-        return {each for each in times_ns if oldest is not None and oldest < each} - own
+        return {time_ns for time_ns in times_ns if oldest is not None and oldest < time_ns} - own
 
     def latest_before(self, time_ns: int) -> int:
-        """Returns `time_ns` itself if there is none."""
-        return max((each for each in self.times_ns if each < time_ns), default=time_ns)
+        """Returns the time of the last own backup before `time_ns`, or else `time_ns` itself."""
+        return max((own_ns for own_ns in self.times_ns if own_ns < time_ns), default=time_ns)
 
     def forget_old(self, listed_ns: Collection[int]) -> None:
         unlisted = sorted(self.times_ns.difference(listed_ns))

@@ -28,5 +28,8 @@ async def require_current_data(replica: ServerReplica) -> None:
 
 
 def history_tag(replica: ServerReplica) -> int:
-    """Before `replica.history_guard` has settled, a new cluster would pass for an upgraded one."""
+    """Returns the tag that marks backups of the replica's incarnation.
+
+    Before `replica.history_guard` has settled, a new cluster would pass for an upgraded one.
+    """
     return tag_of(replica.history_guard.claim().history)

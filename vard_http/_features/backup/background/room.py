@@ -37,7 +37,7 @@ _TOLERANCE_BYTES: Final = 1 << 20
 
 
 def min_free_bytes(replica: ServerReplica) -> int:
-    """With less on its disk, the member is close to rejecting writes."""
+    """Returns the free disk space below which the member is close to rejecting writes."""
     return 2 * RESERVE_BYTES + replica.machine.snapshot_bytes
 
 
@@ -48,7 +48,7 @@ def shares_space(data_dir: Path, directory: Path) -> bool:
     The data's space is read twice, because the member goes on writing.
     """
     before, other, after = (
-        shutil.disk_usage(each).free for each in (data_dir, directory, data_dir)
+        shutil.disk_usage(path).free for path in (data_dir, directory, data_dir)
     )
     return min(before, after) - _TOLERANCE_BYTES <= other <= max(before, after) + _TOLERANCE_BYTES
 
@@ -88,7 +88,10 @@ class Room:
         keep: int,
         free: Callable[[int], Freed],
     ) -> None:
-        """`free` blocks, and deletes old backups with that many bytes, but never the newest."""
+        """Prepares to make room by deleting backups in `place`.
+
+        `free` blocks, and deletes old backups with that many bytes, but never the newest.
+        """
         self._replica = replica
         self._place = place
         self._status = status
@@ -114,7 +117,10 @@ class Room:
                 self._status.limited_to = await self._make(written_bytes)
 
     async def _make(self, written_bytes: int) -> int:
-        """Returns how many backups are kept if the disk limits that, and otherwise 0."""
+        """Deletes backups if the store needs their space.
+
+        Returns how many backups are kept if the disk limits that, and otherwise 0.
+        """
         size = self._replica.machine.snapshot_bytes
         free_bytes = shutil.disk_usage(self._replica.settings.data_dir).free
         missing = _ROOM_FACTOR * (RESERVE_BYTES + size) - free_bytes

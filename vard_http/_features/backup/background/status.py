@@ -21,7 +21,10 @@ _EXPECTED_ERRORS: Final = (OSError, TransferError, ReplicaError, StatusError, Un
 
 
 class BackupStatus:
-    """The one source of the metrics, and through them of `vardctl check` and the web UI."""
+    """Records how the backups fare.
+
+    It is the one source of the metrics, and through them of `vardctl check` and the web UI.
+    """
 
     def __init__(self, address: str, interval_ns: int, *, continuous: bool) -> None:
         self.reasons: dict[str, str] = {}
@@ -55,7 +58,10 @@ class BackupStatus:
         self.reasons[activity] = reason
 
     def metrics(self, age_ns: int | None, full_time_ns: int, full_bytes: int) -> Iterator["Metric"]:
-        """`age_ns` is that of the newest state that can be restored, if there is one."""
+        """Yields the metrics of the backups.
+
+        `age_ns` is that of the newest state that can be restored, if there is one.
+        """
         age = math.inf if age_ns is None else max(0, age_ns) / NANOSECONDS_PER_SECOND
         full_time = full_time_ns / NANOSECONDS_PER_SECOND
         reason = next(iter(self.reasons.values()), "")

@@ -63,7 +63,10 @@ class Verifier:
         self._known[name] = _Known(file, Integrity.INTACT, self._monotonic())
 
     def record_uploaded(self, name: str, size: int) -> None:
-        """Leaves the work of `record_written` to the next listing: a bucket charges for each."""
+        """Notes the size of a file that has just been uploaded.
+
+        Leaves the work of `record_written` to the next listing: a bucket charges for each.
+        """
         self._uploaded_sizes[name] = size
 
     def retain(self, names: Iterable[str]) -> None:
@@ -74,7 +77,10 @@ class Verifier:
             self._uploaded_sizes.pop(name, None)
 
     def check(self, file: StoredFile, read: Read, *, thorough: bool) -> Integrity:
-        """Unless `thorough`, it reads only a file that is empty or has changed. Raises OSError."""
+        """Returns whether a file is intact, damaged or doubtful.
+
+        Unless `thorough`, it reads only a file that is empty or has changed. Raises OSError.
+        """
         if file.is_archived:
             return Integrity.DOUBTFUL
         now = self._monotonic()

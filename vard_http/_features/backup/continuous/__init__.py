@@ -4,4 +4,6 @@ Every member keeps the entries that are not shipped yet (backlog.py, service.py)
 uploads them (shipper.py). pieces.py names the files, and segment.py is the format of the entries.
 audit.py checks what the place really holds.
 Entries are shipped as they are, so a new kind of command needs no new format.
+
+It may import the rest of `backup`, and what that package may. Start with pieces.py.
 """

@@ -72,7 +72,10 @@ class AuditResult(NamedTuple):
         return self.route[-1].index >= expected
 
     def _has_trusted_base(self) -> bool:
-        """An older full backup can stand in for the last one only if it could be verified."""
+        """Returns whether the full backup at the start of `route` can be relied on.
+
+        An older full backup can stand in for the last one only if it could be verified.
+        """
         base = self.route[0]
         return not base.is_encrypted or self._is_latest(base)
 
@@ -128,7 +131,10 @@ class Audit:
         return await threads.in_thread(self._find_route, progress, listing, thorough)
 
     async def _list_if_small(self, progress: BackupProgress) -> list[StoredFile] | None:
-        """A bucket that was too large is tried again after the next full backup."""
+        """Returns all files of a bucket if one request lists them, and otherwise None.
+
+        A bucket that was too large is tried again after the next full backup.
+        """
         last = self.result
         is_large = last and last.listing is None and _base(last.progress) == _base(progress)
         if is_large or not self.is_bucket:
@@ -139,12 +145,15 @@ class Audit:
         return files if len(files) < _FILES_PER_REQUEST else None
 
     def is_intact(self, piece: Piece, file: StoredFile, *, thorough: bool = False) -> bool:
-        """Blocks. Raises OSError."""
+        """Returns whether the piece's file is intact. Blocks. Raises OSError."""
         read = partial(verify_piece, piece=piece)
         return self.verifier.check(file, read, thorough=thorough) is Integrity.INTACT
 
     def is_damaged(self, piece: Piece, file: StoredFile) -> bool:
-        """Blocks. Raises OSError. A file that cannot be checked is neither this nor intact."""
+        """Returns whether the piece's file is known to be damaged.
+
+        Blocks. Raises OSError. A file that cannot be checked is neither this nor intact.
+        """
         read = partial(verify_piece, piece=piece)
         return self.verifier.check(file, read, thorough=False) is Integrity.DAMAGED
 

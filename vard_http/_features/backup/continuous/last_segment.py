@@ -26,7 +26,10 @@ from vard_http._member.replica import ServerReplica
 async def ship_last_segment(
     replica: ServerReplica, backlog: Backlog, destination: Destination
 ) -> None:
-    """The member must have closed its clients' connections. Raises TransferError and OSError."""
+    """Uploads the entries that a stopping member has and the backup still lacks.
+
+    The member must have closed its clients' connections. Raises TransferError and OSError.
+    """
     now = observe(replica, backlog)
     is_leader = replica.is_ready_leader
     progress = replica.machine.backup.progress

@@ -11,7 +11,7 @@ from vard_http._member.replica import ServerReplica
 
 
 class Version(NamedTuple):
-    """Changes with every write that a backup has to hold.
+    """Identifies a state of the data, and changes with every write that a backup has to hold.
 
     The log's index would not do: an idle cluster logs logins, v2's clock and lease checkpoints.
     """

@@ -2,8 +2,8 @@
 
 A *piece* is a full backup, or a *segment* of the log. A *timeline* holds the pieces of one log. It
 has a random ID, because a cluster that is rolled back keeps all its other IDs. That ID begins with
-the tag of the history (backup/incarnation_tag.py). A *chain* is a run of pieces without a gap, and is
-identified by the index at which it began.
+the tag of the incarnation (backup/incarnation_tag.py). A *chain* is a run of pieces without a gap,
+and is identified by the index at which it began.
 
     CLUSTER-TIMELINE-KIND-INDEX-TIME-rREVISION-aAFTER-cCHAIN-CHECKSUM-pPARENT
         [-first][-oREVISION-TIME].SUFFIX[.age]
@@ -39,7 +39,10 @@ _NAME: Final = re.compile(
 
 
 class Piece(msgspec.Struct, frozen=True, kw_only=True):
-    """Leads to the state after the entry `index`, which was current at `time_ns`."""
+    """Describes one file of a continuous backup: a full backup or a segment.
+
+    It leads to the state after the entry `index`, which was current at `time_ns`.
+    """
 
     cluster_id: int
     timeline: int
@@ -86,7 +89,10 @@ def format_index(index: int) -> str:
 
 
 def parse_piece(file: StoredFile) -> Piece | None:
-    """Returns None for any other file, such as a copy with a similar name."""
+    """Returns the piece that a file's name describes.
+
+    Returns None for any other file, such as a copy with a similar name.
+    """
     match = _NAME.match(file.name)
     if match is None:
         return None
@@ -116,7 +122,10 @@ def parse_piece(file: StoredFile) -> Piece | None:
 
 
 def entry_checksum(entry: Entry) -> int:
-    """Tells apart the entries that two diverged logs have at one index."""
+    """Returns a checksum of the entry's term and data.
+
+    It tells apart the entries that two diverged logs have at one index.
+    """
     return crc32(entry.data, crc32(str(entry.term).encode()))
 
 

@@ -31,7 +31,7 @@ class SegmentHeader(msgspec.Struct, frozen=True):
 
 
 class Record(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A log entry, with the time at which the member saw that it was applied."""
+    """Holds a log entry, with the time at which the member saw that it was applied."""
 
     index: int
     term: int

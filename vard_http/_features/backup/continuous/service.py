@@ -46,7 +46,10 @@ class ContinuousBackup:
         schedule: Schedule,
         copied_until_ns: Callable[[], int] = lambda: 0,
     ) -> None:
-        """On a standby, `copied_until_ns` returns up to when it has all writes of its source."""
+        """Starts with an empty backlog.
+
+        On a standby, `copied_until_ns` returns up to when it has all writes of its source.
+        """
         self._copied_until_ns = copied_until_ns
         self._replica = replica
         self._replicated = replica.machine.backup
@@ -62,7 +65,7 @@ class ContinuousBackup:
         """When that state was last the current one, on the monotonic clock, which cannot jump."""
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Updates the backlog, and ships as leader or audits as follower, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._replica.while_leading(self._ship))
             tasks.create_task(self._audit_while_following())

@@ -60,13 +60,19 @@ class Schedule(NamedTuple):
 
 
 def is_own(replica: ServerReplica, progress: BackupProgress) -> bool:
-    """A restored or forced cluster has inherited the progress of its origin."""
+    """Returns whether `progress` belongs to the replica's cluster and incarnation.
+
+    A restored or forced cluster has inherited the progress of its origin.
+    """
     owner = (progress.cluster_id, tag_of_timeline(progress.timeline))
     return owner == (replica.cluster_id, history_tag(replica))
 
 
 class Shipper:
-    """Runs several loops, so that no full backup, deletion or audit delays the segments."""
+    """Uploads the leader's segments and full backups.
+
+    It runs several loops, so that no full backup, deletion or audit delays the segments.
+    """
 
     def __init__(
         self,
@@ -78,7 +84,10 @@ class Shipper:
         origin: Origin,
         audit: Audit | None = None,
     ) -> None:
-        """The replica must be a leader that has applied the entries of all earlier terms."""
+        """Starts from the replicated progress.
+
+        The replica must be a leader that has applied the entries of all earlier terms.
+        """
         self._replica = replica
         self._clock = replica.clock
         self._backlog = backlog
@@ -105,7 +114,10 @@ class Shipper:
         self._room = Room(replica, destination.place, status, schedule.keep, self._free)
 
     async def run(self) -> None:
-        """Runs until cancelled. A failure is recorded, and its step is repeated."""
+        """Ships segments, writes full backups, audits and prunes until cancelled.
+
+        A failure is recorded, and its step is repeated.
+        """
         while not await self._attempt("continuous backup", self._resume):
             self._audit.result = None
             await asyncio.sleep(SHIP_INTERVAL_SECONDS)
@@ -141,7 +153,10 @@ class Shipper:
         return self._full is not None and self._is_current(self._full)
 
     def _is_current(self, piece: Piece) -> bool:
-        """A new chain or timeline can begin while a piece is being uploaded."""
+        """Returns whether a piece belongs to the current timeline and chain.
+
+        A new chain or timeline can begin while a piece is being uploaded.
+        """
         return (piece.timeline, piece.chain) == (self._progress.timeline, self._progress.chain)
 
     def _observe(self) -> Moment:

@@ -24,7 +24,10 @@ class TimelineFiles:
         timeline: int,
         listing: Sequence[StoredFile] | None = None,
     ) -> None:
-        """With a `listing` of the whole place, it makes none itself."""
+        """Selects the files of one timeline in `place`.
+
+        With a `listing` of the whole place, it makes none itself.
+        """
         self._place = place
         self._listing = listing
         self._timeline = timeline

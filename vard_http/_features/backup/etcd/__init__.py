@@ -2,6 +2,8 @@
 
 directory.py is the entry point. It combines the v2 snapshot (snapshot.py), the v3 database
 (database.py, bbolt.py) and the write-ahead log (wal.py, requests.py).
+
+It may import the rest of `backup`, and what that package may. Start with directory.py.
 """
 
 from vard_http._features.backup.etcd.directory import read_data_directory as read_data_directory

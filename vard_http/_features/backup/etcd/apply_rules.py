@@ -100,7 +100,10 @@ class ApplyRules:
         return _has_change(self.release, change)
 
     def switch_alarm(self, kind: int, *, active: bool) -> None:
-        """Must be called when the first alarm of a kind is raised, or the last one is disarmed."""
+        """Updates which alarms are enforced, as this release of etcd would.
+
+        Must be called when the first alarm of a kind is raised, or the last one is disarmed.
+        """
         if self._has(_COMBINES_ALARMS):
             self._enforced = self._enforced | {kind} if active else self._enforced - {kind}
         elif kind in _BLOCKING_ALARMS:

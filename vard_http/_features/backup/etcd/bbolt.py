@@ -1,4 +1,4 @@
-"""Reads etcd's database, which may be damaged. gocompat/bbolt.py describes the format."""
+"""Reads etcd's database, which may be damaged. _base/gocompat/bbolt.py describes the format."""
 
 from collections.abc import Iterator
 from typing import BinaryIO, Final
@@ -30,7 +30,10 @@ class DatabaseReader:
     """Reads an untrusted bbolt file, and validates every offset and size in it."""
 
     def __init__(self, file: BinaryIO, name: str) -> None:
-        """Raises TransferError if `file` is not a database. Error messages call the file `name`."""
+        """Reads the list of buckets.
+
+        Raises TransferError if `file` is not a database. Error messages call the file `name`.
+        """
         self._file = file
         self._name = name
         # The offset of the second meta page depends on the page size, which is not known yet.

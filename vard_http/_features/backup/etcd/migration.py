@@ -16,7 +16,7 @@ from vard_http._member.statemachine.v2 import Directory, Node
 
 
 class MigratedKey(NamedTuple):
-    """A key of etcd 0.4. `ttl` is its remaining seconds, or None without a TTL."""
+    """Holds a key of etcd 0.4. `ttl` is its remaining seconds, or None without a TTL."""
 
     path: str
     value: str

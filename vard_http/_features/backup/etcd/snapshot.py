@@ -50,7 +50,7 @@ class _Node(msgspec.Struct, rename="pascal"):
 
 
 class _EventNode(msgspec.Struct, rename="camel"):
-    """A node as it appears in an event."""
+    """Holds a node as it appears in an event."""
 
     key: str = "/"
     value: str | None = None
@@ -69,7 +69,7 @@ class _Event(msgspec.Struct, rename="camel"):
 
 
 class _Queue(msgspec.Struct, rename="pascal"):
-    """A ring buffer that holds `size` events, starting at `front`."""
+    """Is a ring buffer that holds `size` events, starting at `front`."""
 
     events: list[_Event | None]
     size: int

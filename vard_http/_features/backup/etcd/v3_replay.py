@@ -63,13 +63,18 @@ class V3Replay:
         self._drops_ranges = min(releases) < _FIRST_TO_REPLAY_RANGES
 
     def apply(self, entry: EtcdEntry, request: InternalRequest) -> None:
-        """Raises ValueError for a request that etcd would not have proposed."""
+        """Applies a logged request to the v3 store, unless the store already reflects it.
+
+        Raises ValueError for a request that etcd would not have proposed.
+        """
         store = self._store
         if entry.index <= store.applied:
             return
         if request.lease_checkpoint is not None:
             logged = request.lease_checkpoint.checkpoints
-            store.checkpoint([Checkpoint(each.lease, max(0, each.seconds)) for each in logged])
+            store.checkpoint(
+                [Checkpoint(checkpoint.lease, max(0, checkpoint.seconds)) for checkpoint in logged]
+            )
         elif (write := request.write()) is not None:
             header = request.header or Header()
             if isinstance(write, pb.TxnRequest) and self._drops_ranges:
@@ -127,7 +132,10 @@ class V3Replay:
     def _hash_of(
         self, write: AuthUserAddRequest | AuthUserChangePasswordRequest, seed: str
     ) -> bytes:
-        """The salt follows from `seed`, because each member's import must store the same hash."""
+        """Returns the password hash to store for a request.
+
+        The salt follows from `seed`, because each member's import must store the same hash.
+        """
         users = self._store.auth.users
         user = write if isinstance(write, AuthUserAddRequest) else users.get(write.name)
         if user is not None and user.options is not None and user.options.no_password:

@@ -88,7 +88,10 @@ def require_no_hidden_place(address: str) -> None:
 
 
 def has_files(place: Place) -> bool:
-    """Returns False also if the credentials do not allow a listing. Raises OSError."""
+    """Returns whether the place lists any file.
+
+    Returns False also if the credentials do not allow a listing. Raises OSError.
+    """
     with suppress(PermissionError):
         return any(place.files())
     return False

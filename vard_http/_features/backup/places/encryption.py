@@ -25,10 +25,13 @@ Write = Callable[[bytes], object]
 
 
 class Recipients:
-    """The public keys to which files are encrypted. Without any, files are written as they are."""
+    """Holds the public keys to which files are encrypted.
+
+    Without any, files are written as they are.
+    """
 
     def __init__(self, keys: Iterable[str] = ()) -> None:
-        """Raises TransferError."""
+        """Parses the public keys. Raises TransferError."""
         self._keys = [_parse_recipient(key) for key in keys]
         self.suffix = SUFFIX if self._keys else ""
 
@@ -43,10 +46,10 @@ class Recipients:
 
 
 class Identities:
-    """The private keys in files that `age-keygen` has written."""
+    """Holds the private keys in files that `age-keygen` has written."""
 
     def __init__(self, paths: Iterable[Path] = ()) -> None:
-        """Raises TransferError and OSError."""
+        """Reads the private keys in `paths`. Raises TransferError and OSError."""
         by_file = {path: _read_identities(path) for path in paths}
         self._keys = [key for keys in by_file.values() for key in keys]
         if by_file and not self._keys:
@@ -97,7 +100,7 @@ class _Callbacks:
                 raise self.error from None
 
     def read(self, size: int) -> bytes:
-        """Ends the input after an error."""
+        """Reads from the source. After an error, it keeps that and ends the input."""
         try:
             return b"" if self.error else self._source.read(size)
         except BaseException as error:

@@ -13,7 +13,11 @@ class StoredFile(NamedTuple):
     is_archived: bool = False
 
     def has_content_of(self, other: "StoredFile") -> bool:
-        """A new storage class can renew an object's time."""
+        """Returns whether two listings of a file show the same content.
+
+        A version counts instead of the time, because a new storage class can renew an object's
+        time.
+        """
         if self.version:
             return (self.size, self.version) == (other.size, other.version)
         return self == other
@@ -24,7 +28,7 @@ class Archived(OSError):
 
 
 class Upload(Protocol):
-    """A file that is being written. No reader sees any of it before `publish`."""
+    """Represents a file that is being written. No reader sees any of it before `publish`."""
 
     def write(self, data: bytes) -> None: ...
 
@@ -43,10 +47,10 @@ class Place(Protocol):
         """Yields the files whose names begin with `prefix` and sort after `after`, in order."""
 
     def stat(self, name: str) -> StoredFile | None:
-        """Returns None if there is no such file."""
+        """Returns the listing of one file, or None if there is no such file."""
 
     def open(self, name: str) -> BinaryIO:
-        """The result may not be seekable."""
+        """Opens a file for reading. The result may not be seekable."""
 
     def create(self, name: str) -> Upload: ...
 

@@ -115,7 +115,10 @@ class Bucket:
 
     @property
     def _client(self) -> Any:
-        """botocore reads its files only once, so rotated credentials need a new client."""
+        """Returns the S3 client, which is replaced whenever its settings files change.
+
+        botocore reads its files only once, so rotated credentials need a new client.
+        """
         with self._lock:
             settings = list(_read_settings_files())
             if self._cached is None or self._cached[0] != settings:

@@ -62,7 +62,10 @@ def is_place(address: str) -> bool:
 
 
 def _is_new_prefix(address: str) -> bool:
-    """An object `prod` would be confused with the backups in `prod/`, and on MinIO hide them."""
+    """Returns whether `address` is in a bucket, and is neither a known object nor named like one.
+
+    An object `prod` would be confused with the backups in `prod/`, and on MinIO hide them.
+    """
     parent, name = split_address(address)
     if not is_url(address) or looks_like_file(name):
         return False

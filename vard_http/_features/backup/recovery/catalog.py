@@ -21,7 +21,7 @@ from vard_http._features.backup.recovery.target import describe_state
 
 
 class Single(NamedTuple):
-    """A scheduled or manual backup, which no segment continues."""
+    """Describes a scheduled or manual backup, which no segment continues."""
 
     time_ns: int
     cluster_id: int
@@ -71,11 +71,11 @@ def _label(cluster_id: int, part: int) -> str:
 class Catalog(NamedTuple):
     timelines: Sequence[Timeline]
     singles: Sequence[Single]
-    """Those of one history are in the order of its log."""
+    """Those of one incarnation are in the order of its log."""
     unreadable: Sequence[Unreadable]
 
     def only(self, label: str) -> "Catalog":
-        """Returns the part for a cluster ID, a history or a timeline. Raises TransferError."""
+        """Returns the part for a cluster ID, an incarnation or a timeline. Raises TransferError."""
         label = label.strip().lower()
 
         def is_selected(each: Timeline | Single) -> bool:
@@ -102,8 +102,8 @@ class Catalog(NamedTuple):
         while wanted in remaining:
             lineage.append(remaining.pop(wanted))
             wanted = lineage[-1].parent
-        histories = {each.history for each in lineage or self.singles[:1]}
-        has_others = any(single.history not in histories for single in self.singles)
+        incarnations = {backup.history for backup in lineage or self.singles[:1]}
+        has_others = any(single.history not in incarnations for single in self.singles)
         if remaining or has_others or not all(starmap(self._succeeds, pairwise(lineage))):
             raise TransferError(
                 "there are backups of several clusters; choose one with --cluster:"

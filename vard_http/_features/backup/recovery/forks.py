@@ -85,7 +85,10 @@ def require_same_log(source: Source, singles: Sequence[Single], timeline: Timeli
 
 
 def _is_later(one: Single | Piece, other: Single | Piece) -> bool:
-    """A time that is still in the future shows only that a clock was wrong."""
+    """Returns whether `one` is later than `other` by more than clocks may differ.
+
+    A time that is still in the future shows only that a clock was wrong.
+    """
     return other.time_ns < one.time_ns - MAX_CLOCK_SKEW_NANOSECONDS <= clocks.time_ns()
 
 

@@ -31,7 +31,7 @@ from vard_http._member.statemachine.v2 import Directory, Node
 
 
 class Range(msgspec.Struct):
-    """Every state from the first to the last can be restored."""
+    """Describes a span in which every state from the first to the last can be restored."""
 
     from_revision: int
     from_time: str
@@ -61,7 +61,10 @@ class Report(msgspec.Struct, kw_only=True):
 
 
 def inspect_file(source: Source, file: StoredFile) -> Report:
-    """Raises OSError. Damage is a problem in the report."""
+    """Reads one file and returns a report on it.
+
+    Raises OSError. Damage is a problem in the report.
+    """
     report = Report(kind="backup", size=file.size, time=format_time(file_time(file)))
     report.encrypted = source.is_encrypted(file.name)
     piece = parse_piece(file)
@@ -107,8 +110,8 @@ def inspect_place(source: Source, cluster: str) -> list[Report]:
     if cluster:
         catalog = catalog.only(cluster)
     reports = [_inspect_timeline(source, timeline) for timeline in catalog.timelines]
-    for history in dict.fromkeys(single.history for single in catalog.singles):
-        singles = [single for single in catalog.singles if single.history == history]
+    for incarnation in dict.fromkeys(single.history for single in catalog.singles):
+        singles = [single for single in catalog.singles if single.history == incarnation]
         reports.append(_inspect_singles(source, singles))
     if unreadable := catalog.unreadable:
         report = Report(
@@ -176,7 +179,10 @@ def _inspect_timeline(source: Source, timeline: Timeline) -> Report:
 
 
 def _verify(report: Report, source: Source, piece: Piece) -> bool:
-    """Returns False if the piece is known to be unusable."""
+    """Reads a piece and adds its problems to the report.
+
+    Returns False if the piece is known to be unusable.
+    """
     problems = len(report.problems)
     try:
         with _recording(report, source):
@@ -227,7 +233,10 @@ def _recording(report: Report, source: Source) -> Iterator[None]:
 
 
 def _record(report: Report, source: Source, error: TransferError) -> None:
-    """A wrong key is a problem, whereas no key only leaves the content unverified."""
+    """Marks the report as unverified because of `error`.
+
+    A wrong key is a problem, whereas no key only leaves the content unverified.
+    """
     report.verified = False
     if source.identities or not isinstance(error, KeyNeeded):
         _add_problem(report, str(error))

@@ -100,7 +100,10 @@ class Rebuild:
         return f"{moment} --cluster {self._timeline.label}"
 
     def _find_time(self, machine: ServerMachine, wanted_ns: int) -> Cut:
-        """Raises TransferError unless the files show which state was current at that time."""
+        """Returns the point in the log whose state was current at `wanted_ns`.
+
+        Raises TransferError unless the files show which state was current at that time.
+        """
         pieces = self._timeline.pieces
         for piece in reversed(pieces):
             if piece.time_ns == wanted_ns:  # `inspect` lists these, whatever the clocks did.
@@ -108,7 +111,10 @@ class Rebuild:
         return self._search(machine, [piece.time_ns for piece in pieces], wanted_ns)
 
     def _search(self, machine: ServerMachine, times_ns: list[int], wanted_ns: int) -> Cut:
-        """`times_ns` says for each piece until when its state was current."""
+        """Searches the segments for the state that was current at `wanted_ns`.
+
+        `times_ns` says for each piece until when its state was current.
+        """
         pieces = self._timeline.pieces
         now_ns = clocks.time_ns()
         count = count_until(times_ns, wanted_ns, now_ns)

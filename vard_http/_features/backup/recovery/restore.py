@@ -97,7 +97,10 @@ def read_place(source: Source, target: Target, cluster: str, data_dir: Path) -> 
 
 
 def _drill_or_recovery(lineage: Sequence[Timeline]) -> TransferError:
-    """The two leave the same files, as long as the original cluster is idle or stopped."""
+    """Returns the error that asks the user to choose between a cluster and those restored from it.
+
+    A drill and a recovery leave the same files, as long as the original cluster is idle or stopped.
+    """
     *restored, original = map(describe_end, lineage)
     return TransferError(
         "there are backups of several clusters, and a restored one may be a drill; choose one. The"
@@ -106,11 +109,14 @@ def _drill_or_recovery(lineage: Sequence[Timeline]) -> TransferError:
 
 
 def _require_past(catalog: Catalog, target: Target) -> None:
-    """A time that `inspect` lists is valid even if it comes from a clock that was ahead."""
+    """Raises TransferError if the target's time is in the future.
+
+    A time that `inspect` lists is valid even if it comes from a clock that was ahead.
+    """
     if target.time_ns is None or target.time_ns <= clocks.time_ns():
         return
     listed = [piece.time_ns for timeline in catalog.timelines for piece in timeline.pieces]
-    if target.time_ns not in (*listed, *(each.time_ns for each in catalog.singles)):
+    if target.time_ns not in (*listed, *(single.time_ns for single in catalog.singles)):
         moment = format_time(target.time_ns)
         raise TransferError(f"--to-time is in the future, at {moment}; check its zone")
 
@@ -118,11 +124,14 @@ def _require_past(catalog: Catalog, target: Target) -> None:
 def _read_state(
     source: Source, catalog: Catalog, timeline: Timeline | None, target: Target, data_dir: Path
 ) -> Content:
-    """A single backup says nothing about later changes, so it serves only its own moment."""
+    """Returns the state at `target`, from the timeline or from a single backup.
+
+    A single backup says nothing about later changes, so it serves only its own moment.
+    """
     matches = [
-        each
-        for each in catalog.singles
-        if target.revision in (None, each.revision) and target.time_ns in (None, each.time_ns)
+        backup
+        for backup in catalog.singles
+        if target.revision in (None, backup.revision) and target.time_ns in (None, backup.time_ns)
     ]
     if timeline is None and not matches:
         raise _no_single_matches(source, catalog.singles, target)

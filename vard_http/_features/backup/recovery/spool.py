@@ -11,10 +11,13 @@ from vard_http._features.backup.target_directory import scratch_parent
 
 
 class Spool:
-    """A list of chunks in a file without a name, which ends with the object or the process."""
+    """Holds chunks in a file without a name, which ends with the object or the process."""
 
     def __init__(self, data_dir: Path | None, chunks: Iterable[bytes] = ()) -> None:
-        """The file is on the disk of `data_dir`, or else in the system's temporary directory."""
+        """Creates the file and appends `chunks`.
+
+        The file is on the disk of `data_dir`, or else in the system's temporary directory.
+        """
         self._file = tempfile.TemporaryFile(dir=scratch_parent(data_dir), buffering=0)  # noqa: SIM115
         weakref.finalize(self, self._file.close)
         self._offsets = [0]

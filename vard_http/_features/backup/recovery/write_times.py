@@ -42,7 +42,7 @@ class WriteTime(NamedTuple):
 
 
 class Cut(msgspec.Struct, frozen=True):
-    """The state after the entry `index`, whose last write was at or before `time_ns`."""
+    """Describes the state after the entry `index`, whose last write was at or before `time_ns`."""
 
     index: int
     time_ns: int

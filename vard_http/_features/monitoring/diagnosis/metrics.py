@@ -26,7 +26,10 @@ class Exposition:
     """Indexes the samples of a document in Prometheus's text format by metric name."""
 
     def __init__(self, text: str) -> None:
-        """Raises ValueError if `text` is not in Prometheus's format."""
+        """Parses the samples in `text`.
+
+        Raises ValueError if `text` is not in Prometheus's format.
+        """
         self._samples: defaultdict[str, list[tuple[Mapping[str, str], float]]] = defaultdict(list)
         # Three quarters of the lines are gRPC metrics, which no rule uses and are slow to parse.
         wanted = (line for line in text.split("\n") if not line.startswith("grpc_server_"))
@@ -154,7 +157,10 @@ class StandbyStatus:
 
 @dataclass(frozen=True)
 class FillingPrefix:
-    """`level` is the share of `limit` that all live data takes."""
+    """Describes a prefix that is filling the store.
+
+    `level` is the share of `limit` that all live data takes.
+    """
 
     limit: str
     level: float

@@ -181,7 +181,10 @@ class Observer:
         return ClusterSnapshot(started, cluster_id, members, results, endpoint_errors)
 
     async def _explain_endpoint(self, url: str) -> str:
-        """A member that has had no quorum since its start answers nothing but probes."""
+        """Returns why an endpoint has given no member list.
+
+        A member that has had no quorum since its start answers nothing but probes.
+        """
         probe = await self._prober.get(url, "/readyz")
         if isinstance(probe, Response) and probe.status == HTTPStatus.SERVICE_UNAVAILABLE:
             return f"{NOT_SERVING}: it has no quorum, or is still starting"

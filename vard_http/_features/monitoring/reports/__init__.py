@@ -2,4 +2,6 @@
 
 endpoints.py has the HTTP handlers, and messages.py the requests and responses, which `vardctl`
 shares. docs/monitoring.md describes them for users.
+
+It may import the rest of `monitoring`, and what that package may. Start with endpoints.py.
 """

@@ -1,4 +1,4 @@
-"""Serves the reports at POST /vard/NAME. server/routes.py lists the names."""
+"""Serves the reports at POST /vard/NAME. _server/routes.py lists the names."""
 
 import asyncio
 import contextlib

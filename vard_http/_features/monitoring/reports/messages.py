@@ -23,7 +23,7 @@ _Limit = Annotated[int, Meta(ge=1, le=MAX_ROWS)]
 
 
 class Query(msgspec.Struct, forbid_unknown_fields=True):
-    """The base of all requests."""
+    """Is the base of all requests."""
 
 
 class Contributor(msgspec.Struct):
@@ -35,7 +35,7 @@ class Contributor(msgspec.Struct):
 
 
 class ClusterReport(msgspec.Struct):
-    """The base of the reports that all members contribute to."""
+    """Is the base of the reports that all members contribute to."""
 
     members: list[Contributor]
     scope: dict[Api, Literal["all", "own", "none"]]

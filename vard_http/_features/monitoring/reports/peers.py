@@ -1,7 +1,7 @@
 """Collects the members' parts of a report. Each member knows only its own clients.
 
 The member that a client calls authenticates it, and passes on what that client may see. A part
-names keys and users, so the call is confirmed (`replica/peer_calls.py`):
+names keys and users, so the call is confirmed (`_member/replica/peer_calls.py`):
 
     POST /vard/insight   PartQuery as JSON  ->  Part as JSON, or status 403
 
@@ -133,7 +133,10 @@ class PartCollector:
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(part))
 
     async def _local_part(self, query: PartQuery, address: str = "peers") -> Part:
-        """The queries of other members count as those of one client."""
+        """Returns this member's part of a report.
+
+        The queries of other members count as those of one client.
+        """
         scope: Scope = {"v2": query.v2, "v3": query.v3}
         accounting = self._service.accounting
         if query.topic == "traffic":

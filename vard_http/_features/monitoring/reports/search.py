@@ -1,6 +1,6 @@
 """Searches the current keys and values of the v3 store, and names their objects.
 
-Its generators yield True after each slice of work, and are meant for `httpapi.scans.scan`.
+Its generators yield True after each slice of work, and are meant for `_apis.web.scans.scan`.
 """
 
 from collections.abc import Callable, Iterable, Iterator

@@ -55,7 +55,10 @@ def local_traffic(accounting: Accounting, scope: Scope, seconds: float) -> Membe
 
 
 def local_held_back(service: Service, scope: Scope) -> list[HeldBack]:
-    """A client's queue serves both APIs, so the one that has auth decides who may see it."""
+    """Returns the clients that this member holds back, as far as `scope` allows.
+
+    A client's queue serves both APIs, so the one that has auth decides who may see it.
+    """
     is_v3 = service.replica.mvcc.auth.enabled or not service.v2
     visibility = scope["v3" if is_v3 else "v2"]
     rows = (

@@ -2,6 +2,9 @@
 
 It is pure: the callers read the `facts`, carry out the `outcomes`, and ask again while they wait.
 A peer that is silent, or whose version lacks a field, proves nothing.
+
+It may import what `rejoin` may, but nothing that uses I/O, a clock, randomness or an event loop.
+Start with outcomes.py.
 """
 
 from vard_http._features.rejoin.report import Reports
@@ -11,7 +14,10 @@ from vard_http._features.rejoin.start.outcomes import Outcome
 
 
 def decide_start(local: Local, flags: Flags, reports: Reports) -> Outcome:
-    """`reports` lacks the peers that were not asked."""
+    """Returns whether and how the member may start.
+
+    `reports` lacks the peers that were not asked.
+    """
     match local:
         case NoData():
             return without_data.decide(local, flags, reports)

@@ -12,7 +12,10 @@ from vard_http._features.rejoin.start.facts import Data, LogFacts
 
 
 def comparable_peers(local: Data, peers: Mapping[str, Report]) -> dict[str, Report]:
-    """Until both have its ID, the logs may be of two histories, which differ for good reason."""
+    """Returns the peers that are known to be of this member's incarnation.
+
+    Until both sides have its ID, the logs may be of two incarnations, which differ for good reason.
+    """
     return {
         url: report
         for url, report in peers.items()
@@ -28,7 +31,7 @@ def diverged_peers(local: Data, peers: Mapping[str, Report]) -> dict[str, Report
         if any(_contradicts(local.log, entry, report.term) for entry in report.committed)
     }
     # Every quorum has a committed entry. Without a leader, they can still get it from this member.
-    lacking = {url: each for url, each in peers.items() if lacks_committed_entry(local, each)}
+    lacking = {url: report for url, report in peers.items() if lacks_committed_entry(local, report)}
     is_quorum = are_quorum(local.members, {report.member_id for report in lacking.values()})
     if is_quorum and any(report.is_leader for report in lacking.values()):
         diverged |= lacking

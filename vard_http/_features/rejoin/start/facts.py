@@ -25,7 +25,10 @@ class Flags:
 
 
 class NewerBackup(NamedTuple):
-    """--backup-dir may have a later state of this cluster than the one that it would start with."""
+    """Describes a backup that a new cluster would leave behind.
+
+    --backup-dir may have a later state of this cluster than the one that it would start with.
+    """
 
     time: str
     restore_arguments: tuple[str, ...]
@@ -44,7 +47,7 @@ Backups = NewerBackup | BackupsUnknown | NoNewerBackup
 
 @dataclass(frozen=True, kw_only=True)
 class NoData:
-    """The directory is empty, or its files are damaged or outdated."""
+    """Describes a member whose directory is empty, or whose files are damaged or outdated."""
 
     new_cluster_id: str | None
     """The cluster that it may found, unless its flags or old files show that one exists."""
@@ -61,7 +64,7 @@ class NoData:
 
 @dataclass(frozen=True, kw_only=True)
 class Stored:
-    """Whose data the directory has, by the whole log."""
+    """Says whose data the directory has, according to the whole log."""
 
     cluster_id: str
     member_id: str
@@ -71,7 +74,7 @@ class Stored:
     @property
     def owner(self) -> ListedMember | None:
         """Returns the member whose directory this is, unless its log does not list it."""
-        return next((each for each in self.members if each.id == self.member_id), None)
+        return next((member for member in self.members if member.id == self.member_id), None)
 
     def is_related(self, report: Report) -> bool:
         return report.cluster_id == self.cluster_id and not self.claim.conflicts_with(report.claim)
@@ -79,7 +82,7 @@ class Stored:
 
 @dataclass(frozen=True, kw_only=True)
 class DataToForce(Stored):
-    """The directory has data, and --force-new-cluster is set."""
+    """Describes a member that has data and is started with --force-new-cluster."""
 
     was_flag_set: bool
     """The previous start had the flag too."""
@@ -104,7 +107,10 @@ class LogFacts:
 
 @dataclass(frozen=True, kw_only=True)
 class Data(Stored):
-    """The directory is loaded. The member asks again whenever its log stands still."""
+    """Describes a member whose directory is loaded.
+
+    The member asks again whenever its log stands still.
+    """
 
     log: LogFacts
     is_new: bool = False

@@ -28,7 +28,7 @@ def decide(local: DataToForce, flags: Flags, reports: Reports) -> Force | Resume
     if others_are_quorum and are_quorum(members, working):
         return Resume((Reason(Cause.CLUSTER_WORKS),))
     leaders = [report for report in related if report.is_leader]
-    silences = {each.cause for each in reports.values() if isinstance(each, NoReport)}
+    silences = {report.cause for report in reports.values() if isinstance(report, NoReport)}
     is_slow = Silence.TIMED_OUT in silences or len(storing) < len(related)
     if (leaders or is_slow) and not local.has_waited:
         # Meanwhile a slow member responds or writes, and a leader without a quorum notices that.
@@ -66,7 +66,10 @@ def _latest_members(reports: Sequence[Report]) -> Sequence[ListedMember]:
 
 
 def _is_copy(local: DataToForce, flags: Flags) -> bool:
-    """No member calls a copy on another address, and it must not keep the original's history."""
+    """Returns whether the directory is a copy that runs on another address than its original.
+
+    No member calls such a copy, and it must not keep the original's incarnation.
+    """
     if isinstance(local.at_own_url, Report) and local.at_own_url.member_id in (
         local.member_id,
         None,

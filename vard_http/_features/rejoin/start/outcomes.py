@@ -1,4 +1,4 @@
-"""The results of `decide_start`. `rejoin._messages` has the text and the remedy of each cause."""
+"""The results of `decide_start`. `rejoin.messages` has the text and the remedy of each cause."""
 
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -62,12 +62,12 @@ class Reason:
 
 @dataclass(frozen=True)
 class Wait(Reason):
-    """Take no part, and ask again."""
+    """Tells the member to take no part, and ask again."""
 
 
 @dataclass(frozen=True)
 class Exit(Reason):
-    """Stop with an error, and keep the directory as it is."""
+    """Tells the member to stop with an error, and keep the directory as it is."""
 
     is_final: bool = False
     """Later starts must exit too, even if the `peers` are down by then."""
@@ -75,7 +75,10 @@ class Exit(Reason):
 
 @dataclass(frozen=True)
 class Outdated:
-    """Never take part under this ID again. --auto-rejoin continues as without data."""
+    """Tells the member to never take part under this ID again.
+
+    --auto-rejoin continues as without data.
+    """
 
     proof: Proof
     survivor: str = ""
@@ -89,22 +92,25 @@ class Resume:
 
 @dataclass(frozen=True)
 class Force:
-    """Remove all other members, and begin a new history."""
+    """Tells the member to remove all other members, and begin a new incarnation."""
 
 
 @dataclass(frozen=True)
 class FollowFlags:
-    """Found or join a cluster by --initial-cluster-state, with etcd's checks and messages."""
+    """Tells the member to found or join a cluster by --initial-cluster-state.
+
+    etcd's checks and messages apply.
+    """
 
 
 @dataclass(frozen=True)
 class Bootstrap:
-    """Found a cluster, empty or from --initial-restore."""
+    """Tells the member to found a cluster, empty or from --initial-restore."""
 
 
 @dataclass(frozen=True)
 class Join:
-    """Set any old files aside, and start empty under an ID that has never been used."""
+    """Tells the member to set any old files aside, and start empty under a never used ID."""
 
     cluster_id: str
     member_id: str
@@ -112,7 +118,7 @@ class Join:
 
 @dataclass(frozen=True)
 class Replace:
-    """Set any old files aside, and ask the leader for a successor of `member_id`."""
+    """Tells the member to set any old files aside, and ask the leader to replace `member_id`."""
 
     member_id: str
 

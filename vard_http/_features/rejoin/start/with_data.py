@@ -22,7 +22,10 @@ from vard_http._features.rejoin.start.outcomes import (
 
 
 def decide(local: Data, flags: Flags, reports: Reports) -> Outcome:
-    """Whatever keeps the data comes before `_check_loss`, after which a repair may give it up."""
+    """Returns the outcome of the first check that objects, or else Resume.
+
+    Whatever keeps the data comes before `_check_loss`, after which a repair may give it up.
+    """
     peers = responses(reports)
     related = {url: report for url, report in peers.items() if local.is_related(report)}
     foreign = {
@@ -33,7 +36,7 @@ def decide(local: Data, flags: Flags, reports: Reports) -> Outcome:
     return (
         _check_owner(local, flags)
         or _check_directory(local, flags)
-        or _check_histories(local, foreign)
+        or _check_incarnations(local, foreign)
         or _check_installation(local, flags, peers)
         or _check_divergence(local, related, reports.keys())
         or _check_loss(local, flags, related, peers)
@@ -74,11 +77,18 @@ def _check_directory(local: Data, flags: Flags) -> Exit | Outdated | None:
     return None
 
 
-def _check_histories(local: Data, foreign: Mapping[str, Report]) -> Exit | None:
-    """Only the side that is removed or cannot serve exits, so that the other continues."""
+def _check_incarnations(local: Data, foreign: Mapping[str, Report]) -> Exit | None:
+    """Returns Exit if this member must give way to peers of another incarnation.
+
+    Only the side that is removed or cannot serve exits, so that the other continues.
+    """
     for url, report in foreign.items():
-        history = report.claim.history
-        if history is not None and history.origin == "forced" and local.member_id in report.removed:
+        incarnation = report.claim.history
+        if (
+            incarnation is not None
+            and incarnation.origin == "forced"
+            and local.member_id in report.removed
+        ):
             # The removed members may be a majority, and must not serve again beside it.
             return Exit(Cause.SUPERSEDED, (url,), is_final=True)
     if foreign and not _has_quorum_without(local, foreign):
@@ -99,9 +109,10 @@ def _has_quorum_without(local: Data, excluded: Mapping[str, Report]) -> bool:
 
 
 def _check_installation(local: Data, flags: Flags, peers: Mapping[str, Report]) -> Exit | None:
-    """The kept volumes of an earlier, larger StatefulSet can be a quorum of their own.
+    """Returns Exit if, with --auto-resize, only another installation's cluster has a leader.
 
-    They would serve their data beside the present cluster, behind the same Service.
+    The kept volumes of an earlier, larger StatefulSet can be a quorum of their own. They would
+    serve their data beside the present cluster, behind the same Service.
     """
     leaders = {url: report for url, report in peers.items() if report.is_leader}
     if (
@@ -122,7 +133,10 @@ def _check_installation(local: Data, flags: Flags, peers: Mapping[str, Report]) 
 def _check_divergence(
     local: Data, related: Mapping[str, Report], asked: Collection[str]
 ) -> Exit | Wait | None:
-    """Each side has writes that the other lacks. The one that serves goes on."""
+    """Returns Exit or Wait if peers with other committed entries keep this member from going on.
+
+    Each side has writes that the other lacks. The one that serves goes on.
+    """
     peers = comparable_peers(local, related)
     others = (member for member in local.members if member.id != local.member_id)
     has_asked_all = all(any(url in asked for url in member.peer_urls) for member in others)
@@ -143,7 +157,9 @@ def _check_divergence(
         agreeing = {report.member_id for url, report in related.items() if url not in diverged}
         if not are_quorum(local.members, {local.member_id, *agreeing}):
             return Wait(Cause.DIVERGED if has_asked_all else Cause.UNDECIDED, tuple(diverged))
-    if not has_asked_all and any(lacks_committed_entry(local, each) for each in leaders.values()):
+    if not has_asked_all and any(
+        lacks_committed_entry(local, leader) for leader in leaders.values()
+    ):
         return Wait(Cause.UNDECIDED)  # That leader may only have been deposed.
     return None
 
@@ -151,7 +167,10 @@ def _check_divergence(
 def _check_loss(
     local: Data, flags: Flags, related: Mapping[str, Report], peers: Mapping[str, Report]
 ) -> Exit | Outdated | None:
-    """A diverged peer proves nothing: this member has writes of its own, and a quorum for them."""
+    """Returns Outdated if a peer proves that this member has lost data, or Exit after a restore.
+
+    A diverged peer proves nothing: this member has writes of its own, and a quorum for them.
+    """
     diverged = diverged_peers(local, related)
     for url, report in related.items():
         if url in diverged or (proof := find_loss(local, flags, report)) is None:
@@ -165,7 +184,10 @@ def _check_loss(
 
 
 def find_loss(local: Data, flags: Flags, report: Report) -> Proof | None:
-    """A log never loses a committed entry, so neither delays nor elections cause a false alarm."""
+    """Returns the report's proof that this member has lost data, or None.
+
+    A log never loses a committed entry, so neither delays nor elections cause a false alarm.
+    """
     _, last_index = local.log.last_entry
     first_run = local.claim.first_run
     for member in report.members:

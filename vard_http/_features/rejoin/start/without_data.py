@@ -24,7 +24,7 @@ def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
         return _without_repair(local, peers)
     if rejecting := tuple(url for url, report in peers.items() if report.is_duplicate):
         return Exit(Cause.DUPLICATE, rejecting)
-    if foreign := _of_other_history(local, peers):
+    if foreign := _of_other_incarnation(local, peers):
         return Exit(Cause.OTHER_HISTORY, foreign)
     for report in peers.values():
         if report.is_confirmed:
@@ -36,7 +36,10 @@ def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
 
 
 def _without_repair(local: NoData, peers: Mapping[str, Report]) -> FollowFlags | Wait:
-    """A founder that starts late finds the backups that the others have written meanwhile."""
+    """Decides without --auto-rejoin: the flags apply, unless a new cluster would ignore backups.
+
+    A founder that starts late finds the backups that the others have written meanwhile.
+    """
     is_founded = any(
         report.is_leader or (report.members and report.cluster_id == local.new_cluster_id)
         for report in peers.values()
@@ -46,10 +49,13 @@ def _without_repair(local: NoData, peers: Mapping[str, Report]) -> FollowFlags |
     return Wait(Cause.BACKUPS)
 
 
-def _of_other_history(local: NoData, peers: Mapping[str, Report]) -> tuple[str, ...]:
-    """Even a damaged database may be all that is left of its history."""
-    leaders = {url: each.claim.history for url, each in peers.items() if each.is_confirmed}
-    known = {url: each.claim.history for url, each in peers.items() if each.claim.history}
+def _of_other_incarnation(local: NoData, peers: Mapping[str, Report]) -> tuple[str, ...]:
+    """Returns the URLs of the peers that show the old files to be of another incarnation.
+
+    Even a damaged database may be all that is left of its incarnation.
+    """
+    leaders = {url: report.claim.history for url, report in peers.items() if report.is_confirmed}
+    known = {url: report.claim.history for url, report in peers.items() if report.claim.history}
     deciding = leaders or known
     return () if local.history in (None, *deciding.values()) else tuple(deciding)
 
@@ -70,7 +76,10 @@ def _follow_leader(local: NoData, leader: Report) -> Join | Replace | Wait:
 
 
 def _found(local: NoData, flags: Flags, peers: Mapping[str, Report]) -> Bootstrap | Wait:
-    """Applies once all of --initial-cluster have responded, and none has data."""
+    """Decides whether this member founds a new cluster now.
+
+    Applies once all of --initial-cluster have responded, and none has data.
+    """
     if any(report.cluster_id != local.new_cluster_id for report in peers.values()):
         return Wait(Cause.FOUNDERS_DIFFER)
     # A founder that has passed this check dials the others too.
@@ -120,7 +129,10 @@ class _Voters:
 
 
 def _count_voters(local: NoData, peers: Mapping[str, Report]) -> _Voters | None:
-    """Returns None if no member with a log has responded."""
+    """Counts the voters of the latest log by whether they still have their data.
+
+    Returns None if no member with a log has responded.
+    """
     with_log = [url for url, report in peers.items() if report.members]
     if not with_log:
         return None
@@ -137,7 +149,7 @@ def _count_voters(local: NoData, peers: Mapping[str, Report]) -> _Voters | None:
         if report.member_id in listed or (report.member_id is None and report.members):
             intact.add(report.member_id or url)
     voters = _Voters(source, len(listed), len(intact))
-    waiting = {url for url, each in peers.items() if not each.has_directory}
+    waiting = {url for url, peer in peers.items() if not peer.has_directory}
     for member in listed.values():
         is_own = member.peer_urls in local.own_urls
         if not is_own and waiting.isdisjoint(member.peer_urls):

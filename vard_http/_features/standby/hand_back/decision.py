@@ -26,7 +26,7 @@ class Side(Enum):
 
 
 class Endpoint(NamedTuple):
-    """What was found at one URL. The fields after `error` are known only with a quorum."""
+    """Holds what was found at one URL. The fields after `error` are known only with a quorum."""
 
     url: str
     side: Side
@@ -56,7 +56,7 @@ class Undo(NamedTuple):
 
 
 class Release(NamedTuple):
-    """etcd's fence may be removed if all these members have the snapshot's data."""
+    """Says that etcd's fence may be removed if all these members have the snapshot's data."""
 
     members: Sequence[Endpoint]
 
@@ -70,13 +70,19 @@ class Wait(NamedTuple):
 
 
 class Conflict(NamedTuple):
-    """Somebody may have acted outside this journal, so its usual remedies could lose writes."""
+    """Says that somebody may have acted outside this journal.
+
+    The usual remedies could then lose writes.
+    """
 
     reason: str
 
 
 class Unfenced(NamedTuple):
-    """An etcd accepts writes without a release. Only its data shows which side to keep."""
+    """Says that an etcd accepts writes without a release.
+
+    Only its data shows which side to keep.
+    """
 
     url: str
 
@@ -104,13 +110,17 @@ def decide(
     Only the old cluster knows whether it was disarmed between two runs. So without
     `trusts_snapshot`, etcd is released only while that cluster shows its fence.
     """
-    old = [each for each in endpoints if each.side in (Side.OLD, Side.UNKNOWN)]
-    serving = [each for each in old if each.side is Side.OLD and not each.error]
-    etcd = [each for each in endpoints if each.side is Side.ETCD and not each.error]
-    evidence = Evidence(responding_urls=[each.url for each in old], has_quorum=bool(serving))
+    old = [endpoint for endpoint in endpoints if endpoint.side in (Side.OLD, Side.UNKNOWN)]
+    serving = [endpoint for endpoint in old if endpoint.side is Side.OLD and not endpoint.error]
+    etcd = [endpoint for endpoint in endpoints if endpoint.side is Side.ETCD and not endpoint.error]
+    evidence = Evidence(
+        responding_urls=[endpoint.url for endpoint in old], has_quorum=bool(serving)
+    )
     liveness = judge(evidence).liveness
-    disarmed = [each for each in endpoints if each.was_disarmed(record.fence)]
-    if any(each.fences - {record.fence, notice_of_removal(record.fence)} for each in disarmed):
+    disarmed = [endpoint for endpoint in endpoints if endpoint.was_disarmed(record.fence)]
+    if any(
+        endpoint.fences - {record.fence, notice_of_removal(record.fence)} for endpoint in disarmed
+    ):
         return Conflict(
             "a later hand-back has superseded this one: delete this FILE and its journal"
         )
@@ -120,9 +130,9 @@ def decide(
             " writes that the other lacks: stop the one that you give up, and delete this FILE and"
             " its journal"
         )
-    for each in etcd:
-        if each.accepts_writes and each.cluster_id != record.etcd_id:
-            unfenced = Unfenced(each.url)
+    for endpoint in etcd:
+        if endpoint.accepts_writes and endpoint.cluster_id != record.etcd_id:
+            unfenced = Unfenced(endpoint.url)
             return unfenced if prefers_undo else Wait(unfenced.reason)
     must_undo = record.step in (Step.SAVING, Step.UNDOING)
     may_undo = must_undo or (prefers_undo and record.step is Step.SWITCHING)
@@ -141,10 +151,14 @@ def decide(
     if not etcd:
         errors = _errors(endpoints, record.etcd_urls)
         return Wait(f"etcd does not serve ({errors}); if it is elsewhere, give --to")
-    for each in endpoints:
+    for endpoint in endpoints:
         # It may turn out to be another cluster, or to accept writes.
-        if each.side is Side.ETCD and each.error and not any(one.accepts_writes for one in etcd):
-            return Wait(f"{each.url} does not serve yet: {each.error}")
+        if (
+            endpoint.side is Side.ETCD
+            and endpoint.error
+            and not any(other.accepts_writes for other in etcd)
+        ):
+            return Wait(f"{endpoint.url} does not serve yet: {endpoint.error}")
     decision = _decide_for_etcd(record, etcd)
     if isinstance(decision, Release) and not (trusts_snapshot or serving):
         return Conflict(_MAY_BE_OUTDATED)
@@ -153,28 +167,28 @@ def decide(
 
 def _may_keep_running(record: Record, old: Sequence[Endpoint]) -> bool:
     fence = (AlarmType.CORRUPT, record.fence)
-    return record.is_isolated and all(fence in each.alarms for each in old)
+    return record.is_isolated and all(fence in endpoint.alarms for endpoint in old)
 
 
 def _decide_for_etcd(record: Record, etcd: Sequence[Endpoint]) -> Release | Released | Wait:
     first = etcd[0]
     fence = (AlarmType.CORRUPT, record.fence)
-    for each in etcd:
-        if each.cluster_id != first.cluster_id:
+    for endpoint in etcd:
+        if endpoint.cluster_id != first.cluster_id:
             return Wait(
-                f"{first.url} and {each.url} are different clusters: restore all members with the"
-                " same --initial-cluster and --initial-cluster-token"
+                f"{first.url} and {endpoint.url} are different clusters: restore all members with"
+                " the same --initial-cluster and --initial-cluster-token"
             )
-    if all(each.accepts_writes for each in etcd):
+    if all(endpoint.accepts_writes for endpoint in etcd):
         return Released(first.url)
-    for each in etcd:
-        if each.fences - {record.fence}:
-            return Wait(f"{each.url} has another hand-back's snapshot, which may be outdated")
-        if fence not in each.alarms:
-            return Wait(f"{each.url} was not restored from this snapshot: check its --data-dir")
-        if each.alarms != {fence}:
-            return Wait(f"{each.url} has raised another alarm: {REMEDY_FOR_QUOTA}")
-    reached = {each.member_id: each for each in etcd}
+    for endpoint in etcd:
+        if endpoint.fences - {record.fence}:
+            return Wait(f"{endpoint.url} has another hand-back's snapshot, which may be outdated")
+        if fence not in endpoint.alarms:
+            return Wait(f"{endpoint.url} was not restored from this snapshot: check its --data-dir")
+        if endpoint.alarms != {fence}:
+            return Wait(f"{endpoint.url} has raised another alarm: {REMEDY_FOR_QUOTA}")
+    reached = {endpoint.member_id: endpoint for endpoint in etcd}
     for member in first.members:
         if member.id not in reached:
             return Wait(
@@ -186,5 +200,7 @@ def _decide_for_etcd(record: Record, etcd: Sequence[Endpoint]) -> Release | Rele
 
 def _errors(endpoints: Sequence[Endpoint], urls: Sequence[str]) -> str:
     return "; ".join(
-        f"{each.url}: {each.error or 'another cluster'}" for each in endpoints if each.url in urls
+        f"{endpoint.url}: {endpoint.error or 'another cluster'}"
+        for endpoint in endpoints
+        if endpoint.url in urls
     )

@@ -14,7 +14,10 @@ from vard_http._features.standby.errors import Refused
 
 
 class Step(StrEnum):
-    """Each is recorded before it begins. No step leads from UNDOING to RELEASING, or back."""
+    """Lists the steps of a hand-back.
+
+    Each is recorded before it begins. No step leads from UNDOING to RELEASING, or back.
+    """
 
     SAVING = "saving"
     SWITCHING = "switching"
@@ -31,7 +34,7 @@ class AuthState(msgspec.Struct, frozen=True):
 
 
 class Fingerprint(msgspec.Struct, frozen=True):
-    """Is equal on members that have the same data."""
+    """Summarizes a member's data, and is equal on members that have the same data."""
 
     revision: int
     compact_revision: int
@@ -55,7 +58,10 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Journal:
-    """Its methods raise OSError and Refused."""
+    """Stores the record of a hand-back beside its snapshot.
+
+    Its methods raise OSError and Refused.
+    """
 
     def __init__(self, snapshot: Path) -> None:
         self.snapshot = snapshot
@@ -63,7 +69,7 @@ class Journal:
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """Keeps one run from undoing what another is finishing."""
+        """Locks the journal during the block, so that no run undoes what another is finishing."""
         path = Path(f"{self.snapshot}.lock")
         busy = Refused(f"another vardctl is working on {self.snapshot}")
         with path.open("ab") as file:

@@ -37,24 +37,32 @@ _SAME_ID: Final = "it serves only gRPC; if it is etcd, restore with another --in
 
 class Members:
     def __init__(self, source: Source, old_id: int = 0) -> None:
-        """Without `old_id`, any vard_http counts as the old cluster."""
+        """Takes the URLs to visit from `source`.
+
+        Without `old_id`, any vard_http counts as the old cluster.
+        """
         self._source = source
         self._old_id = old_id
 
     async def survey(self) -> list[Endpoint]:
         """Visits the source's URLs, and then those that the members there advertise."""
         found = await all_of(map(self._visit, self._source.urls))
-        advertised = (url for each in found for one in each.members for url in one.client_urls)
-        cluster_ids = {0, *(each.cluster_id for each in found)}
+        advertised = (
+            url for endpoint in found for member in endpoint.members for url in member.client_urls
+        )
+        cluster_ids = {0, *(endpoint.cluster_id for endpoint in found)}
         others = await all_of(map(self._visit, self._unvisited(advertised, found)))
-        return found + [each for each in others if each.cluster_id in cluster_ids]
+        return found + [endpoint for endpoint in others if endpoint.cluster_id in cluster_ids]
 
     def _unvisited(self, urls: Iterable[str], found: list[Endpoint]) -> list[str]:
-        """Skips further URLs of an etcd member that was reached: a silent one costs a timeout."""
+        """Returns those of `urls` that are trusted and still have to be visited.
+
+        Skips further URLs of an etcd member that was reached: a silent one costs a timeout.
+        """
         skipped = set(self._source.urls)
-        for each in found:
-            for member in each.members:
-                if each.side is Side.ETCD and member.id == each.member_id:
+        for endpoint in found:
+            for member in endpoint.members:
+                if endpoint.side is Side.ETCD and member.id == endpoint.member_id:
                     skipped.update(member.client_urls)
         return [
             url for url in dict.fromkeys(urls) if url not in skipped and self._source.trusts(url)
@@ -62,14 +70,20 @@ class Members:
 
     @asynccontextmanager
     async def connect(self, url: str, side: Side) -> AsyncIterator[SourceConnection]:
-        """The member has applied every write so far. Raises CALL_ERRORS, also for another side."""
+        """Yields a connection to the member of `side` at `url`.
+
+        The member has applied every write so far. Raises CALL_ERRORS, also for another side.
+        """
         async with self._without_tokens().connect(url) as connection:
             if await self._side_of(connection, await self._program_at(url)) is not side:
                 raise Interrupted(f"another server has taken the place of {url}")
             yield connection
 
     def _without_tokens(self) -> Source:
-        """etcd may hang on a token that the old cluster has issued at the same URL."""
+        """Returns the source without its cached tokens.
+
+        etcd may hang on a token that the old cluster has issued at the same URL.
+        """
         return replace(self._source, tokens={})
 
     async def _visit(self, url: str) -> Endpoint:
@@ -100,9 +114,10 @@ class Members:
         return _SIDE_BY_STATUS.get(status, Side.UNKNOWN)
 
     async def _side_of(self, connection: SourceConnection, program: Side) -> Side:
-        """`program` decides between equal IDs, which the same peer URLs and token give etcd.
+        """Returns the side that the connected member belongs to.
 
-        That was asked while this connection was open, so the read shows that it is of this process.
+        `program` decides between equal IDs, which the same peer URLs and token give etcd. That was
+        asked while this connection was open, so the read shows that it is of this process.
         """
         cluster_id = (await connection.header()).cluster_id
         return program if self._old_id in (0, cluster_id) else Side.ETCD
@@ -117,7 +132,10 @@ async def save_snapshot(connection: SourceConnection, file: BinaryIO) -> AuthSta
 
 
 async def read_auth(connection: SourceConnection, scratch: Path) -> AuthState:
-    """etcd 3.4 without /metrics shows its auth revision only in a snapshot."""
+    """Returns whether the member has auth enabled, and its auth revision.
+
+    etcd 3.4 without /metrics shows its auth revision only in a snapshot.
+    """
     if status := await connection.auth_status():
         return AuthState(status.enabled, status.authRevision)
     if revision := await connection.exported_auth_revision():
@@ -133,7 +151,10 @@ async def _read_hash(connection: SourceConnection, revision: int = 0) -> admin.H
 
 
 async def has_history(connection: SourceConnection, saved: Fingerprint) -> bool | None:
-    """Returns whether it has the revisions up to `saved`, or None if a compaction may hide that."""
+    """Returns whether the member has the revisions up to `saved`.
+
+    Returns None if a compaction may hide that.
+    """
     if (await connection.header()).revision < saved.revision:
         return False
     try:
@@ -157,6 +178,9 @@ async def read_fingerprint(connection: SourceConnection, scratch: Path) -> Finge
 async def save_with_fingerprint(
     connection: SourceConnection, file: BinaryIO, scratch: Path
 ) -> Fingerprint:
-    """The hash is the member's own, so that a comparison with it covers the file's writer too."""
+    """Saves a snapshot to `file`, and returns the fingerprint of its data.
+
+    The hash is the member's own, so that a comparison with it covers the file's writer too.
+    """
     fingerprint = await read_fingerprint(connection, scratch)
     return structs.replace(fingerprint, auth=await save_snapshot(connection, file))

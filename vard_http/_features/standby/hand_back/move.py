@@ -49,11 +49,17 @@ _KEEP_ETCD: Final = (
 
 
 class Conflicting(Refused):
-    """Its text has all the advice that is safe."""
+    """Reports that somebody may have acted outside the journal.
+
+    Its text has all the advice that is safe.
+    """
 
 
 class Move:
-    """Its methods raise Refused, CALL_ERRORS and OSError. `conclude` continues after each."""
+    """Performs one hand-back, from the fence to the release or the undo.
+
+    Its methods raise Refused, CALL_ERRORS and OSError. `conclude` continues after each.
+    """
 
     def __init__(
         self,
@@ -64,9 +70,10 @@ class Move:
         *,
         trusts_snapshot: bool = False,
     ) -> None:
-        """`trusts_snapshot` is the operator's word that the old cluster was never disarmed.
+        """Continues from `record`.
 
-        The run that saves the snapshot needs none, unless it is suspended while it watches.
+        `trusts_snapshot` is the operator's word that the old cluster was never disarmed. The run
+        that saves the snapshot needs none, unless it is suspended while it watches.
         """
         self.record = record
         self._trusts_snapshot = trusts_snapshot
@@ -107,7 +114,10 @@ class Move:
         self._write(replace(self.record, step=Step.SWITCHING, saved=saved))
 
     async def watch_fence(self) -> None:
-        """Runs until cancelled, or until the old cluster has something that the snapshot lacks."""
+        """Raises Refused once the old cluster has something that the snapshot lacks.
+
+        Otherwise it runs until cancelled.
+        """
         # A member that hangs would hide the notice of a disarm if they were polled in turn.
         await first_of(*map(self._watch_fence_at, self.record.old_urls))
 
@@ -134,7 +144,10 @@ class Move:
         return ""
 
     def _rule_out_release(self) -> None:
-        """Works on a full disk too, which the snapshot or its restore may have caused."""
+        """Records that the hand-back can only be undone, if the release has not begun.
+
+        Works on a full disk too, which the snapshot or its restore may have caused.
+        """
         if self.record.step is Step.SWITCHING:
             self.record = replace(self.record, step=Step.UNDOING)
         if self.record.step is Step.UNDOING:
@@ -162,9 +175,9 @@ class Move:
             await asyncio.sleep(POLL_SECONDS)
 
     async def _try_to_conclude(self, *, prefers_undo: bool) -> str:
-        """Returns what it has to wait for."""
+        """Surveys both sides and acts on the decision. Returns what it has to wait for, or ""."""
         found = await self._members.survey()
-        if any(each.was_disarmed(self.record.fence) for each in found):
+        if any(endpoint.was_disarmed(self.record.fence) for endpoint in found):
             self._rule_out_release()
         trusts = self._trusts_snapshot or self._harmless_suspensions == self.suspensions.count
         match decide(self.record, found, prefers_undo=prefers_undo, trusts_snapshot=trusts):
@@ -184,7 +197,10 @@ class Move:
         return ""
 
     async def _advise_on_unfenced(self, url: str) -> str:
-        """The operator cannot tell: a restore also succeeds if etcd then uses another directory."""
+        """Returns whether to keep or to stop an etcd that accepts writes, as advice.
+
+        The operator cannot tell: a restore also succeeds if etcd then uses another directory.
+        """
         if self.record.step is not Step.SWITCHING:
             return _STOP_ETCD.capitalize()
         async with self._members.connect(url, Side.ETCD) as connection:
@@ -206,7 +222,7 @@ class Move:
         self._journal.discard()
 
     async def _release(self, members: Sequence[Endpoint]) -> None:
-        await all_of(self._compare(each.url) for each in members)
+        await all_of(self._compare(member.url) for member in members)
         async with self._members.connect(members[0].url, Side.ETCD) as connection:
             if self.record.step is Step.UNDOING:
                 raise Refused("the old cluster has changed meanwhile")

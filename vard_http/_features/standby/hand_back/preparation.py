@@ -62,12 +62,18 @@ async def prepare(source: Source, etcd_urls: Sequence[str], snapshot: Path) -> P
     members = Members(source, first.cluster_id)
     # Those that serve come first, and of those the members' own URLs: the fence fails /health.
     advertised = {url for member in first.members for url in member.client_urls}
-    found.sort(key=lambda each: (bool(each.error), each.url not in advertised))
-    old_urls = tuple(each.url for each in found if each.side is Side.OLD or each.url in source.urls)
-    for each in found + await Members(replace(source, urls=etcd_urls), first.cluster_id).survey():
-        is_other = each.side is Side.ETCD or each.cluster_id not in (0, first.cluster_id)
-        if is_other and each.url in (*source.urls, *etcd_urls):
-            raise Refused(f"another cluster runs at {each.url}: stop it first")
+    found.sort(key=lambda endpoint: (bool(endpoint.error), endpoint.url not in advertised))
+    old_urls = tuple(
+        endpoint.url
+        for endpoint in found
+        if endpoint.side is Side.OLD or endpoint.url in source.urls
+    )
+    for endpoint in (
+        found + await Members(replace(source, urls=etcd_urls), first.cluster_id).survey()
+    ):
+        is_other = endpoint.side is Side.ETCD or endpoint.cluster_id not in (0, first.cluster_id)
+        if is_other and endpoint.url in (*source.urls, *etcd_urls):
+            raise Refused(f"another cluster runs at {endpoint.url}: stop it first")
     async with members.connect(old_urls[0], Side.OLD) as connection:
         # Like the snapshot, this needs the root role.
         await connection.call(
@@ -76,9 +82,9 @@ async def prepare(source: Source, etcd_urls: Sequence[str], snapshot: Path) -> P
         _check_file(snapshot, (await connection.status()).dbSizeInUse)
         warnings = await _find_warnings(connection, snapshot.parent)
     warnings += [
-        f"{each.url} does not respond ({each.error}), so its stop cannot be seen"
-        for each in found
-        if each.side is Side.NOBODY and each.url in advertised
+        f"{endpoint.url} does not respond ({endpoint.error}), so its stop cannot be seen"
+        for endpoint in found
+        if endpoint.side is Side.NOBODY and endpoint.url in advertised
     ]
     record = Record(
         fence=hand_back_fence(secure_rng.getrandbits(NONCE_BITS)),
@@ -90,19 +96,19 @@ async def prepare(source: Source, etcd_urls: Sequence[str], snapshot: Path) -> P
 
 
 def _find_cluster(found: Sequence[Endpoint]) -> Endpoint:
-    for each in found:
-        if each.side is Side.OLD and not each.error:
-            return each
-    for each in found:
-        if each.fences:
+    for endpoint in found:
+        if endpoint.side is Side.OLD and not endpoint.error:
+            return endpoint
+    for endpoint in found:
+        if endpoint.fences:
             raise Refused(
-                f"etcd at {each.url} has the fence of a hand-back, but this FILE has no journal."
-                " Do not disarm it: if that hand-back was undone, its data is outdated. Give the"
-                " right FILE, or stop etcd and start the old cluster"
+                f"etcd at {endpoint.url} has the fence of a hand-back, but this FILE has no"
+                " journal. Do not disarm it: if that hand-back was undone, its data is outdated."
+                " Give the right FILE, or stop etcd and start the old cluster"
             )
     reasons = (
-        f"{each.url}: {'it is not vard_http' if each.side is Side.ETCD else each.error}"
-        for each in found
+        f"{endpoint.url}: {'it is not vard_http' if endpoint.side is Side.ETCD else endpoint.error}"
+        for endpoint in found
     )
     raise Refused(
         "--endpoints must name a cluster of vard_http that serves, which a standby does only after"
@@ -169,10 +175,13 @@ def check_quota(found: Estimate, etcd_quota_bytes: int | None) -> None:
 
 
 async def require_no_vard(source: Source, snapshot: Path) -> None:
-    """The journal of an earlier hand-back must not pass for the success of another."""
-    for each in await Members(source).survey():
-        if each.side is Side.OLD and each.accepts_writes:
+    """Raises Refused if a vard_http accepts writes at the source's URLs.
+
+    The journal of an earlier hand-back must not pass for the success of another.
+    """
+    for endpoint in await Members(source).survey():
+        if endpoint.side is Side.OLD and endpoint.accepts_writes:
             raise Refused(
                 f"{snapshot} is of a finished hand-back, but vard_http accepts writes at"
-                f" {each.url}: to move that cluster, give another FILE"
+                f" {endpoint.url}: to move that cluster, give another FILE"
             )

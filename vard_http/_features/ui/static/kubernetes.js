@@ -1,5 +1,6 @@
 // Labels the Kubernetes objects in lists and in the stream of events, without a request for each.
-// It reads only their kind and name, by the rules of pb/kubernetes.py; a test compares the two.
+// It reads only their kind and name, by the rules of _base/pb/kubernetes.py.
+// A test compares the two.
 
 import { escapeBytes } from "./text.js";
 

@@ -9,7 +9,7 @@ from vard_http.client import Role
 
 
 class Grant(NamedTuple):
-    """One permission of a role. `matches` says whether it covers the queried key."""
+    """Holds one permission of a role. `matches` says whether it covers the queried key."""
 
     role: str
     operations: Sequence[str]

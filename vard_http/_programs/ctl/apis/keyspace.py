@@ -37,7 +37,7 @@ class Conditions(NamedTuple):
 
 
 class Moment(NamedTuple):
-    """An index or revision, or else a time in seconds since 1970."""
+    """Holds an index or revision, or else a time in seconds since 1970."""
 
     revision: int | None = None
     at: float = 0.0

@@ -45,10 +45,13 @@ class Membership:
         return self._call(v2_call, maintenance.leader_id, error_prefix="Failed to get leader:  ")
 
     def voters(self) -> list[Member]:
-        """Only v3 tells learners apart. If it does not say, all members count."""
+        """Returns the members that vote.
+
+        Only v3 tells learners apart. If it does not say, all members count.
+        """
 
         def read_learners(response: Mapping[str, Any]) -> set[int]:
-            return {int(each["ID"]) for each in response["members"] if each.get("isLearner")}
+            return {int(listed["ID"]) for listed in response["members"] if listed.get("isLearner")}
 
         members = self.members()
         learners: set[int] = set()
@@ -59,7 +62,10 @@ class Membership:
         return [member for member in members if int(member.id, 16) not in learners]
 
     def responds(self, member: Member) -> bool:
-        """Sends no password, because the user has not chosen the advertised URLs."""
+        """Returns whether a member responds at any of its client URLs.
+
+        Sends no password, because the user has not chosen the advertised URLs.
+        """
         with self._session.new_client(_anonymous_client) as client:
             for url in member.client_urls:
                 with suppress(ClientError, ValueError):
@@ -75,7 +81,10 @@ class Membership:
         )
 
     def add_learner(self, peer_urls: Sequence[str]) -> Member:
-        """Uses v3 whatever was chosen, because v2 has no learners."""
+        """Adds a learner and returns it.
+
+        Uses v3 whatever was chosen, because v2 has no learners.
+        """
         return self._call(None, lambda: maintenance.add_member(peer_urls, learner=True))
 
     def promote(self, id: str) -> None:

@@ -19,7 +19,7 @@ QUERY_TIMEOUT_SECONDS: Final = 60.0
 
 
 class RecentWrite(NamedTuple):
-    """Works like a Change, for as many `keys` as one write has changed. `key` is the first."""
+    """Describes one write as a Change does, with the number of its `keys`. `key` is the first."""
 
     revision: int
     at: float
@@ -40,9 +40,10 @@ def history_query(key: bytes, **fields: object) -> Call[dict[str, Any]]:
 def recent_writes(
     session: Session, api: str, key: bytes, count: int, *, deleted: bool = False
 ) -> list[RecentWrite]:
-    """In v3, `key` is a prefix only if it is empty or ends with a slash.
+    """Returns the latest `count` writes at or below `key`.
 
-    Members before 0.10 list nothing. Raises ClientError.
+    In v3, `key` is a prefix only if it is empty or ends with a slash. Members before 0.10 list
+    nothing. Raises ClientError.
     """
     summary = {"count": count, "deleted": deleted}
     if api == V3:
@@ -52,14 +53,14 @@ def recent_writes(
         document = session.client.call(history_query(key, api=2, below=True, summary=summary))
     return [
         RecentWrite(
-            each["revision"],
-            each["at"] / 1000,
-            each["by"],
-            each["action"],
-            b64decode(each["key"]),
-            each["count"],
+            write["revision"],
+            write["at"] / 1000,
+            write["by"],
+            write["action"],
+            b64decode(write["key"]),
+            write["count"],
         )
-        for each in document.get("writes", ())
+        for write in document.get("writes", ())
     ]
 
 

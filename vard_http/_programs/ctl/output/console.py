@@ -121,7 +121,10 @@ def prompt_password(label: str, user: str) -> str:
 
 
 def prompt_new_password(user: str) -> str:
-    """Asks twice on a terminal, where a typing error cannot be seen. Raises CommandError."""
+    """Prompts for a new password and returns it.
+
+    Asks twice on a terminal, where a typing error cannot be seen. Raises CommandError.
+    """
     password = prompt_password("New password", user)
     if sys.stdin.isatty() and prompt_password("Repeat the new password", user) != password:
         raise command_error(ExitCode.BAD_ARGUMENTS, "the passwords differ, so nothing was changed")
@@ -138,7 +141,10 @@ def confirm(action: str) -> None:
 
 
 def ignore_unstarted_requests() -> None:
-    """Ctrl-C can arrive between the creation of a request's coroutine and its start."""
+    """Silences the warning about coroutines that were never awaited.
+
+    Ctrl-C can arrive between the creation of a request's coroutine and its start.
+    """
     warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning)
 
 

@@ -63,7 +63,10 @@ def manager_of(key: str | bytes, old: bytes | None, new: bytes | None) -> str:
 
 
 def decodes_by_default(*values: bytes | None, show_secrets: bool) -> bool:
-    """A script gets a diff of the stored bytes, unless that would reveal a Secret."""
+    """Returns whether a diff decodes Kubernetes objects unless the user has chosen.
+
+    A script gets a diff of the stored bytes, unless that would reveal a Secret.
+    """
     objects = (object_in(value) for value in values if value)
     has_secret = any(stored and stored.kind == "Secret" for stored in objects)
     return sys.stdout.isatty() or (has_secret and not show_secrets)

@@ -9,7 +9,7 @@ from vard_http._programs.ctl.output.console import console
 
 @contextmanager
 def progress_bar(total: int) -> Iterator[Callable[[], None]]:
-    """Yields the function that advances it by one."""
+    """Shows a bar during the block, and yields the function that advances it by one."""
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeRemainingColumn
 
     columns = (BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())

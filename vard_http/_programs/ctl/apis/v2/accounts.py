@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 class V2Accounts(Accounts):
-    """V2Accounts has the role guest, which applies to clients without credentials."""
+    """Manages v2's users and roles. The role guest applies to clients without credentials."""
 
     name = "v2"
 

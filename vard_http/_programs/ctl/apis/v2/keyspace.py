@@ -57,7 +57,7 @@ def hinting_at_v3(session: Session, key: str) -> Iterator[None]:
 
 
 class V2Keyspace(Keyspace):
-    """A tree of directories and keys, in which each node can have a TTL."""
+    """Presents a tree of directories and keys, in which each node can have a TTL."""
 
     name = "v2"
 

@@ -9,7 +9,10 @@ from vard_http.client import ApiError, Election, Lock
 
 
 class V2Locks(Locks):
-    """Keeps its queues in the hidden directories /_locks and /_elections."""
+    """Provides v2's locks and elections.
+
+    Keeps its queues in the hidden directories /_locks and /_elections.
+    """
 
     def lock(self, name: str, ttl: int) -> Lock:
         return self._session.client.lock(_normalize_name(name), ttl=ttl)

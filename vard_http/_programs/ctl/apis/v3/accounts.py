@@ -22,7 +22,10 @@ _ALL_KEYS: Final = KeyRange.of_prefix(b"")
 
 
 class V3Accounts(Accounts):
-    """Gives clients without credentials no access once authentication is enabled."""
+    """Manages v3's users and roles.
+
+    Clients without credentials have no access once authentication is enabled.
+    """
 
     name = "v3"
 
@@ -33,7 +36,10 @@ class V3Accounts(Accounts):
         return v2_user_hint(self._session, user)
 
     def enable(self) -> None:
-        """Also grants the role root to the user root, which v2 does by itself."""
+        """Enables authentication.
+
+        Also grants the role root to the user root, which v2 does by itself.
+        """
         if _ROOT in self.users() and _ROOT not in self.roles_of(_ROOT):
             if _ROOT not in self.roles():
                 self.add_role(_ROOT)

@@ -15,7 +15,10 @@ _MAX_BATCH_BYTES: Final = 512 << 10
 def batches(
     writes: Sequence[T], content: Callable[[T], tuple[bytes, bytes | None]]
 ) -> Iterator[list[T]]:
-    """`content` returns the key and the value of a write."""
+    """Yields the writes in groups that each fit into one transaction.
+
+    `content` returns the key and the value of a write.
+    """
     batch: list[T] = []
     size = 0
     for write in writes:

@@ -85,7 +85,7 @@ def _join(parts: Sequence[Past]) -> Past:
 
 
 def _exists(client: v3.Client, key: bytes) -> bool:
-    """A standby serves only serializable reads."""
+    """Returns whether a key exists. A standby serves only serializable reads."""
     return bool(client.call(read_page(key, b"", 0, keys_only=True, serializable=True)).keys)
 
 
@@ -106,7 +106,10 @@ def _pages(client: v3.Client, key: bytes, moment: Moment) -> Iterator[Past]:
 
 
 def _past(client: v3.Client, key: bytes, moment: Moment) -> Past:
-    """A `key` that is empty or ends with a slash stands for all keys with that prefix."""
+    """Returns the keys that have changed since `moment`, as they were.
+
+    A `key` that is empty or ends with a slash stands for all keys with that prefix.
+    """
     try:
         return _join(list(_pages(client, key, moment)))
     except ApiError as error:

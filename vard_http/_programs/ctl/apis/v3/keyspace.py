@@ -48,7 +48,7 @@ _MAX_OUTLINE_DEPTH: Final = 64
 
 
 class V3Keyspace(Keyspace):
-    """A flat set of keys, in which slashes are shown as directories."""
+    """Presents a flat set of keys, in which slashes are shown as directories."""
 
     name = "v3"
 
@@ -100,7 +100,10 @@ class V3Keyspace(Keyspace):
     def list_names(
         self, key: str, *, recursive: bool, sort: bool, quorum: bool, slash: bool
     ) -> Iterator[str]:
-        """Ends every directory with a slash, because a key can have the same name."""
+        """Yields the full names in a directory.
+
+        Ends every directory with a slash, because a key can have the same name.
+        """
         entries = self._entries(Snapshot(self._client), key, recursive=recursive, values=False)
         return (text_of(name) for name, _ in entries)
 
@@ -124,7 +127,10 @@ class V3Keyspace(Keyspace):
         return Outline(root, tree, parents)
 
     def scan(self, under: str, text: str) -> Iterator[tuple[bytes, bytes]]:
-        """Treats `under` as a plain prefix. The server searches if it can."""
+        """Yields the keys and values that may contain `text`.
+
+        Treats `under` as a plain prefix. The server searches if it can.
+        """
         from vard_http._programs.ctl.apis.v3.search import candidates  # this is slow to import
 
         return ((kv.key, kv.value) for kv in candidates(self._session, raw(under), text))

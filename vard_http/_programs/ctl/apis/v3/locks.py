@@ -42,7 +42,10 @@ class Contender(NamedTuple):
 
 
 class V3Locks(Locks):
-    """Uses names exactly as given, so /job and job are different locks, as in etcdctl."""
+    """Provides v3's locks and elections.
+
+    Uses names exactly as given, so /job and job are different locks, as in etcdctl.
+    """
 
     def lock(self, name: str, ttl: int) -> Lock:
         return self._session.v3.lock(_checked(name), ttl=ttl)

@@ -44,7 +44,10 @@ def candidates(session: Session, prefix: bytes, text: str) -> Iterator[v3.KeyVal
 
 
 def _first_page(session: Session, query: SearchQuery) -> SearchReport | None:
-    """Returns None if the server cannot do this search, so that all keys have to be read."""
+    """Returns the first page of the server's search.
+
+    Returns None if the server cannot do this search, so that all keys have to be read.
+    """
     # Bytes that are not UTF-8 are surrogates here, which are not printable.
     if not (query.text.isprintable() and 0 < len(query.text) <= MAX_SEARCH_CHARACTERS):
         return None

@@ -82,7 +82,7 @@ def _needs(writes: Sequence[Write]) -> dict[str, int]:
     added = sum(stored(write.key, write.value or b"") for write in writes)
     # The live data is largest at some point of the run, not necessarily at its end.
     changes = [
-        stored(each.key, each.value) - stored(each.key, each.current.value) for each in writes
+        stored(write.key, write.value) - stored(write.key, write.current.value) for write in writes
     ]
     return {
         "added": added + _PUT_ESTIMATE_BYTES * min(len(writes), MAX_BATCH_WRITES),
@@ -94,7 +94,10 @@ def _needs(writes: Sequence[Write]) -> dict[str, int]:
 
 
 def _obstacle_by_metrics(session: Session, added: int) -> tuple[str | None, int]:
-    """Also returns the store's size. A server that hides its metrics is not checked."""
+    """Returns "quota" and the store's size if /metrics shows that `added` bytes would not fit.
+
+    Otherwise it returns None and 0. A server that hides its metrics is not checked.
+    """
     with suppress(ClientError, KeyError, ValueError):
         text = session.client.request("GET", "/metrics").body.decode()
         metrics = dict(re.findall(r"(?m)^(etcd_\w+) (\S+)$", text))
@@ -107,7 +110,7 @@ def _obstacle_by_metrics(session: Session, added: int) -> tuple[str | None, int]
 def write_all(
     client: v3.Client, writes: Sequence[Write]
 ) -> Iterator[tuple[Write, ClientError | None]]:
-    """Yields each write with its error, if any."""
+    """Sends the writes in batches, and yields each with its error, if any."""
     for batch in batches(writes, lambda write: (write.key, write.value)):
         yield from send_in_halves(batch, partial(_send, client), _is_fatal)
 

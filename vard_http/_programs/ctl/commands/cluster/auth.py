@@ -121,7 +121,10 @@ def change_password(accounts: Accounts, name: str) -> None:
 
 
 def _warn_of_namesake(accounts: Accounts, name: str) -> None:
-    """`auth setup` creates each user twice, so a leaked key or password would stay valid."""
+    """Prints a hint if the other API has a user of the same name.
+
+    `auth setup` creates each user twice, so a leaked key or password would stay valid.
+    """
     if hint := accounts.namesake_hint(name):
         print_hint(f"This changed only {accounts.name}, and {hint} too")
 

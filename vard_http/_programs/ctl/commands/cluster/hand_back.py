@@ -69,7 +69,10 @@ class Arguments:
 
 
 def hand_back(session: Session, arguments: Arguments) -> None:
-    """Raises CommandError unless etcd serves afterwards, or this is a dry run."""
+    """Begins a hand-back, or resumes the one in the journal.
+
+    Raises CommandError unless etcd serves afterwards, or this is a dry run.
+    """
     user, password = session.credentials or ("", "")
     # The client reports invalid URLs and unreadable certificates as in other commands.
     source = Source(session.v3.endpoints, session.tls or Tls(), user, password)
@@ -120,7 +123,10 @@ def _begin(source: Source, journal: Journal, arguments: Arguments) -> None:
 
 
 def _resume(source: Source, journal: Journal, record: Record, arguments: Arguments) -> None:
-    """Never repeats --switch, whose first run may have moved directories."""
+    """Finishes or undoes the hand-back that an earlier run has begun.
+
+    Never repeats --switch, whose first run may have moved directories.
+    """
     if record.step is Step.DONE:
         asyncio.run(require_no_vard(source, journal.snapshot))
         echo("the cluster has already been handed back; whether etcd still serves is not checked")
@@ -194,7 +200,10 @@ async def _handle_signal(move: Move) -> None:
 
 
 async def _wait_for_signal() -> None:
-    """Later signals are ignored, except for Ctrl-C: a closing terminal sends several."""
+    """Waits for the first terminating signal.
+
+    Later signals are ignored, except for Ctrl-C: a closing terminal sends several.
+    """
     loop = asyncio.get_running_loop()
     received = asyncio.Event()
     with contextlib.ExitStack() as stack:
@@ -221,6 +230,9 @@ def _report_outcome(move: Move) -> None:
 
 
 def _tell(text: str) -> None:
-    """A terminal that has been closed must not prevent the undo."""
+    """Prints a line to standard error, and ignores a failure.
+
+    A terminal that has been closed must not prevent the undo.
+    """
     with contextlib.suppress(OSError):
         echo_error(text)

@@ -131,7 +131,10 @@ def _would_cost_quorum(membership: Membership) -> bool:
 
 
 def _add_once_healthy(add: Callable[[], Member]) -> Member:
-    """A repeated request cannot add a second member, because its peer URLs are taken."""
+    """Calls `add`, and repeats that for a while if the cluster is reported as unhealthy.
+
+    A repeated request cannot add a second member, because its peer URLs are taken.
+    """
     deadline = time.monotonic() + _HEALTH_WAIT_SECONDS
     while True:
         try:

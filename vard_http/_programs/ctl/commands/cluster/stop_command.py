@@ -30,7 +30,10 @@ _GRACE_SECONDS: Final = 0.2
 
 
 class StopCommand:
-    """Entering starts the supervisor, so that the pause does not include that. Raises OSError."""
+    """Runs the operator's command under a supervisor that can end all its processes.
+
+    Entering starts the supervisor, so that the pause does not include that. Raises OSError.
+    """
 
     def __init__(self, command: str) -> None:
         self.has_started = False
@@ -63,7 +66,7 @@ class StopCommand:
             self._socket.sendall(_RELEASE)
 
     def end(self) -> None:
-        """Returns once all processes have been ended, unless they were released."""
+        """Ends all processes of the command and waits for that, unless they were released."""
         self._socket.close()
         self._supervisor.wait()
 

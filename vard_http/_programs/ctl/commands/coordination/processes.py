@@ -37,12 +37,12 @@ class _Process:
     """Refers to a process by a pidfd, which is safe from the reuse of IDs, or else by its ID."""
 
     def __init__(self, pid: int) -> None:
-        """Raises ProcessLookupError."""
+        """Opens a pidfd for the process, if the system has those. Raises ProcessLookupError."""
         self._pid = pid
         self._pidfd = pidfd_open(pid) if system.has_pidfds() else None
 
     def send_signal(self, number: int) -> bool:
-        """Returns whether the process still existed."""
+        """Sends a signal, and returns whether the process still existed."""
         try:
             if self._pidfd is None:
                 os.kill(self._pid, number)

@@ -1,1 +1,4 @@
-"""Commands on keys, subtrees and their history."""
+"""Defines the commands on keys, subtrees and their history.
+
+It may import the rest of `ctl`, and what that package may. Start with keys.py.
+"""

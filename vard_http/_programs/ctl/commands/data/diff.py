@@ -83,7 +83,10 @@ def find_changed_keys(
 
 
 def read_past(keyspace: Keyspace, key: str, when: str) -> Past:
-    """Adds a hint if the user seems to mean the other API. Raises CommandError."""
+    """Returns the keys at or below `key` that have changed since `when`, as they were.
+
+    Adds a hint if the user seems to mean the other API. Raises CommandError.
+    """
     moment = parse_when(when)
     try:
         past = keyspace.past(key, moment)
@@ -100,7 +103,10 @@ def read_past(keyspace: Keyspace, key: str, when: str) -> Past:
 
 
 def _explain_no_changes(keyspace: Keyspace, key: str, moment: Moment, past: Past) -> None:
-    """Raises CommandError if the changes are only unknown."""
+    """Prints a hint, if there is one, about why no changes were found.
+
+    Raises CommandError if the changes are only unknown.
+    """
     if past.expired_keys or past.deletions_start:
         reason = "The history does not go back that far: `vardctl du` shows where it begins"
         raise command_error(ExitCode.SERVER_ERROR, reason)
@@ -109,7 +115,10 @@ def _explain_no_changes(keyspace: Keyspace, key: str, moment: Moment, past: Past
 
 
 def reject_future(moment: Moment, latest_revision: int | None) -> None:
-    """Raises CommandError. Nothing has changed since such a moment, which would hide the slip."""
+    """Raises CommandError if `moment` is in the future.
+
+    Nothing has changed since such a moment, which would hide the slip.
+    """
     if moment.at > time.time():
         raise command_error(ExitCode.SERVER_ERROR, "that time is in the future; check its zone")
     if latest_revision is not None and (moment.revision or 0) > latest_revision:
@@ -118,7 +127,10 @@ def reject_future(moment: Moment, latest_revision: int | None) -> None:
 
 
 def _excludes_only_unused_prefixes(keyspace: Keyspace, key: str, past: Past) -> bool:
-    """The default exclusions overlap `/` in every cluster, also in one without Kubernetes."""
+    """Returns whether `key` is the root, and only unused Kubernetes prefixes lack a history.
+
+    The default exclusions overlap `/` in every cluster, also in one without Kubernetes.
+    """
     if key.strip("/") or not past.unknown_prefixes:
         return False
     prefixes = map(text_of, past.unknown_prefixes)

@@ -140,7 +140,10 @@ def _write_row(write: RecentWrite) -> tuple[str, ...]:
 def _print_with_diffs(
     key: bytes, pairs: list[tuple[Change, Change | None]], show_secrets: bool
 ) -> None:
-    """Each change comes with the one before it, if that is known."""
+    """Prints the table of changes, with a diff below each row.
+
+    Each change comes with the one before it, if that is known.
+    """
     rows = [
         _table_row(change, manager_of(key, earlier.value if earlier else None, change.value))
         for change, earlier in pairs

@@ -150,7 +150,10 @@ def _print_plan(plan: UndoPlan, when: str, show_secrets: bool, *, shortens: bool
 
 
 def _warn_of_deletions(plan: UndoPlan, key: str, when: str, latest_revision: int | None) -> None:
-    """`@10` in place of `@10m` deletes nearly all keys, which "Restore N keys?" would hide."""
+    """Prints how many keys the plan deletes, if any.
+
+    `@10` in place of `@10m` deletes nearly all keys, which "Restore N keys?" would hide.
+    """
     count = sum(write.value is None for write in plan.writes)
     if not count:
         return
@@ -176,7 +179,7 @@ def _confirm(plan: UndoPlan) -> None:
 def _apply(
     plan: UndoPlan, results: Iterator[tuple[Write, ClientError | None]], argument: str
 ) -> None:
-    """Reading `results` makes the writes."""
+    """Makes the writes by reading `results`, and reports the outcome."""
     total = len(plan.writes)
     problems = {}
     restored = 0

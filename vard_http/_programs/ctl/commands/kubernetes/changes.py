@@ -25,7 +25,7 @@ _HEADER: Final = ("REVISION", "WHEN", "BY", "CHANGE", "NAMESPACE", "OBJECT")
 
 
 class _Line(NamedTuple):
-    """What is kept of a change for sorting, because the history can have a gigabyte of values."""
+    """Holds the little of a change that is sorted: the history can have a gigabyte of values."""
 
     revision: int
     at: float

@@ -77,7 +77,10 @@ def _guess_state(
     since: int,
     read_state: Callable[[Moment], State],
 ) -> State | None:
-    """Nothing records which deletions belong together."""
+    """Returns and mentions the state before the namespace's last burst of deletions, if any.
+
+    It is a guess, because nothing records which deletions belong together.
+    """
     changes = history.since(Selection(namespace), Moment(revision=since)).changes()
     # Pods and Jobs come and go all the time.
     deletions = _lasting_deletions(
@@ -86,16 +89,18 @@ def _guess_state(
     if not deletions:
         return None
     recent = [
-        each for each in deletions if each.new.at >= deletions[-1].new.at - _LOOK_BACK_SECONDS
+        deletion
+        for deletion in deletions
+        if deletion.new.at >= deletions[-1].new.at - _LOOK_BACK_SECONDS
     ]
     state = read_state(Moment(revision=recent[0].new.object.revision - 1))
     # Helm first marks its record of the release, and would refuse to upgrade one with that mark.
     if marked := [
-        each.revision for each in state.objects.values() if _was_uninstalled(each, present)
+        stored.revision for stored in state.objects.values() if _was_uninstalled(stored, present)
     ]:
         earlier = read_state(Moment(revision=max(marked) - 1))
         # If one of the objects is newer, the mark is from an earlier attempt.
-        if all(each.subject.key in earlier.objects for each in recent):
+        if all(deletion.subject.key in earlier.objects for deletion in recent):
             state = earlier
     echo_error(
         f"The namespace exists, but has lost {pluralize(len(recent), 'object', 'objects')}, as by"
@@ -105,17 +110,20 @@ def _guess_state(
     return state
 
 
-def _was_uninstalled(each: Object, present: Present) -> bool:
-    """A record that still has the mark may be of another release, which is stuck since long."""
-    labels = [each.get("metadata", "labels", name) for name in ("owner", "status")]
+def _was_uninstalled(record: Object, present: Present) -> bool:
+    """Returns whether an object is Helm's record of an uninstall that has since gone on.
+
+    A record that still has the mark may be of another release, which is stuck since long.
+    """
+    labels = [record.get("metadata", "labels", name) for name in ("owner", "status")]
     if labels != ["helm", "uninstalling"]:
         return False
-    current = present.get(each.key)
-    return current is None or current.revision != each.revision
+    current = present.get(record.key)
+    return current is None or current.revision != record.revision
 
 
 def _lasting_deletions(changes: Iterable[Change]) -> list[Change]:
-    """Returns those of objects without an owner or a successor, oldest first.
+    """Returns the deletions of objects without an owner or a successor, oldest first.
 
     An undeleted object still counts, so that a second run finds the same moment.
     """
@@ -129,7 +137,10 @@ def _lasting_deletions(changes: Iterable[Change]) -> list[Change]:
 
 
 def _begins_deletion(change: Change) -> bool:
-    """With finalizers, a deletion begins as an update, and the key is deleted much later."""
+    """Returns whether a change is the first step of an object's deletion.
+
+    With finalizers, a deletion begins as an update, and the key is deleted much later.
+    """
     was_whole = change.old is not None and not change.old.is_terminating
     return was_whole and change.action in ("deleting", "deleted")
 
@@ -138,7 +149,9 @@ def _report_preceding_deletions(history: History, deletion: Change) -> None:
     since = Moment(at=deletion.new.at - _LOOK_BACK_SECONDS)
     changes = history.since(Selection(deletion.subject.name), since).changes()
     end = deletion.new.object.revision
-    if latest := _lasting_deletions(each for each in changes if each.new.object.revision < end):
+    if latest := _lasting_deletions(
+        change for change in changes if change.new.object.revision < end
+    ):
         first = latest[0]
         echo_error(
             f"{pluralize(len(latest), 'object', 'objects')} had been deleted shortly before,"

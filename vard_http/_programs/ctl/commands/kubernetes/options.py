@@ -77,7 +77,10 @@ def pass_history(function: Callable[..., None]) -> Callable[..., None]:
 
 
 def kind_and_name(words: Iterable[str]) -> tuple[str, str]:
-    """Accepts `deployment web` and `deployment/web`. Raises CommandError."""
+    """Returns the kind and the name in `deployment web` or `deployment/web`.
+
+    Raises CommandError.
+    """
     match "/".join(words).split("/"):
         case [kind, name] if kind and name:
             return kind, name
@@ -90,14 +93,19 @@ def means_namespace(kind: str) -> bool:
 
 
 def find_object(objects: Iterable[Object], kind: str, name: str, namespace: str) -> Object | None:
-    """Raises CommandError if several API groups have that kind and name."""
+    """Returns the object with this kind, name and namespace, or None.
+
+    Raises CommandError if several API groups have that kind and name.
+    """
     found = {
-        each.resource: each
-        for each in objects
-        if (each.namespace, each.name) == (namespace, name) and each.is_of_kind(kind)
+        candidate.resource: candidate
+        for candidate in objects
+        if (candidate.namespace, candidate.name) == (namespace, name) and candidate.is_of_kind(kind)
     }
     # As in kubectl, a built-in kind needs no group.
-    matches = [each for each in found.values() if not each.is_custom] or list(found.values())
+    matches = [candidate for candidate in found.values() if not candidate.is_custom] or list(
+        found.values()
+    )
     if len(matches) > 1:
         choices = " or ".join(".".join(reversed(resource.split("/"))) for resource in found)
         raise command_error(ExitCode.BAD_ARGUMENTS, f"{kind} is ambiguous: use {choices}")

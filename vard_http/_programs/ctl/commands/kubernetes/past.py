@@ -25,7 +25,10 @@ class State(NamedTuple):
 
 
 class History:
-    """Its methods raise CommandError and ClientError."""
+    """Reads past Kubernetes objects from the key history.
+
+    Its methods raise CommandError and ClientError.
+    """
 
     def __init__(self, client: v3.Client, prefix: bytes) -> None:
         self._client = client
@@ -50,16 +53,16 @@ class Backup(NamedTuple):
     cluster: str
 
     def state(self, prefix: bytes, selection: Selection, moment: Moment) -> State:
-        """Raises CommandError."""
+        """Returns the selected objects as the backup has them at `moment`. Raises CommandError."""
         from vard_http._features.backup.recovery.keys import (
             read_keys,  # This imports most of the server.
         )
         from vard_http._features.backup.recovery.target import Target
 
         def is_wanted(key: bytes) -> bool:
-            each = Object(text_of(key.removeprefix(prefix)), b"")
+            candidate = Object(text_of(key.removeprefix(prefix)), b"")
             return key.startswith(prefix) and (
-                each.key == CLUSTER_IDENTITY or selection.includes(each)
+                candidate.key == CLUSTER_IDENTITY or selection.includes(candidate)
             )
 
         time_ns = int(moment.at * NANOSECONDS_PER_SECOND) if moment.revision is None else None

@@ -24,7 +24,7 @@ PAUSE_SECONDS: Final = 2.0
 
 
 class StoredPresent:
-    """Implements `kube.undelete.Present`, and reads nothing twice."""
+    """Implements `_base.kube.undelete.Present`, and reads nothing twice."""
 
     def __init__(self, client: v3.Client, prefix: bytes) -> None:
         self._snapshot = Snapshot(client, timeout=PAGE_TIMEOUT_SECONDS)
@@ -73,7 +73,10 @@ def wait_for_controllers() -> None:
 
 
 def write(client: v3.Client, prefix: bytes, puts: Iterable[Put]) -> None:
-    """Stops at the first transaction whose conditions fail, and raises Conflict."""
+    """Writes the puts in conditional transactions.
+
+    Stops at the first transaction whose conditions fail, and raises Conflict.
+    """
     for batch in _batches(puts):
         if batch[0].needs_pause:
             wait_for_controllers()

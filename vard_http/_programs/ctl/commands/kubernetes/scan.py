@@ -25,7 +25,7 @@ _CREATION_SECONDS: Final = 60
 
 
 class Selection(NamedTuple):
-    """A namespace with its content, or the objects with a name, or else everything."""
+    """Selects a namespace with its content, or the objects with a name, or else everything."""
 
     namespace: str = ""
     name: str = ""
@@ -46,7 +46,7 @@ class Selection(NamedTuple):
 
 
 class Version(NamedTuple):
-    """An object after a write. `at` is in seconds since 1970, or 0 if it is unknown."""
+    """Holds an object after a write. `at` is in seconds since 1970, or 0 if it is unknown."""
 
     object: Object
     at: float
@@ -63,7 +63,10 @@ class Change(NamedTuple):
 
     @property
     def subject(self) -> Object:
-        """Of a deletion, only the old value has the kind."""
+        """Returns the object that the change is about.
+
+        Of a deletion, only the old value has the kind.
+        """
         return self.old if self.old and self.new.is_deletion else self.new.object
 
     @property
@@ -99,7 +102,10 @@ class Change(NamedTuple):
 
 
 class _Undelete(Change):
-    """A UID has returned, which the API server never allows. Its managedFields are the old ones."""
+    """Marks a change in which a deleted object has come back.
+
+    A UID has returned, which the API server never allows. Its managedFields are the old ones.
+    """
 
     @property
     def is_undelete(self) -> bool:
@@ -107,7 +113,10 @@ class _Undelete(Change):
 
 
 class Scan:
-    """Its attributes are valid once it has been read, which raises CommandError and ClientError."""
+    """Reads the selected objects at a moment, or their changes since, from the key history.
+
+    Its attributes are valid once it has been read, which raises CommandError and ClientError.
+    """
 
     def __init__(
         self, client: v3.Client, prefix: bytes, selection: Selection, moment: Moment

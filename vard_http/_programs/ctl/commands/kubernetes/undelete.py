@@ -191,7 +191,10 @@ def _saving_secrets(namespace: str, revision: int) -> str:
 
 
 def _require_same_cluster(state: State, present: StoredPresent) -> None:
-    """Staging has the same namespaces as production, but other Secrets."""
+    """Raises CommandError if the backup is of another Kubernetes cluster.
+
+    Staging has the same namespaces as production, but other Secrets.
+    """
     ours = present.get(CLUSTER_IDENTITY)
     theirs = state.identity
     if not (ours and theirs and (ours.uid or ours.value) == (theirs.uid or theirs.value)):
@@ -200,7 +203,10 @@ def _require_same_cluster(state: State, present: StoredPresent) -> None:
 
 
 def _require_same_past(state: State, history: History, selection: Selection) -> None:
-    """A copy of the cluster has the same kube-system, but other writes at the same revisions."""
+    """Raises CommandError if the backup's objects contradict the key history.
+
+    A copy of the cluster has the same kube-system, but other writes at the same revisions.
+    """
     scan = history.since(selection, Moment(revision=state.revision))
     try:
         recorded = by_key(scan.objects())
@@ -210,7 +216,7 @@ def _require_same_past(state: State, history: History, selection: Selection) -> 
         echo_error("No history confirms --backup: be sure that it is not of a copy of this cluster")
         return
     ours, theirs = (
-        {(each.key, each.revision, each.value) for each in objects.values()}
+        {(stored.key, stored.revision, stored.value) for stored in objects.values()}
         for objects in (recorded, state.objects)
     )
     for key, _, _ in sorted(ours ^ theirs):
@@ -227,7 +233,7 @@ def _keys(plan: Plan, action: Action) -> set[str]:
 
 
 def _print_decisions(decisions: Sequence[Decision], unknown: Sequence[str] = ()) -> None:
-    """Prints the problems last, where the prompt is."""
+    """Prints the decisions as a table, with the problems last, where the prompt is."""
     rows = [
         (action.value, printable(decision.object), printable(decision.note))
         for action in Action
@@ -267,9 +273,10 @@ def _report_outcome(shown: Plan, remaining: Plan) -> None:
 
 
 def _apply(client: v3.Client, prefix: bytes, shown: Plan, make_plan: Callable[[], Plan]) -> None:
-    """Plans again after the prompt and after each conflict.
+    """Writes the objects of the plan that was `shown`.
 
-    Controllers write too. That may take objects out of the plan, but never adds one.
+    Plans again after the prompt and after each conflict. Controllers write too. That may take
+    objects out of the plan, but never adds one.
     """
     remaining = _keys(shown, Action.RESTORE)
     attempts = 0

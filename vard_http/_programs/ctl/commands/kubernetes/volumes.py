@@ -30,8 +30,9 @@ _MAX_OWNER_DEPTH: Final = 5
 def offer_to_retain(
     client: v3.Client, prefix: bytes, namespace: str, only: str, *, yes: bool, dry_run: bool
 ) -> None:
-    """`namespace` may be empty. `only` names a claim or a volume, unless the namespace is going.
+    """Offers to set the volumes that a deletion is about to destroy to Retain.
 
+    `namespace` may be empty. `only` names a claim or a volume, unless the namespace is going.
     Raises CommandError and ClientError.
     """
     volumes = list(_endangered_volumes(StoredPresent(client, prefix), namespace, only))
@@ -56,7 +57,10 @@ def offer_to_retain(
 
 
 def steps_after_recreation(present: StoredPresent, namespace: str, revision: int) -> str:
-    """The new installation may have data too, or the only data that is left."""
+    """Returns the advice for a namespace that has been created again since its deletion.
+
+    The new installation may have data too, or the only data that is left.
+    """
     claims = present.below(f"{CLAIMS}/{namespace}").values()
     volumes = [present.get(f"{VOLUMES}/{claim.get('spec', 'volumeName')}") for claim in claims]
     save = "Save what you need from the new one"
@@ -79,7 +83,10 @@ def _patch_command(volumes: Iterable[Object]) -> str:
 
 
 def _endangered_volumes(present: StoredPresent, namespace: str, only: str) -> Iterator[Object]:
-    """A volume is intact as long as its claim exists, which waits for its pods to stop."""
+    """Yields the volumes whose data a deletion in progress will destroy.
+
+    A volume is intact as long as its claim exists, which waits for its pods to stop.
+    """
     for claim in present.below(f"{CLAIMS}/{namespace}" if namespace else CLAIMS).values():
         parent = present.get(f"{NAMESPACES}/{claim.namespace}")
         is_namespace_leaving = parent is not None and _is_leaving(parent, present)
@@ -102,16 +109,22 @@ def _endangered_volumes(present: StoredPresent, namespace: str, only: str) -> It
             yield volume
 
 
-def _is_leaving(each: Object, present: StoredPresent, depth: int = 0) -> bool:
-    """The garbage collector follows an owner only after that has finished its finalizers."""
-    if each.is_terminating or not each.owners or depth == _MAX_OWNER_DEPTH:
-        return each.is_terminating
-    owners = (present.find_owner(reference, each.namespace) for reference in each.owners)
+def _is_leaving(subject: Object, present: StoredPresent, depth: int = 0) -> bool:
+    """Returns whether an object is being deleted, or will be because all its owners go.
+
+    The garbage collector follows an owner only after that has finished its finalizers.
+    """
+    if subject.is_terminating or not subject.owners or depth == _MAX_OWNER_DEPTH:
+        return subject.is_terminating
+    owners = (present.find_owner(reference, subject.namespace) for reference in subject.owners)
     return all(owner is None or _is_leaving(owner, present, depth + 1) for owner in owners)
 
 
 def _retain(client: v3.Client, prefix: bytes, shown: Object) -> bool:
-    """Returns whether that was in time. The storage of a released volume may already be going."""
+    """Sets a volume's reclaim policy to Retain, and returns whether that was in time.
+
+    The storage of a released volume may already be going.
+    """
     for _ in range(_ATTEMPTS):
         volume = StoredPresent(client, prefix).get(shown.key)
         if volume is None or volume.uid != shown.uid:
