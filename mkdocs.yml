@@ -99,6 +99,8 @@ nav:
       - Fairness: internals/fairness.md
       - Recovery from a full store: internals/quota.md
       - The standby: internals/standby.md
+      - Continuous backup: internals/continuous-backup.md
+      - The web UI's endpoints: internals/web-ui.md
       - Departures from Raft.v: internals/raft.md
       - Verification: internals/verification.md
       - The cost of a request: internals/request-cost.md

@@ -20,7 +20,15 @@ DOCS = ROOT / "docs"
 PAGES = ("README.md", "docs/api.md", "docs/quickstart.md")
 INTERNALS = tuple(
     f"docs/internals/{name}.md"
-    for name in ("architecture", "raft", "raft-tour", "standby", "v3-store", "verification")
+    for name in (
+        "architecture",
+        "continuous-backup",
+        "raft",
+        "raft-tour",
+        "standby",
+        "v3-store",
+        "verification",
+    )
 )
 JSON = {"Content-Type": "application/json"}
 ROOT_USER = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}
