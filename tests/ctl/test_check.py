@@ -6,13 +6,13 @@ import pytest
 
 from tests.unit._features.monitoring.diagnosis.observations import observed
 from tests.unit._features.monitoring.diagnosis.snapshots import healthy_metrics
-from vard_http._features.monitoring.diagnosis.rules import (
+from vard_http._features.monitoring.diagnosis.findings import (
     Finding,
     Level,
     findings_to_json,
-    run_checks,
     worst_level,
 )
+from vard_http._features.monitoring.diagnosis.rules import run_checks
 from vard_http._programs.ctl.commands.monitoring.check import format_findings
 
 OK = Finding(Level.OK, "health", "all 3 members are healthy")

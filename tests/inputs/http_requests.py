@@ -8,7 +8,7 @@ from urllib.parse import quote, urlencode
 from tests.harness.wire import FORM
 from tests.inputs.catalog import MAY_BLOCK, catalog
 from tests.inputs.values import text
-from vard_http._apis.httpapi.history_queries import HistoryQuery
+from vard_http._apis.httpapi.history_request import HistoryQuery
 from vard_http._apis.v3.services.catalog import PATHS
 from vard_http._features.monitoring.reports import messages as reports
 

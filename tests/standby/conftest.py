@@ -16,7 +16,9 @@ def small_and_quick(monkeypatch):
     monkeypatch.setattr(verification, "COMPARISON_INTERVAL_SECONDS", 0)
     monkeypatch.setattr(follower, "MAX_LOGIN_RETRY_SECONDS", 0.5)
     monkeypatch.setattr(governor, "STALL_SECONDS", 4.0)  # A busy machine stalls etcd too.
-    monkeypatch.setattr("vard_http._programs.ctl.commands.cluster.standby._LATE_STOP_SECONDS", 0.5)
+    monkeypatch.setattr(
+        "vard_http._programs.ctl.commands.cluster.standby_takeover._LATE_STOP_SECONDS", 0.5
+    )
 
 
 @pytest.fixture(autouse=True)

@@ -38,8 +38,8 @@ from vard_http._base.dial.grpc import CallFailed, Code
 from vard_http._features.standby import fence, reconciler, source, supervision
 from vard_http._features.standby.messages import Query
 from vard_http._features.standby.takeover import Takeover
-from vard_http._programs.ctl.commands.cluster import standby as commands
-from vard_http._programs.ctl.commands.cluster import standby as standby_command
+from vard_http._programs.ctl.commands.cluster import standby as standby_commands
+from vard_http._programs.ctl.commands.cluster import standby_takeover
 from vard_http.embed import Cluster, Server
 
 pytestmark = pytest.mark.etcd
@@ -123,7 +123,7 @@ def test_an_abort_from_another_terminal_ends_a_takeover_before_its_fence(etcd, s
 
 @pytest.mark.parametrize("after", ["check", "progress", "prepare"])
 def test_an_abort_between_two_requests_ends_the_takeover(etcd, after, monkeypatch):
-    ask = standby_command._ask
+    ask = standby_takeover.retry_query
     pending = {after}
 
     def ask_and_abort(session, query):
@@ -133,7 +133,8 @@ def test_an_abort_between_two_requests_ends_the_takeover(etcd, after, monkeypatc
             assert ask(session, Query("abort")).state == "following"
         return status
 
-    monkeypatch.setattr(standby_command, "_ask", ask_and_abort)
+    for module in (standby_commands, standby_takeover):
+        monkeypatch.setattr(module, "retry_query", ask_and_abort)
     with Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)
         assert "aborted meanwhile" in fails(standby, *TAKEOVER, kill_command(etcd))
@@ -286,12 +287,12 @@ def test_a_failed_call_during_an_abort_hides_no_change_of_accounts(etcd, code, m
 
 
 def test_a_stop_ends_before_the_deadline_even_if_the_drain_was_seen_late(etcd, monkeypatch):
-    wait_until_drained = commands._wait_until_drained
+    wait_until_drained = standby_takeover._wait_until_drained
 
     def see_late(*arguments):
         return replace(wait_until_drained(*arguments), deadline_seconds=5.5)
 
-    monkeypatch.setattr(commands, "_wait_until_drained", see_late)
+    monkeypatch.setattr(standby_takeover, "_wait_until_drained", see_late)
     with Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)
         stop = f"sleep 60; {kill_command(etcd)}"
@@ -340,7 +341,7 @@ def test_a_source_that_hides_its_auth_revision_is_watched_too(etcd, monkeypatch)
 
 
 def test_a_stop_that_completes_after_the_loss_of_the_quorum_leads_to_the_promotion(monkeypatch):
-    abort = commands._abort
+    abort = standby_takeover.abort_takeover
     with running_cluster("etcd", 2, SOURCE_FLAGS) as cluster:
         early, late = cluster.servers
 
@@ -348,7 +349,7 @@ def test_a_stop_that_completes_after_the_loss_of_the_quorum_leads_to_the_promoti
             late.kill()
             abort(session)
 
-        monkeypatch.setattr(commands, "_abort", abort_too_late)
+        monkeypatch.setattr(standby_takeover, "abort_takeover", abort_too_late)
         with Server(standby_of=url_of(early)) as standby:
             await_status(standby, healthy=True)
             assert "promoted" in succeeds(standby, *TAKEOVER, f"{kill_command(early)}; false")

@@ -188,7 +188,9 @@ def test_a_source_whose_fence_cannot_be_checked_is_not_stopped(etcd, monkeypatch
         etcd.pause()
         with monkeypatch.context() as patch:
             patch.setattr(source, "TIMEOUT_SECONDS", 0.2)
-            patch.setattr("vard_http._programs.ctl.commands.cluster.standby._RETRY_SECONDS", 0)
+            patch.setattr(
+                "vard_http._programs.ctl.commands.cluster.standby_queries.RETRY_SECONDS", 0
+            )
             standby.start()
 
             def is_refused():

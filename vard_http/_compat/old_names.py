@@ -8,7 +8,19 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "first_change": "_compat.legacy.gateway:first_change",
         "open_watch": "_compat.legacy.gateway:open_watch",
     },
-    "_apis.httpapi.history_queries": {"values_at": "_compat.legacy.past_values:values_on_member"},
+    "_apis.httpapi.history_queries": {
+        "values_at": "_compat.legacy.past_values:values_on_member",
+        "VALUE_PREVIEW_BYTES": "_apis.httpapi.history_changes:VALUE_PREVIEW_BYTES",
+        "MAX_CHANGES_PER_RESPONSE": "_apis.httpapi.history_changes:MAX_CHANGES_PER_RESPONSE",
+        "MAX_VALUE_BYTES_PER_RESPONSE": (
+            "_apis.httpapi.history_changes:MAX_VALUE_BYTES_PER_RESPONSE"
+        ),
+        "KeyState": "_apis.httpapi.history_changes:KeyState",
+        "list_changes": "_apis.httpapi.history_changes:list_changes",
+        "state_before": "_apis.httpapi.history_changes:state_before",
+        "Scan": "_apis.httpapi.history_request:Scan",
+        "Summary": "_apis.httpapi.history_request:Summary",
+    },
     "_apis.v3.backend.backend": {"MemberHost": "_compat.legacy.services:MemberHost"},
     "_apis.v3.backend.compaction": {
         "MAX_HELD_BACK_SECONDS": "_compat.legacy.constants:MAX_HELD_BACK_SECONDS"
@@ -56,6 +68,10 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "pluralize": "_base.util.formatting:pluralize",
         "printable_path": "_base.util.formatting:printable_path",
         "summarize_paths": "_base.util.formatting:summarize_paths",
+    },
+    "_features.monitoring.diagnosis.rules": {
+        "worst_level": "_features.monitoring.diagnosis.findings:worst_level",
+        "findings_to_json": "_features.monitoring.diagnosis.findings:findings_to_json",
     },
     "_features.monitoring.reports.endpoints": {
         "Insight": "_features.monitoring.reports.endpoints:ReportEndpoints"

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class _Load(msgspec.Struct):
-    """Members exchange it, so it is a format."""
+    """Holds what a member reports of its load. Members exchange it, so it is a format."""
 
     sync_seconds: float
     lightest: float | None = None
@@ -81,7 +81,7 @@ class ClusterFairness:
         scheduler.disk_seconds = lambda: replica.metrics.log_bytes_written * _WRITE_SECONDS_PER_BYTE
 
     async def run(self) -> None:
-        """Measures only while the scheduler is busy."""
+        """Measures the delays and updates the capacity, but only while the scheduler is busy."""
         replica = self._replica
         scheduler = self._scheduler
         async with asyncio.TaskGroup() as tasks:
@@ -98,13 +98,13 @@ class ClusterFairness:
                 await asyncio.sleep(_UPDATE_SECONDS)
 
     async def _wait_for_leader(self) -> None:
-        """Lifts the limit meanwhile, unless it is an ordinary election, which is short."""
+        """Waits for a leader, and lifts the limit if that takes longer than a usual election."""
         while not self._replica.raft.leader_id:
             await asyncio.sleep(PERIOD_SECONDS)
             self._scheduler.set_round_trip(inf)
 
     async def _measure_while_busy(self, member: int) -> None:
-        """Asks often at first, because a new queue may mean that a delay has just changed."""
+        """Measures a member's delays repeatedly, and often at first, as they may have changed."""
         rest = _FIRST_REST_SECONDS
         while True:
             await self._measure(member)
@@ -115,7 +115,7 @@ class ClusterFairness:
         self._measuring.remove(member)
 
     async def _measure(self, member: int) -> None:
-        """Believes that a link has become slower only if several calls in a row say so."""
+        """Measures a member's delays. A link counts as slower only if several calls say so."""
         known = self._peers.get(member, _Delays())
         samples: list[_Delays] = []
         started = clocks.monotonic()
@@ -195,7 +195,7 @@ class ClusterFairness:
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(demand))
 
     def metrics(self) -> Iterator["Metric"]:
-        """Names no users, because /metrics needs no credentials."""
+        """Yields who is held back. It names no users, because /metrics needs no credentials."""
         waiting: defaultdict[tuple[str, ...], float] = defaultdict(float)
         for client, requests in self._scheduler.held_back():
             waiting[(client.address,)] += requests
@@ -204,7 +204,10 @@ class ClusterFairness:
 
 
 def _are_enough(samples: int, seconds: float) -> bool:
-    """A busy machine delays most short samples. Two long ones suffice, and show a change soon."""
+    """Returns whether so many samples, which took so long, give a usable estimate.
+
+    A busy machine delays most short samples. Two long ones suffice, and show a change soon.
+    """
     return samples >= 2 and seconds >= _SAMPLED_SECONDS
 
 

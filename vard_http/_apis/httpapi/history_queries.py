@@ -1,4 +1,4 @@
-"""Reads the key history: one key's changes, or many keys at a past time.
+"""Reads the values that many keys had at a past time.
 
 The history has two sources. v2 changes are written to the history table as they are applied
 (statemachine/key_history.py). v3 changes are rows of the MVCC store, which stay after a
@@ -9,23 +9,24 @@ import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import closing
 from functools import partial
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Final
 
-import msgspec
-
-from vard_http._apis.httpapi.service import Service
+from vard_http._apis.httpapi.history_request import (
+    NO_END,
+    HistoryQuery,
+    HistoryUnavailable,
+    key_range,
+)
 from vard_http._apis.web.scans import read_when_storage_idle
 from vard_http._base.gocompat.encoding import KEYS_PREFIX
 from vard_http._base.undo import OldKey, Past
 from vard_http._member.replica import ServerReplica
-from vard_http._member.statemachine.mvcc.bulk_writes import BulkWrite
 from vard_http._member.statemachine.mvcc.errors import StatusError
 from vard_http._member.statemachine.mvcc.keys.key_history import (
     PERMANENT,
     V2,
     V3,
     Change,
-    HistoryRules,
     Span,
 )
 from vard_http._member.statemachine.mvcc.keys.key_index import bounds
@@ -46,14 +47,6 @@ from vard_http._member.statemachine.v2.event import EXPIRE
 from vard_http._member.statemachine.v2.tree import earliest
 from vard_http._member.statemachine.v2.ttl import remaining_seconds
 
-VALUE_PREVIEW_BYTES: Final = 160
-"""A list of changes shows this much of each value, unless whole values are requested."""
-
-MAX_CHANGES_PER_RESPONSE: Final = 30
-
-MAX_VALUE_BYTES_PER_RESPONSE: Final = 4 << 20
-"""A list of changes ends with the value that takes it past this size."""
-
 MAX_POINT_IN_TIME_BYTES: Final = 32 << 20
 """Limits the total size of the keys and values that `read_past` returns."""
 
@@ -71,95 +64,7 @@ _UNDATED: Final = (
     " give a revision, such as {0} for the state that was copied"
 )
 _COMPACTED_MEANWHILE: Final = "The keys were compacted while their history was read: try again"
-
-_NO_END: Final = b"\0"
-"""As in etcd, a range with this end has none."""
-
-_UNLIMITED: Final = 1 << 62
-_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
-
-
-class HistoryUnavailable(Exception):
-    """Reports that the requested values cannot be determined. The message is for the client."""
-
-
-class Scan(msgspec.Struct):
-    """Selects the v3 keys with these bytes in them, for history_scan.py."""
-
-    contains: bytes = b""
-    suffix: bytes = b""
-    changes: bool = False
-    """Lists only the keys that have changed since, with their versions up to revision `until`."""
-    until: int = 0
-    after: tuple[bytes, int] | None = None
-    """Comes from the previous page."""
-
-
-class Summary(msgspec.Struct):
-    """Selects the last `count` writes, or deletions, for history_summary.py."""
-
-    count: Annotated[int, msgspec.Meta(ge=1, le=10_000)] = 20
-    deleted: bool = False
-
-
-class HistoryQuery(msgspec.Struct):
-    """Describes the JSON body of POST /vard/history. For v2, a revision is an etcd index."""
-
-    key: bytes
-    """The key, in base64 in the JSON. A v2 key looks like `/app/flag`."""
-    api: int = V3
-    before: int = _UNLIMITED
-    """Lists only the changes before this revision."""
-    whole: bool = False
-    """Lists whole values instead of previews."""
-    then: int | None = None
-    """Requests the values at this revision, for the keys that have changed since."""
-    at: int | None = None
-    """Does the same as `then` for a time, in milliseconds since 1970."""
-    below: bool = False
-    """Includes all keys with the prefix `key`. For v2, the prefix must be followed by a slash."""
-    leases: bool = False
-    """Adds the lease and the TTL that each key had at `then` or `at`, and the latest revision."""
-    undo: bool = False
-    """Requests the writes that lead back to `then` or `at`, instead of the values."""
-    scan: Scan | None = None
-    """Requests all keys at `then` or `at`, in pages."""
-    objects: bool = False
-    """Names the Kubernetes object in each change, and its field manager."""
-    render: Annotated[list[int], msgspec.Meta(max_length=2)] = []
-    """Requests one revision of an object as YAML, or two for a diff, in which 0 means no object."""
-    secrets: bool = False
-    """Renders a Secret without masks."""
-    start: bytes | None = None
-    """Requests the v3 values at `then` or `at` in pages, from this key on.
-
-    A moment before the history's start is then no error, and gets the keys that are still known.
-    """
-    summary: Summary | None = None
-    space: BulkWrite | None = None
-    """Asks whether these writes, which lead back to `then` or `at`, would fit."""
-
-
-class KeyState(NamedTuple):
-    """Holds a key's value from `revision` on, and the change that set it (unknown if `at` is 0)."""
-
-    revision: int
-    value: bytes | None
-    at: int = 0
-    by: str = ""
-    action: str = ""
-    version: int = 0
-
-
-def key_range(query: HistoryQuery) -> tuple[bytes, bytes]:
-    """Returns the start and the exclusive end of the keys that the query can match."""
-    if not query.below:
-        return query.key, query.key + b"\0"
-    # The end of a prefix is the prefix with its last byte incremented, which 0xFF cannot be.
-    stem = query.key.rstrip(b"\xff")
-    if not stem:
-        return query.key, _NO_END
-    return query.key, stem[:-1] + bytes([stem[-1] + 1])
+NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 
 
 async def stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIterator[Change]:
@@ -177,7 +82,7 @@ async def stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIt
     def read(span: Span) -> list[Change]:
         if query.api == V2:
             return history.read_with_expired(span, V2, first, end)
-        if query.below and end == _NO_END:
+        if query.below and end == NO_END:
             changes = history.read(span)
             return [change for change in changes if change.api == query.api and change.key >= first]
         return history.read(span, query.api, first, end)
@@ -199,7 +104,7 @@ async def stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIt
         await asyncio.sleep(0)
 
 
-def _order(change: Change) -> tuple[int, int]:
+def order_of_change(change: Change) -> tuple[int, int]:
     """Sorts the changes of one key, oldest first.
 
     A transaction can delete a key, create it and delete it again. The table may have these in any
@@ -210,134 +115,9 @@ def _order(change: Change) -> tuple[int, int]:
     return change.revision, 2 if change.since else 1
 
 
-# The changes of one key.
-
-
-async def list_changes(service: Service, query: HistoryQuery) -> dict[str, Any]:
-    """Returns one page of a key's changes, newest first, as the body of the response."""
-    changes: list[dict[str, Any]] = []
-    size = 0
-    more = False
-    async for state in _key_states(service, query):
-        if state.revision >= query.before:
-            continue
-        is_full = len(changes) >= MAX_CHANGES_PER_RESPONSE or size > MAX_VALUE_BYTES_PER_RESPONSE
-        # The next page starts before a revision, so a page must not end within one.
-        if is_full and state.revision != changes[-1]["revision"]:
-            more = True
-            break
-        changes.append(_state_to_json(state, _UNLIMITED if query.whole else VALUE_PREVIEW_BYTES))
-        size += len(state.value or b"")
-    compacted = service.replica.mvcc.revisions.compacted if query.api == V3 else 0
-    return {"changes": changes, "more": more, "compacted": compacted}
-
-
-async def state_before(service: Service, query: HistoryQuery, revision: int) -> KeyState | None:
-    async for state in _key_states(service, msgspec.structs.replace(query, before=revision)):
-        if state.revision < revision:
-            return state
-    return None
-
-
-def _state_to_json(state: KeyState, max_value_bytes: int) -> dict[str, Any]:
-    change = {
-        "revision": state.revision,
-        "at": state.at // _NANOSECONDS_PER_MILLISECOND,
-        "by": state.by,
-        "action": state.action,
-    }
-    if state.value is None:
-        return {**change, "deleted": True}
-    value = state.value[:max_value_bytes]
-    return {**change, "version": state.version, "bytes": len(state.value), "value": value}
-
-
-async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[KeyState]:
-    """Yields the states of a key, newest first.
-
-    A change in the history table has the author of the state after it, but the value of the state
-    before it. Each state therefore takes its value from the next newer change, or from the store.
-    """
-    replica = service.replica
-    revision = 0
-    value = None
-    yielded: set[tuple[int, str]] = set()
-    if query.api == V2:
-        node = service.v2_api.store.peek(KEYS_PREFIX + query.key.rstrip(b"/"))
-        if isinstance(node, Node):
-            revision = node.modified
-            value = node.value
-    else:
-        revisions = replica.mvcc.revisions
-        before = query.before
-        while True:
-            states = _read_v3_states(revisions, replica.v3.history_rules, query.key, before)
-            if not states:
-                break
-            for state in states:
-                yielded.add((state.revision, state.action))
-                yield state
-            before = states[-1].revision
-        if revisions.obsolete.has_expired:
-            return  # The table does not continue where the rows end.
-        revision = revisions.oldest(query.key)
-    async for change in _stored_changes_newest_first(replica, query):
-        if change.revision > revision > 0:
-            continue  # The change was stored twice: by this member, and from a leader.
-        if query.api == V3 and change.action == "put" and change.revision != revision:
-            break  # The next change, which had this one's value, was stored first and has expired.
-        if query.api == V3 and value is not None and change.action != "put":
-            break  # So has the change that created the key again.
-        # A value's revision can be newer than its change, because a TTL refresh is not recorded.
-        if (change.revision, change.action) not in yielded:
-            yield KeyState(change.revision, value, change.at, change.by, change.action)
-        revision = change.since
-        value = change.before
-    if value is not None:
-        yield KeyState(revision, value)
-
-
-async def _stored_changes_newest_first(
-    replica: ServerReplica, query: HistoryQuery
-) -> AsyncIterator[Change]:
-    changes = stored_changes(replica, query)
-    if query.api == V2:
-        async for change in changes:
-            yield change
-        return
-    distinct = dict.fromkeys([change async for change in changes])
-    for change in sorted(distinct, key=_order, reverse=True):
-        yield change
-
-
-def _read_v3_states(
-    revisions: Revisions, rules: HistoryRules, key: bytes, before: int
-) -> list[KeyState]:
-    """Returns the next page of a v3 key's states from the MVCC store, newest first."""
-    states: list[KeyState] = []
-    size = 0
-    for row in revisions.changes(key, before):
-        is_full = len(states) > MAX_CHANGES_PER_RESPONSE or size > MAX_VALUE_BYTES_PER_RESPONSE
-        if is_full and row.revision != states[-1].revision:
-            break
-        if revisions.is_hidden(row, revisions.compacted, rules):
-            break
-        if row.deleted:
-            state = KeyState(row.revision, None, row.at, row.by, "delete")
-        else:
-            fields = fields_of(row.kv)
-            state = KeyState(row.revision, fields.value, row.at, row.by, "put", fields.version)
-        states.append(state)
-        size += len(row.kv)
-    return states
-
-
-# The values of many keys at a past time.
-
-
 def revision_of_query(revisions: Revisions, query: HistoryQuery) -> int:
     if query.then is None and query.api == V3:
-        return revisions.revision_at((query.at or 0) * _NANOSECONDS_PER_MILLISECOND)
+        return revisions.revision_at((query.at or 0) * NANOSECONDS_PER_MILLISECOND)
     return query.then or 0
 
 
@@ -349,7 +129,7 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
     is_v3 = query.api == V3
     by_time = query.then is None
     revisions = replica.mvcc.revisions
-    time_ns = (query.at or 0) * _NANOSECONDS_PER_MILLISECOND
+    time_ns = (query.at or 0) * NANOSECONDS_PER_MILLISECOND
     revision = revision_of_query(revisions, query)
 
     unknown: tuple[bytes, ...] = ()
@@ -388,7 +168,9 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
         is_later = change.at > time_ns if by_time else change.revision > revision
         if is_later and change.before is None:
             created.add(change.key)
-        if is_later and _order(change) <= _order(first_changes.get(change.key, change)):
+        if is_later and order_of_change(change) <= order_of_change(
+            first_changes.get(change.key, change)
+        ):
             first_changes[change.key] = change
             size += len(change.key) + len(change.before or b"")
         if size > MAX_POINT_IN_TIME_BYTES:
@@ -621,7 +403,7 @@ def prefixes_without_history(replica: ServerReplica, query: HistoryQuery) -> tup
     """Returns the prefixes that overlap the query and are excluded, or were purged after it."""
     history = replica.key_history
     if query.then is None:
-        time_ns = (query.at or 0) * _NANOSECONDS_PER_MILLISECOND
+        time_ns = (query.at or 0) * NANOSECONDS_PER_MILLISECOND
         purges = [purge for purge in history.purges if purge.at > time_ns]
     else:
         purges = [purge for purge in history.purges if purge.last(query.api) > query.then]

@@ -6,12 +6,8 @@ A Kubernetes namespace is a small part of the keys under many prefixes, so the m
 from collections.abc import Iterator
 from typing import Any, Final
 
-from vard_http._apis.httpapi.history_queries import (
-    HistoryQuery,
-    Scan,
-    key_range,
-    prefixes_without_history,
-)
+from vard_http._apis.httpapi.history_queries import prefixes_without_history
+from vard_http._apis.httpapi.history_request import HistoryQuery, Scan, key_range
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.key_index import Item, bounds
 from vard_http._member.statemachine.mvcc.keys.keyvalue import fields_of

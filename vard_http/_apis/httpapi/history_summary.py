@@ -7,7 +7,8 @@ from typing import Any, Final
 
 import msgspec
 
-from vard_http._apis.httpapi.history_queries import HistoryQuery, Summary, key_range, stored_changes
+from vard_http._apis.httpapi.history_queries import stored_changes
+from vard_http._apis.httpapi.history_request import HistoryQuery, Summary, key_range
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.key_history import V2
 from vard_http._member.statemachine.mvcc.keys.key_index import Item, bounds

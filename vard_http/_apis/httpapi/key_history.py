@@ -1,6 +1,6 @@
 """Serves POST /vard/history and /ui/history: who changed a key, when, and to what.
 
-Once a request is parsed and authorized, history_queries.py reads the history.
+Once a request is parsed and authorized, history_queries.py or history_changes.py reads the history.
 """
 
 from functools import partial
@@ -8,13 +8,9 @@ from typing import Any, Final
 
 import msgspec
 
-from vard_http._apis.httpapi.history_queries import (
-    HistoryQuery,
-    HistoryUnavailable,
-    key_range,
-    list_changes,
-    read_past,
-)
+from vard_http._apis.httpapi.history_changes import list_changes
+from vard_http._apis.httpapi.history_queries import read_past
+from vard_http._apis.httpapi.history_request import HistoryQuery, HistoryUnavailable, key_range
 from vard_http._apis.httpapi.history_scan import scan_history
 from vard_http._apis.httpapi.history_summary import summarize
 from vard_http._apis.httpapi.object_history import list_object_changes, render_revisions

@@ -9,13 +9,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from vard_http._apis.httpapi.history_queries import (
-    VALUE_PREVIEW_BYTES,
-    HistoryQuery,
-    HistoryUnavailable,
-    list_changes,
-    state_before,
-)
+from vard_http._apis.httpapi.history_changes import VALUE_PREVIEW_BYTES, list_changes, state_before
+from vard_http._apis.httpapi.history_request import HistoryQuery, HistoryUnavailable
 from vard_http._apis.httpapi.service import Service
 from vard_http._base.pb.kubernetes import describe, is_owned
 

@@ -9,7 +9,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from vard_http._apis.httpapi.history_queries import HistoryQuery, key_range, revision_of_query
+from vard_http._apis.httpapi.history_queries import revision_of_query
+from vard_http._apis.httpapi.history_request import HistoryQuery, key_range
 from vard_http._apis.httpapi.service import Service
 from vard_http._base.pb.messages import AlarmType
 from vard_http._member.replica import ServerReplica

@@ -1,6 +1,7 @@
 """How 0.9 read past values, before `Past` also said what is unknown or has expired."""
 
-from vard_http._apis.httpapi.history_queries import HistoryQuery, read_past
+from vard_http._apis.httpapi.history_queries import read_past
+from vard_http._apis.httpapi.history_request import HistoryQuery
 from vard_http._member.replica import ServerReplica
 from vard_http._programs.ctl.apis.keyspace import Keyspace, KeyState, Moment
 from vard_http._programs.ctl.apis.v3.history import _past

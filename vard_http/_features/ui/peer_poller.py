@@ -18,8 +18,9 @@ from vard_http._apis.httpapi.service import Service
 from vard_http._apis.web.request import Request, Response, message_response
 from vard_http._base.config.identity import format_id
 from vard_http._base.util import clocks
+from vard_http._features.monitoring.diagnosis.findings import findings_to_json
 from vard_http._features.monitoring.diagnosis.poll import CLUSTER_ID_HEADER, Observer, Prober
-from vard_http._features.monitoring.diagnosis.rules import findings_to_json, run_checks
+from vard_http._features.monitoring.diagnosis.rules import run_checks
 from vard_http._features.monitoring.reports.statistics import ApiStatistics
 from vard_http._features.ui.access import key_of, uncached_json
 from vard_http._features.ui.peer_relay import PeerRelay, read_locally

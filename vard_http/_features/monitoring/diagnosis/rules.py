@@ -4,13 +4,9 @@ The rules cover consensus, membership, requests and hosts. findings.toml has the
 """
 
 import math
-import tomllib
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from enum import IntEnum
-from pathlib import Path
-from typing import Any, Final, NamedTuple
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
 
 from vard_http._base.dial.tls_errors import is_tls_failure
 from vard_http._base.dial.validity import EXPIRY_WARNING_SECONDS
@@ -22,6 +18,11 @@ from vard_http._base.util.formatting import (
     format_size,
 )
 from vard_http._features.monitoring.diagnosis.clock import largest_skew
+from vard_http._features.monitoring.diagnosis.findings import (
+    Finding,
+    Level,
+    make_finding,
+)
 from vard_http._features.monitoring.diagnosis.metrics import (
     NO_LEADER,
     BackupStatus,
@@ -30,7 +31,6 @@ from vard_http._features.monitoring.diagnosis.metrics import (
     MemberMetrics,
     p99_between,
 )
-from vard_http._features.monitoring.diagnosis.runbooks import runbook
 from vard_http._features.monitoring.diagnosis.snapshot import (
     NOT_SERVING,
     ClusterSnapshot,
@@ -38,14 +38,6 @@ from vard_http._features.monitoring.diagnosis.snapshot import (
     PollFailure,
     Sample,
 )
-
-
-class Level(IntEnum):
-    """Ranks the severity of a finding. The worst level is the exit status of `vardctl check`."""
-
-    OK = 0
-    WARN = 1
-    FAIL = 2
 
 
 class Thresholds(NamedTuple):
@@ -114,58 +106,6 @@ _STANDBY_OUTCOMES: Final = {
 _SECONDS_PER_HOUR: Final = 3600
 
 
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """Holds one result of a check.
-
-    `member` is a member's name, or empty for the whole cluster. `advice` is empty at level OK.
-    """
-
-    level: Level
-    check: str
-    text: str
-    advice: str = ""
-    member: str = ""
-
-
-_TEMPLATES = tomllib.loads(Path(__file__).with_name("findings.toml").read_text("utf-8"))
-
-
-def make_finding(
-    check: str, outcome: str, member: str = "", /, level: Level | None = None, **values: object
-) -> Finding:
-    """Fills in the template `check.outcome` of findings.toml. `level` overrides its level."""
-    template = _TEMPLATES[check][outcome]
-    if level is None:
-        level = Level[template["level"].upper()]
-    text = template["text"].format(**values)
-    advice = template.get("advice", "").format(**values)
-    return Finding(level, check, text, advice, member)
-
-
-def worst_level(findings: Iterable[Finding]) -> Level:
-    """Returns the highest level among the findings, or OK if there are none."""
-    return max((finding.level for finding in findings), default=Level.OK)
-
-
-def findings_to_json(findings: Sequence[Finding]) -> dict[str, Any]:
-    """Returns the document that `vardctl check -o json` prints and the web UI receives."""
-    return {
-        "level": worst_level(findings).name.lower(),
-        "findings": [
-            {
-                "level": finding.level.name.lower(),
-                "check": finding.check,
-                "member": finding.member,
-                "finding": finding.text,
-                "advice": finding.advice,
-                "runbook": runbook(finding.check),
-            }
-            for finding in findings
-        ],
-    }
-
-
 def check_health(observation: Observation) -> Iterator[Finding]:
     """Checks that every member responds and can serve a quorum read."""
     snapshot = observation.after
@@ -192,7 +132,7 @@ def check_health(observation: Observation) -> Iterator[Finding]:
 
 
 def _endpoint_problems(snapshot: ClusterSnapshot) -> Iterator[Finding]:
-    """Blames the choice of endpoints only if none of them shows that a server is there."""
+    """Reports why endpoints fail. It blames their choice only if none shows a server."""
     if not any(map(_known_cause, snapshot.endpoint_errors.values())):
         yield make_finding("health", "no-members", reason=snapshot.unreachable_message)
         return
@@ -544,7 +484,7 @@ def check_space(observation: Observation) -> Iterator[Finding]:
 
 
 def _filling_problems(reports: Iterable[FillingPrefix]) -> Iterator[Finding]:
-    """All members hold the same keys, so only the most urgent report of each prefix is shown."""
+    """Yields the most urgent report of each prefix, as all members hold the same keys."""
     by_urgency = sorted(reports, key=lambda each: -each.seconds_left)
     for each in {(each.limit, each.prefix): each for each in by_urgency}.values():
         forecast = "it does not grow now"

@@ -6,8 +6,9 @@ import pytest
 
 from tests.unit._features.monitoring.diagnosis.observations import observed
 from tests.unit._features.monitoring.diagnosis.snapshots import HOUR, healthy_metrics
+from vard_http._features.monitoring.diagnosis.findings import Level
 from vard_http._features.monitoring.diagnosis.metrics import BackupStatus
-from vard_http._features.monitoring.diagnosis.rules import Level, check_backups
+from vard_http._features.monitoring.diagnosis.rules import check_backups
 
 
 def test_a_member_without_scheduled_backups_has_no_finding():

@@ -16,7 +16,7 @@ from tests.unit._features.monitoring.diagnosis.snapshots import (
     snapshot,
 )
 from vard_http._features.monitoring.diagnosis import rules
-from vard_http._features.monitoring.diagnosis.rules import Finding, Level
+from vard_http._features.monitoring.diagnosis.findings import Finding, Level
 from vard_http._features.monitoring.diagnosis.snapshot import (
     ClusterSnapshot,
     Observation,

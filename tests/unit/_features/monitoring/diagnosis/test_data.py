@@ -10,7 +10,7 @@ import pytest
 from tests.unit._features.monitoring.diagnosis.observations import observed
 from tests.unit._features.monitoring.diagnosis.snapshots import healthy_metrics, snapshot
 from vard_http._features.monitoring.diagnosis import rules
-from vard_http._features.monitoring.diagnosis.rules import Finding, Level
+from vard_http._features.monitoring.diagnosis.findings import Finding, Level
 
 
 def findings(**leader_metrics: Any) -> list[Finding]:

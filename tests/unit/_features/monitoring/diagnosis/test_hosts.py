@@ -10,7 +10,7 @@ from tests.unit._features.monitoring.diagnosis.observations import observed
 from tests.unit._features.monitoring.diagnosis.snapshots import healthy_metrics
 from vard_http._features.monitoring.diagnosis import rules
 from vard_http._features.monitoring.diagnosis.clock import ClockOffset
-from vard_http._features.monitoring.diagnosis.rules import Level, worst_level
+from vard_http._features.monitoring.diagnosis.findings import Level, worst_level
 
 OK = Level.OK
 WARN = Level.WARN

@@ -13,7 +13,7 @@ from tests.unit._features.monitoring.diagnosis.snapshots import (
     sample,
 )
 from vard_http._features.monitoring.diagnosis import rules
-from vard_http._features.monitoring.diagnosis.rules import Level
+from vard_http._features.monitoring.diagnosis.findings import Level
 from vard_http._features.monitoring.diagnosis.snapshot import MemberList, Observation, PollFailure
 
 HEALTHY = observed()

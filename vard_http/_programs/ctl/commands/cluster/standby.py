@@ -3,32 +3,28 @@
 import contextlib
 import dataclasses
 import math
-import signal
-import threading
-import time
-from collections.abc import Iterator
-from http import HTTPStatus
 from pathlib import Path
-from typing import Final
 
 import click
 import msgspec
-from msgspec.structs import replace
 
 from vard_http._features.standby.messages import (
-    ABORTED_BY_OPERATOR,
     DEFAULT_BUMP,
-    DEFAULT_WAIT_SECONDS,
-    MAX_WAIT_SECONDS,
     NOT_UPGRADED,
-    PATH,
-    SHUTTING_DOWN,
     AbortReason,
     Query,
     Status,
 )
-from vard_http._programs.ctl.commands.cluster.stop_command import StopCommand
-from vard_http._programs.ctl.commands.coordination.processes import TERMINATING_SIGNALS
+from vard_http._programs.ctl.commands.cluster.standby_queries import (
+    STATUS_QUERY,
+    retry_query,
+    send_query,
+)
+from vard_http._programs.ctl.commands.cluster.standby_takeover import (
+    IN_TAKEOVER,
+    abort_takeover,
+    run_takeover,
+)
 from vard_http._programs.ctl.goflags import GoGroup
 from vard_http._programs.ctl.options import yes_option
 from vard_http._programs.ctl.output.console import (
@@ -41,31 +37,6 @@ from vard_http._programs.ctl.output.console import (
     echo_json,
 )
 from vard_http._programs.ctl.session import Session, pass_session
-from vard_http.client import ApiError, ClusterUnavailable, Response
-from vard_http.client.model import raise_for_status
-from vard_http.client.requests import JSON, Call, Request
-
-_POLL_SECONDS: Final = 0.02
-_RETRY_PAUSE_SECONDS: Final = 0.2
-_RETRY_SECONDS: Final = 30.0
-"""An action is repeated for this long while the standby elects a leader or restarts."""
-
-_STATUS_TIMEOUT_SECONDS: Final = 5.0
-_ACTION_TIMEOUT_SECONDS: Final = 60.0
-_COMPARISON_TIMEOUT_SECONDS: Final = 6 * 3600.0
-
-_LATE_STOP_SECONDS: Final = 2.0
-"""A stop on another machine cannot be recalled. It gets this long before and after an abort."""
-
-_SLOW_STOP_SECONDS: Final = 10.0
-"""After SIGTERM, etcd runs for about 7 s more."""
-
-_DEADLINE_MARGIN_SECONDS: Final = 5.0
-"""The standby's own deadline is this much later, so that --stop-source has ended by then."""
-
-_STATUS: Final = Query("status")
-_COMPARING_ACTIONS: Final = ("check", "prepare", "fence", "verify", "hash")
-_IN_TAKEOVER: Final = ("fencing", "drained")
 
 
 @click.group(cls=GoGroup, invoke_without_command=True)
@@ -83,7 +54,7 @@ def standby(ctx: click.Context) -> None:
 @pass_session
 def show_status(session: Session) -> None:
     """Show the lag and the last verified revision. The exit status is 0 only if all is well."""
-    status = _send(session, _STATUS)
+    status = send_query(session, STATUS_QUERY)
     if session.wants_json():
         echo_json(msgspec.to_builtins(status))
     else:
@@ -170,12 +141,12 @@ def takeover(
         source_direct=source_direct,
         accept_accounts=accept_accounts,
     )
-    _send(session, _STATUS)
-    status = _ask(session, query)
+    send_query(session, STATUS_QUERY)
+    status = retry_query(session, query)
     if status.state == "promoted":
         echo("the cluster has already been promoted")
         return
-    if status.state in _IN_TAKEOVER:
+    if status.state in IN_TAKEOVER:
         echo("a takeover is in progress")
     else:
         _report_readiness(status)
@@ -183,21 +154,7 @@ def takeover(
         return
     if not yes:
         confirm("stop writes on the source and take over")
-    if stop_source is not None:
-        wait = wait or DEFAULT_WAIT_SECONDS
-    if wait:
-        query = replace(query, wait_seconds=min(MAX_WAIT_SECONDS, wait + _DEADLINE_MARGIN_SECONDS))
-    with contextlib.ExitStack() as stack:
-        command = None if stop_source is None else stack.enter_context(StopCommand(stop_source))
-        stack.enter_context(_signals_as_interrupt())
-        try:
-            status = _take_over(session, query, command, wait, status)
-        except KeyboardInterrupt:
-            status = _give_up(session, query, command, "interrupted")
-        except (_GiveUp, OSError) as error:
-            status = _give_up(session, query, command, str(error))
-        if command is not None:
-            command.release()
+    status = run_takeover(session, query, status, stop_source, wait)
     echo(f"promoted at revision {status.revision}; do not start the source again as it was")
 
 
@@ -213,172 +170,12 @@ def _report_readiness(status: Status) -> None:
     echo(f"writes will pause for about {seconds} s, plus the time to stop the source")
 
 
-class _GiveUp(Exception):
-    """The source must not stay fenced for a takeover that makes no progress."""
-
-
-@contextlib.contextmanager
-def _signals_as_interrupt() -> Iterator[None]:
-    """Only the first signal interrupts, or a second Ctrl-C: a closing terminal sends several."""
-    received: list[int] = []
-
-    def interrupt(number: int, _: object) -> None:
-        received.append(number)
-        if len(received) == 1 or number == signal.SIGINT:
-            raise KeyboardInterrupt
-
-    with contextlib.ExitStack() as stack:
-        if threading.current_thread() is threading.main_thread():
-            for number in TERMINATING_SIGNALS:
-                if signal.getsignal(number) != signal.SIG_IGN:  # as it is under nohup
-                    stack.callback(signal.signal, number, signal.signal(number, interrupt))
-        yield
-
-
-def _take_over(
-    session: Session, query: Query, command: StopCommand | None, wait: float | None, checked: Status
-) -> Status:
-    """Returns the status of the promoted cluster. Raises _GiveUp."""
-    status = _ask(session, Query("progress"))
-    _require_same_attempt(checked, status)
-    # A leader of version 0.8 can continue a takeover, but does not know "prepare".
-    if status.state not in _IN_TAKEOVER:
-        echo("preparing, which takes minutes with much data or many leases")
-        _require_same_attempt(checked, _ask(session, Query("prepare")))
-    _ask(session, replace(query, action="fence"))
-    status = _wait_until_drained(session, wait or DEFAULT_WAIT_SECONDS)
-    if status.state == "drained":
-        _require_same_attempt(checked, status)
-        deadline = time.monotonic() + _seconds_for_stop(status, wait)
-        echo(f"the source is fenced, and drained at revision {status.revision}")
-        if command is None:
-            echo("stop all members of the source now, and keep them from restarting; Ctrl-C aborts")
-        else:
-            _run_stop_command(session, command, deadline)
-        status = _finish(session, query, deadline)
-    if status.state == "drained":
-        raise _GiveUp(f"the source has not stopped within --wait: {status.waiting_for}")
-    if status.state != "promoted":
-        raise _GiveUp("the takeover cannot continue")
-    return status
-
-
-def _require_same_attempt(checked: Status, current: Status) -> None:
-    """Raises _GiveUp after an abort that has arrived between two of this run's requests."""
-    attempts = {
-        each.attempt if each.state in _IN_TAKEOVER else each.attempt + 1
-        for each in (checked, current)
-        if each.attempt is not None
-    }
-    if len(attempts) > 1:
-        raise _GiveUp("the takeover was aborted meanwhile")
-
-
-def _seconds_for_stop(status: Status, wait: float | None) -> float:
-    """The standby's deadline runs from the drain, which vardctl sees late after an election."""
-    if wait and status.deadline_seconds is not None:
-        return min(wait, status.deadline_seconds - _DEADLINE_MARGIN_SECONDS)
-    return wait or math.inf
-
-
-def _wait_until_drained(session: Session, seconds: float) -> Status:
-    deadline = time.monotonic() + seconds
-    while (status := _ask(session, Query("progress"))).state == "fencing":
-        if time.monotonic() > deadline:
-            raise _GiveUp(f"the source was not drained within {seconds:g} s: {status.problem}")
-        time.sleep(_POLL_SECONDS)
-    return status
-
-
-def _run_stop_command(session: Session, command: StopCommand, deadline: float) -> None:
-    command.start()
-    while (code := command.wait(_RETRY_PAUSE_SECONDS)) is None:
-        if time.monotonic() > deadline:
-            raise _GiveUp("--stop-source did not end within --wait")
-        with contextlib.suppress(ClusterUnavailable):
-            if _send(session, _STATUS).state not in (*_IN_TAKEOVER, "promoted"):
-                raise _GiveUp("the takeover cannot continue")
-    if code:
-        raise _GiveUp(f"--stop-source failed with exit status {code}")
-
-
-def _finish(session: Session, query: Query, deadline: float) -> Status:
-    """Asks for the promotion until the deadline, and longer if only time has to pass."""
-    started = time.monotonic()
-    reported = set()
-    while (status := _ask(session, replace(query, action="finish"))).state == "drained":
-        reason = status.waiting_for
-        if time.monotonic() > deadline and reason != SHUTTING_DOWN:
-            break
-        if time.monotonic() - started > 1 and reason not in reported:
-            reported.add(reason)
-            _tell(f"waiting: {reason}")
-        time.sleep(_RETRY_PAUSE_SECONDS if reported else _POLL_SECONDS)
-    return status
-
-
-def _give_up(session: Session, query: Query, command: StopCommand | None, reason: str) -> Status:
-    """Aborts and raises CommandError, unless the source turns out to have stopped."""
-    may_stop = command is not None and command.has_started
-    if command is not None:
-        command.end()
-    _tell(reason)
-    # Silence is not the result of a stop that has failed.
-    may_finish = may_stop and not query.source_isolated
-    if may_finish and (promoted := _finish_if_stopped(session, query, _LATE_STOP_SECONDS)):
-        return promoted
-    try:
-        _abort(session)
-    except CommandError:
-        # The abort is refused once the source has lost its quorum.
-        if may_finish and (promoted := _finish_if_stopped(session, query, _SLOW_STOP_SECONDS)):
-            return promoted
-        raise
-    if may_stop:
-        time.sleep(_LATE_STOP_SECONDS)
-        status = _send(session, _STATUS)
-        if status.advice:
-            _tell(f"{status.problem}: {status.advice}")
-        else:
-            _tell("a stop that has reached another machine may still happen: check the source")
-    raise CommandError(ExitCode.SERVER_ERROR)
-
-
-def _finish_if_stopped(session: Session, query: Query, seconds: float) -> Status | None:
-    with contextlib.suppress(CommandError):
-        status = _finish(session, query, time.monotonic() + seconds)
-        if status.state == "promoted":
-            return status
-    return None
-
-
-def _tell(text: str) -> None:
-    """A terminal that has been closed must not prevent the abort."""
-    with contextlib.suppress(OSError):
-        echo_error(text)
-
-
 @standby.command("abort")
 @pass_session
 def abort(session: Session) -> None:
     """End a takeover whose source still runs, so that the source accepts writes again."""
-    _send(session, _STATUS)
-    _abort(session)
-
-
-def _abort(session: Session) -> None:
-    deadline = time.monotonic() + _RETRY_SECONDS
-    while (status := _ask(session, Query("abort"))).state == "aborting":
-        if time.monotonic() > deadline:
-            raise command_error(
-                ExitCode.SERVER_ERROR,
-                f"the takeover is aborted ({status.abort_reason}), but the standby cannot remove"
-                f" the fence yet: {status.advice}",
-            )
-        time.sleep(_RETRY_PAUSE_SECONDS)
-    if status.abort_reason not in ("", ABORTED_BY_OPERATOR):
-        _tell(status.abort_reason)
-    echo("aborted: the source is not fenced, and the standby is not promoted")
+    send_query(session, STATUS_QUERY)
+    abort_takeover(session)
 
 
 @standby.command("promote")
@@ -394,8 +191,8 @@ def _abort(session: Session) -> None:
 @pass_session
 def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> None:
     """Promote a standby whose source is lost. It refuses while the source serves."""
-    _send(session, _STATUS)
-    status = _ask(session, Query("check-force", bump_revision=bump_revision))
+    send_query(session, STATUS_QUERY)
+    status = retry_query(session, Query("check-force", bump_revision=bump_revision))
     if status.state == "promoted":
         echo("the cluster has already been promoted")
         return
@@ -417,7 +214,7 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
         raise command_error(ExitCode.BAD_ARGUMENTS, "nothing was changed: add --force to promote")
     if not yes:
         confirm("promote the standby")
-    status = _ask(session, Query("force", bump_revision=bump_revision))
+    status = retry_query(session, Query("force", bump_revision=bump_revision))
     echo(f"promoted at revision {status.revision}")
 
 
@@ -514,8 +311,8 @@ def hand_back(
 @pass_session
 def verify(session: Session, by_hash: bool) -> None:
     """Compare the standby with its source now."""
-    _send(session, _STATUS)
-    status = _ask(session, Query("hash" if by_hash else "verify"))
+    send_query(session, STATUS_QUERY)
+    status = retry_query(session, Query("hash" if by_hash else "verify"))
     if not status.healthy:
         raise command_error(ExitCode.UNHEALTHY, status.problem)
     echo(f"verified at revision {status.verified_revision}: {status.verified_covers}")
@@ -525,8 +322,8 @@ def verify(session: Session, by_hash: bool) -> None:
 @pass_session
 def pause(session: Session) -> None:
     """End all work on the source until `resume`, even across restarts."""
-    _send(session, _STATUS)
-    _ask(session, Query("pause"))
+    send_query(session, STATUS_QUERY)
+    retry_query(session, Query("pause"))
     echo("paused: the standby falls behind until `vardctl standby resume`")
 
 
@@ -537,47 +334,6 @@ def resume(session: Session) -> None:
 
     A stopped standby compares itself with the source again, and follows if they agree.
     """
-    _send(session, _STATUS)
-    _ask(session, Query("resume"))
+    send_query(session, STATUS_QUERY)
+    retry_query(session, Query("resume"))
     echo("resumed; `vardctl standby status` shows the result")
-
-
-def _ask(session: Session, query: Query) -> Status:
-    """Repeats `_send`. Commands use that first, so that wrong endpoints fail at once."""
-    deadline = None
-    while True:
-        try:
-            return _send(session, query)
-        except ClusterUnavailable:
-            deadline = deadline or time.monotonic() + _RETRY_SECONDS
-            if time.monotonic() > deadline:
-                echo_error("`vardctl standby status` shows whether a takeover is in progress")
-                raise
-            time.sleep(_RETRY_PAUSE_SECONDS)
-
-
-def _send(session: Session, query: Query) -> Status:
-    timeouts = {
-        "status": _STATUS_TIMEOUT_SECONDS,
-        **dict.fromkeys(_COMPARING_ACTIONS, _COMPARISON_TIMEOUT_SECONDS),
-    }
-    timeout = timeouts.get(query.action, _ACTION_TIMEOUT_SECONDS)
-    request = Request("POST", PATH, msgspec.json.encode(query), JSON, repeatable=True)
-    try:
-        status = session.client.call(Call(request, _read, timeout=timeout))
-    except ApiError as error:
-        raise command_error(ExitCode.SERVER_ERROR, error.message) from error
-    if status.state == "none":
-        reason = "this cluster is not a standby: give the standby's members as --endpoints"
-        raise command_error(ExitCode.SERVER_ERROR, reason)
-    return status
-
-
-def _read(response: Response) -> Status:
-    if response.status == HTTPStatus.NOT_FOUND:
-        return Status(state="none")
-    raise_for_status(response)
-    try:
-        return msgspec.json.decode(response.body, type=Status)
-    except msgspec.DecodeError as error:
-        raise command_error(ExitCode.SERVER_ERROR, f"invalid response: {error}") from error

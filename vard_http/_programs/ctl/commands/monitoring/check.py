@@ -9,16 +9,15 @@ import click
 from rich.text import Text
 
 from vard_http._base.dial.validity import first_to_expire
-from vard_http._features.monitoring.diagnosis.metrics import CertificateStatus
-from vard_http._features.monitoring.diagnosis.poll import observe_cluster
-from vard_http._features.monitoring.diagnosis.rules import (
+from vard_http._features.monitoring.diagnosis.findings import (
     Finding,
     Level,
-    expiry_problems,
     findings_to_json,
-    run_checks,
     worst_level,
 )
+from vard_http._features.monitoring.diagnosis.metrics import CertificateStatus
+from vard_http._features.monitoring.diagnosis.poll import observe_cluster
+from vard_http._features.monitoring.diagnosis.rules import expiry_problems, run_checks
 from vard_http._features.monitoring.diagnosis.runbooks import runbook
 from vard_http._programs.ctl.apis.probe import run_with_prober
 from vard_http._programs.ctl.goflags import GoCommand

@@ -1,0 +1,87 @@
+"""Defines the request of POST /vard/history, and the error for one that cannot be served."""
+
+from typing import Annotated, Final
+
+import msgspec
+
+from vard_http._member.statemachine.mvcc.bulk_writes import BulkWrite
+from vard_http._member.statemachine.mvcc.keys.key_history import (
+    V3,
+)
+
+NO_END: Final = b"\0"
+"""As in etcd, a range with this end has none."""
+
+UNLIMITED: Final = 1 << 62
+
+
+class HistoryUnavailable(Exception):
+    """Reports that the requested values cannot be determined. The message is for the client."""
+
+
+class Scan(msgspec.Struct):
+    """Selects the v3 keys with these bytes in them, for history_scan.py."""
+
+    contains: bytes = b""
+    suffix: bytes = b""
+    changes: bool = False
+    """Lists only the keys that have changed since, with their versions up to revision `until`."""
+    until: int = 0
+    after: tuple[bytes, int] | None = None
+    """Comes from the previous page."""
+
+
+class Summary(msgspec.Struct):
+    """Selects the last `count` writes, or deletions, for history_summary.py."""
+
+    count: Annotated[int, msgspec.Meta(ge=1, le=10_000)] = 20
+    deleted: bool = False
+
+
+class HistoryQuery(msgspec.Struct):
+    """Describes the JSON body of POST /vard/history. For v2, a revision is an etcd index."""
+
+    key: bytes
+    """The key, in base64 in the JSON. A v2 key looks like `/app/flag`."""
+    api: int = V3
+    before: int = UNLIMITED
+    """Lists only the changes before this revision."""
+    whole: bool = False
+    """Lists whole values instead of previews."""
+    then: int | None = None
+    """Requests the values at this revision, for the keys that have changed since."""
+    at: int | None = None
+    """Does the same as `then` for a time, in milliseconds since 1970."""
+    below: bool = False
+    """Includes all keys with the prefix `key`. For v2, the prefix must be followed by a slash."""
+    leases: bool = False
+    """Adds the lease and the TTL that each key had at `then` or `at`, and the latest revision."""
+    undo: bool = False
+    """Requests the writes that lead back to `then` or `at`, instead of the values."""
+    scan: Scan | None = None
+    """Requests all keys at `then` or `at`, in pages."""
+    objects: bool = False
+    """Names the Kubernetes object in each change, and its field manager."""
+    render: Annotated[list[int], msgspec.Meta(max_length=2)] = []
+    """Requests one revision of an object as YAML, or two for a diff, in which 0 means no object."""
+    secrets: bool = False
+    """Renders a Secret without masks."""
+    start: bytes | None = None
+    """Requests the v3 values at `then` or `at` in pages, from this key on.
+
+    A moment before the history's start is then no error, and gets the keys that are still known.
+    """
+    summary: Summary | None = None
+    space: BulkWrite | None = None
+    """Asks whether these writes, which lead back to `then` or `at`, would fit."""
+
+
+def key_range(query: HistoryQuery) -> tuple[bytes, bytes]:
+    """Returns the start and the exclusive end of the keys that the query can match."""
+    if not query.below:
+        return query.key, query.key + b"\0"
+    # The end of a prefix is the prefix with its last byte incremented, which 0xFF cannot be.
+    stem = query.key.rstrip(b"\xff")
+    if not stem:
+        return query.key, NO_END
+    return query.key, stem[:-1] + bytes([stem[-1] + 1])
