@@ -16,6 +16,7 @@ from tests.packaging.distributions import (
     run_embedding_examples,
     smoke_test_installation,
 )
+from tests.surface.surface import recorded
 from vard_http import __version__
 
 
@@ -70,6 +71,40 @@ def test_the_installed_server_and_client_store_a_key(commands: Path) -> None:
 
 def test_the_embedding_examples_pass_with_the_installed_plugin(commands, tmp_path):
     assert "\n3 passed in " in run_embedding_examples(commands, tmp_path)
+
+
+TYPED_PROGRAM = """
+from typing import assert_type
+
+from aiohttp.web import Application
+
+from vard_http import client, pytest_plugin, raft
+from vard_http.client import v3
+from vard_http.embed import Server
+from vard_http.httpapi import create_app
+
+with Server() as server:
+    assert_type(client.Client(server.endpoint).set("/k", "v"), client.Result)
+    assert_type(v3.Client(server.endpoint).get("k"), v3.KeyValue | None)
+    assert_type(create_app(server.member), Application)
+    assert_type(raft.HardState(1, 1, 0).commit, int)
+    print(pytest_plugin.etcd, client.Misspelt)  # type: ignore[attr-defined]
+"""
+
+
+def test_mypy_follows_the_public_modules_of_the_installed_wheel(commands, tmp_path):
+    arguments = ("--strict", f"--cache-dir={tmp_path}", "-c", TYPED_PROGRAM)
+    assert "no issues" in output(commands, "python", "-m", "mypy", *arguments)
+
+
+def test_the_installed_wheel_has_the_import_paths_of_all_releases(commands, tmp_path):
+    paths = (line.split()[1] for line in sorted(recorded()) if line.startswith("import "))
+    lines = [f"pkgutil.resolve_name({path!r})" for path in paths]
+    program = tmp_path / "imports.py"
+    program.write_text(
+        "\n".join(["import pkgutil, vard_http", *lines, "print(vard_http.__file__)"])
+    )
+    assert output(commands, "python", str(program)).startswith(str(commands.parent))
 
 
 def test_the_newest_heading_of_the_changelog_is_this_version() -> None:
