@@ -149,7 +149,7 @@ def test_after_a_queue_and_a_restart_only_the_queue_has_gaps(prefix, status):
         keys, revision = fill_and_delete(server, ["/app/"])
         with v3_client(server) as client:
             client.put("/app/new", "v")
-            for number in range(40):
+            for number in range(80):
                 client.put(f"/queue/{number}", "v" * 50_000)
                 client.delete(f"/queue/{number}")
         server.restart()

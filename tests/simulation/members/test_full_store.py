@@ -28,6 +28,8 @@ from vard_http._apis.v3.backend.quota_recovery.reclaiming import Reclaimer
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
 from vard_http._base.util import memory_limit
+from vard_http._base.util.memory_limit import MemoryLimit
+from vard_http._member.statemachine.mvcc.keys.deletions import DELETED_KEY_MEMORY_BYTES
 from vard_http._member.statemachine.mvcc.keys.obsolete import ObsoleteRows
 from vard_http.raft import Raft
 from vard_http.raft.messages import AppendEntries
@@ -256,6 +258,25 @@ def test_a_member_that_has_not_seen_the_store_full_compacts_no_deletion(compacts
         assert revisions.compacted == compacted
 
     simulate(scenario, "size=1")
+
+
+@pytest.mark.parametrize("name_bytes", [10, 300])
+def test_a_queue_stays_within_the_memory_for_keys_also_after_a_restart(name_bytes):
+    limit_bytes = 150_000
+    max_jobs = MemoryLimit(limit_bytes).for_keys() // (DELETED_KEY_MEMORY_BYTES + name_bytes)
+
+    async def scenario(world):
+        for number in range(3 * max_jobs):
+            key = b"%0*d" % (name_bytes, number)
+            assert await put(world, key, 1)
+            await delete(world, key)
+            await asyncio.sleep(0.3)
+            if number == max_jobs:
+                await restart(world)
+            obsolete = world.site.any_host().replica.mvcc.revisions.obsolete
+            assert obsolete.deletion_count <= 1.2 * max_jobs
+
+    simulate(scenario, "size=1", memory_limit_bytes=limit_bytes)
 
 
 @pytest.mark.parametrize("live_keys", [0, 8, 10])

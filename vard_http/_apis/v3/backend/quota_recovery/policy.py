@@ -31,7 +31,7 @@ class Resource(StrEnum):
 class Usage(NamedTuple):
     """Holds the bytes of one resource that live data and old values take.
 
-    The rows of deletions do not count, so deleting a key never adds to the sum of the two.
+    Deleting a key adds nothing to the sum of the two in the quota, and at most triples its memory.
     """
 
     capacity: int
@@ -65,7 +65,7 @@ def is_lock(size: int, lease: int) -> bool:
 def bytes_to_compact(usage: Usage, baseline: float) -> float:
     """Returns how many bytes of old values to free, or 0 if no compaction is due.
 
-    `baseline` is the most live data of any readable revision, so a deletion changes nothing here.
+    `baseline` is what the most live data of any readable revision takes now, even if deleted.
     Old values get a reserve on top of it, or a full store would compact after each write. Half of
     that stays, so a compaction reaches a deletion only once this much has been written after it.
     """

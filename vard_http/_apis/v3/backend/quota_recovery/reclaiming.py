@@ -9,11 +9,15 @@ from functools import partial
 from typing import Final
 
 from vard_http._apis.v3.backend.proposals import Proposer
+from vard_http._apis.v3.backend.quota_recovery.measuring import (
+    DELETED_FACTORS,
+    old_bytes_of,
+    total_deleted,
+)
 from vard_http._apis.v3.backend.quota_recovery.monitor import ResourceMonitor
 from vard_http._apis.v3.backend.quota_recovery.policy import (
     LOCK_LEVEL,
     RESERVE,
-    Resource,
     Usage,
     bytes_to_compact,
 )
@@ -22,8 +26,6 @@ from vard_http._base.util.logger import Logger
 from vard_http._member.replica import ReplicaError, ServerReplica, await_callback
 from vard_http._member.statemachine.mvcc.auth.auth_store import ROOT
 from vard_http._member.statemachine.mvcc.errors import StatusError
-from vard_http._member.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
-from vard_http._member.statemachine.mvcc.keys.stamps import is_deletion, size_of
 from vard_http._member.statemachine.mvcc.store import MvccStore
 
 log = Logger("quota")
@@ -96,7 +98,6 @@ class Reclaimer:
         revisions = self._replica.mvcc.revisions
         if not (wanted := self.bytes_due()):
             return 0
-        is_quota = self._monitor.resource is Resource.QUOTA
         revision = freed = 0
         for count, row in enumerate(revisions.obsolete.readable()):
             if freed >= wanted or count == _MAX_COMPACTED_ROWS:
@@ -104,12 +105,11 @@ class Reclaimer:
             if row.revision > self._old_enough:
                 break
             revision = row.revision
-            if not is_deletion(row.stamp):
-                freed += size_of(row.stamp) if is_quota else ROW_OVERHEAD_BYTES
+            freed += old_bytes_of(row.stamp, self._monitor.resource)
         return revision if freed >= min(wanted, RESERVE * self._monitor.usage().capacity) else 0
 
     def _update_baseline(self, usage: Usage) -> float:
-        """Records the live data, and returns the most that any readable revision may have.
+        """Records the live data, and returns what the most of any readable revision takes now.
 
         All that was deleted since the last look may have been live together, as a member that lags
         applies much at once. But live data cannot have grown beyond the last level.
@@ -123,10 +123,9 @@ class Reclaimer:
             self._deleted = -math.inf
             # Until the member has published itself, it may still be replaying its log.
             self._store = replica.mvcc if replica.published.done() else None
-        deleted = revisions.obsolete.total_deleted_bytes
-        if self._monitor.resource is Resource.MEMORY:
-            deleted = revisions.obsolete.total_deleted_count * ROW_OVERHEAD_BYTES
-        together = usage.live + min(usage.old, deleted - self._deleted)
+        deleted = total_deleted(revisions, self._monitor.resource)
+        factor = DELETED_FACTORS[self._monitor.resource]
+        together = usage.live + min(usage.old / factor, deleted - self._deleted)
         peak = max(self._live, min(together, LOCK_LEVEL * usage.capacity))
         if peak > usage.live:
             while peaks and peaks[-1][1] <= peak:
@@ -136,7 +135,8 @@ class Reclaimer:
         self._deleted = deleted
         while peaks and peaks[0][0] <= revisions.compacted:
             peaks.popleft()
-        return peaks[0][1] if peaks else usage.live
+        shrunk = max(0, peaks[0][1] - usage.live) if peaks else 0
+        return usage.live + factor * shrunk
 
     async def _compact(self) -> None:
         """Decides again by the up-to-date size, because another member may just have compacted."""

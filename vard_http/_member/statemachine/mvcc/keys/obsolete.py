@@ -105,9 +105,10 @@ class ObsoleteRows:
         # The part of those rows that are deletions, not values.
         self.deletion_bytes = 0
         self.deletion_count = 0
-        # These count the values that deletions have removed since the load, and never fall.
+        # These count what deletions have removed since the load, and never fall.
         self.total_deleted_bytes = 0
         self.total_deleted_count = 0
+        self.total_deleted_key_bytes = 0
         self._unchecked: deque[ObsoleteRow] = deque()
         """These are retained, but may turn out to be excluded or purged."""
         self._unchecked_bytes = 0
@@ -222,6 +223,7 @@ class ObsoleteRows:
         self.deletion_count += 1
         self.total_deleted_bytes += size_of(item.older[-1]) if item.older else 0
         self.total_deleted_count += 1
+        self.total_deleted_key_bytes += len(item.key)
         self._next_revision.append(ObsoleteRow(next_revision, item, item.last))
 
     def end_write(self) -> None:
