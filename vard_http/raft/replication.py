@@ -35,6 +35,9 @@ from vard_http.raft.state import NEVER, State
 
 MAX_PROBE_BYTES = 64 << 10
 
+_CATCH_UP_FACTOR = 4
+"""Multiplies `max_unstable_bytes` for a follower that lags; see `_is_full`."""
+
 Appends = list[tuple[int, AnyMessage]]
 
 
@@ -82,7 +85,14 @@ def _acknowledge(state: State, leader: int, m: AppendEntries, index: int) -> Non
     if is_new:  # Otherwise an acknowledgement that covers `index` already waits for the disk.
         _reply_after_write(state, leader, index, m.read_round)
     is_bare_heartbeat = not (m.entries or m.prev_log_index)
-    if is_bare_heartbeat or m.read_round > state.replied_round or (ends_probe and state.is_writing):
+    # With one window for each heartbeat, a follower that lags under a flood would not catch up.
+    wants_more = (
+        is_new
+        and index <= m.leader_commit
+        and state.log.unstable_bytes >= state.settings.max_inflight_bytes
+    )
+    opens_window = (ends_probe or wants_more) and state.is_writing
+    if is_bare_heartbeat or m.read_round > state.replied_round or opens_window:
         _reply_now(state, leader, m, min(index, durable))
 
 
@@ -102,10 +112,10 @@ def _is_full(state: State, m: AppendEntries) -> bool:
     """Returns whether so much waits for this follower's disk that it wants no further entries.
 
     The limit bounds what a follower writes with one sync, and so the pace of the whole cluster. One
-    that is behind the commit index may take twice as much. Otherwise it would never catch up under
-    a steady load, even with a disk as fast as the others', and its clients would time out.
+    that is behind the commit index has to follow a pace that faster disks set, or its clients time
+    out. It may take more, and so makes up for slow syncs with larger writes.
     """
-    factor = 2 if state.received_index <= m.leader_commit else 1
+    factor = _CATCH_UP_FACTOR if state.received_index <= m.leader_commit else 1
     return state.log.unstable_bytes >= factor * state.settings.max_unstable_bytes
 
 

@@ -36,6 +36,8 @@ RUNS = [
     *((f"{NAME}:{name}", _SEED) for name in (*KNOWN_OUTAGES, *HARD_SITUATIONS)),
     (NAME, 1032),  # A transfer between two slow disks takes longer than an election timeout.
     (NAME, 9149),  # For three seconds, only the writes of a flood succeed.
+    (NAME, 20021),  # A member that keeps crashing sets a pace that a slower one has to follow.
+    (f"{NAME}:flood-a,slow-b,slow-c", 0),  # The followers' syncs take 150 and 400 ms.
     (ENUMERATED, 166),  # A follower has just restarted, and has not reported its links yet.
     *((ENUMERATED, seed) for seed in (463, 485)),  # The leader pauses, and followers seem silent.
     *((ENUMERATED, seed) for seed in _ENUMERATED_SEEDS),

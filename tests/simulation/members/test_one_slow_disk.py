@@ -523,7 +523,7 @@ def test_a_leader_whose_disk_hangs_gives_way_although_a_member_lacks_the_member_
         await world.site.add(newcomer, learner=is_learner)
         set_sync(leader, 1000)
         writing = asyncio.create_task(load(world, 1, rate=10, hosts=[leader]))
-        await asyncio.sleep(0.2)
+        await until(lambda: leader.replica.is_writing)
         newcomer.start()
         await until(lambda: newcomer.is_serving)
         assert leader_of(world) is not leader
@@ -531,6 +531,20 @@ def test_a_leader_whose_disk_hangs_gives_way_although_a_member_lacks_the_member_
 
     profile = PROFILE.replace("catch_up_entries=5000", "catch_up_entries=1")
     simulate(scenario, f"{profile},auto_rejoin=0")
+
+
+def test_the_leaders_snapshots_fail_no_write_on_a_follower_that_lags():
+    async def scenario(world):
+        await start(world)
+        host = follower_of(world)
+        set_sync(host, 0.15)
+        latencies = await load(world, 1.5, rate=100, hosts=[host])
+        assert leader_of(world).replica.raft.snapshot_index
+        assert not latencies.errors
+
+    profile = PROFILE.replace("catch_up_entries=5000", "catch_up_entries=1")
+    profile = profile.replace("append_bytes=1048576", "append_bytes=100")
+    simulate(scenario, f"{profile},unstable_bytes=4000")
 
 
 def test_leadership_does_not_circulate_if_each_stall_fills_the_leaders_log():

@@ -158,15 +158,15 @@ def test_a_commit_beyond_the_acknowledged_entries_comes_with_a_consistency_check
     assert sent_to(raft, 3, AppendEntries | CommitIndex) == [AppendEntries(1, 2, 1, (), 2)]
 
 
-@pytest.mark.parametrize(("commit", "expected"), [(0, 3), (100, 7)])
-def test_a_follower_stops_reporting_entries_at_its_limit_or_twice_that_if_it_lags(commit, expected):
+@pytest.mark.parametrize(("commit", "expected"), [(0, 3), (100, 15)])
+def test_a_follower_stops_reporting_entries_at_a_limit_that_is_higher_if_it_lags(commit, expected):
     raft = server(term=1, settings=Settings(max_unstable_bytes=1000))
     received = []
-    for index in range(1, 9):
+    for index in range(1, 17):
         raft.step(2, AppendEntries(1, index - 1, min(1, index - 1), (*entries(1, start=index),), 0))
         raft.step(2, AppendEntries(1, 0, 0, (), commit))
         received.append(raft.ready().appends[-1][1].received)
-    assert received == [*range(1, expected + 1), *[0] * (8 - expected)]
+    assert received == [*range(1, expected + 1), *[0] * (16 - expected)]
 
 
 @pytest.mark.parametrize(("write_ms", "extra_ms"), [(0, 0), (100, 400), (60_000, 0)])

@@ -113,21 +113,13 @@ class Properties:
         require(is_settled, "it_settles", f"new terms at {times}")
 
     def _check_no_client_starves(self):
-        """Since the last election, no write has failed on a working member beside the leader.
-
-        A flood goes at the pace of the fastest followers that a quorum needs. A slower follower may
-        never keep up with that, so it does not count then.
-        """
+        """Since the last election, no write has failed on a working member beside the leader."""
         situation = self._situation
         leader = self._observer.leader
         require(leader, "a_majority_serves", "nobody leads at the end")
         beside = {each for each in situation.working if situation.are_linked(leader, each)}
         if not situation.is_majority(beside):
             return
-        if situation.having(FLOOD):
-            syncs = {follower: self._sync_seconds[follower] for follower in beside - {leader}}
-            pace = sorted(syncs.values())[situation.size // 2 - 1]
-            beside -= {follower for follower, seconds in syncs.items() if seconds > pace}
         since = max([0, *(time for time, _ in self._observer.elections)]) + RECOVERY_SECONDS
         failed = [
             f"{write.member} at {write.sent:.1f} s"

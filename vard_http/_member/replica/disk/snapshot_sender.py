@@ -40,6 +40,9 @@ log = Logger("snapshot")
 
 TRANSFER_IDLE_TIMEOUT_SECONDS: Final = 60.0
 
+_MAX_CLIENT_LAG_SECONDS: Final = 7.0
+"""The default request timeout. No log is retained for the clients of a follower that lags more."""
+
 SLOWEST_INSTALL_BYTES_PER_SECOND: Final = 4 << 20
 """A follower is silent while it installs a snapshot, so the timeout grows with the size."""
 
@@ -96,6 +99,10 @@ class SnapshotSender:
         self._machine = machine
         self._transfers: dict[int, _Transfer] = {}
         self._numbers = count(1)
+        self._commits: deque[tuple[float, int]] = deque()
+        """The time and the commit index at each recent call of `expire_idle`."""
+        self._overdue_index = 0
+        """This entry was committed at least _MAX_CLIENT_LAG_SECONDS ago."""
 
     def chunk(
         self, to: int, meta: SnapshotMeta, number: int, now: float, room_bytes: int | None = None
@@ -173,13 +180,21 @@ class SnapshotSender:
         )
 
     def entries_needed(self, raft: Raft, index: int) -> int:
-        """Returns how many entries up to `index` the slowest recent snapshot receiver needs."""
+        """Returns how many entries up to `index` the slowest recent snapshot receiver needs.
+
+        A follower whose clients wait for entries counts too: a snapshot would fail their writes.
+        """
         progress = raft.state.progress
-        reached = (
+        reached = [
             max(transfer.index, progress[to].match_index)
             for to, transfer in self._transfers.items()
             if to in progress
-        )
+        ]
+        reached += [
+            follower.match_index
+            for follower in progress.values()
+            if self._overdue_index <= follower.match_index < follower.awaited_index
+        ]
         lowest = min(reached, default=index)
         # The next message also names the term of the last entry that the follower has.
         return index - lowest + 1 if lowest < index else 0
@@ -190,6 +205,9 @@ class SnapshotSender:
         `receiving` has the followers to which bytes are flowing, if only those of one message.
         """
         state = raft.state
+        self._commits.append((now, state.commit_index))
+        while self._commits[0][0] <= now - _MAX_CLIENT_LAG_SECONDS:
+            _, self._overdue_index = self._commits.popleft()
         for to, transfer in list(self._transfers.items()):
             progress = state.progress.get(to)
             timeout = TRANSFER_IDLE_TIMEOUT_SECONDS

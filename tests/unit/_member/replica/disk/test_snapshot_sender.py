@@ -10,6 +10,7 @@ import pytest
 
 from tests.unit._member.replica.support import new_storage
 from tests.unit._member.replica.words import Words
+from tests.unit.raft.support import leader
 from vard_http._member.replica.disk import snapshot_sender
 from vard_http._member.replica.disk.snapshot_sender import (
     TRANSFER_IDLE_TIMEOUT_SECONDS,
@@ -17,6 +18,7 @@ from vard_http._member.replica.disk.snapshot_sender import (
 )
 from vard_http._member.storage import Storage
 from vard_http.raft import NORMAL, Configuration, Entry, SnapshotMeta
+from vard_http.raft.progress import Progress
 
 META = SnapshotMeta(3, 1, Configuration((1, 2)))
 
@@ -111,7 +113,7 @@ def test_an_idle_transfer_expires_and_releases_its_reader(tmp_path: Path) -> Non
     for number in (0, 1):
         sender.chunk(2, META, number, 0.0)
     sender.chunk(2, META, 1, TRANSFER_IDLE_TIMEOUT_SECONDS)
-    raft = SimpleNamespace(state=SimpleNamespace(progress={}))
+    raft = SimpleNamespace(state=SimpleNamespace(progress={}, commit_index=0))
     sender.expire_idle(raft, TRANSFER_IDLE_TIMEOUT_SECONDS)
     assert library.readers == 1
     sender.expire_idle(raft, TRANSFER_IDLE_TIMEOUT_SECONDS + 1)
@@ -132,12 +134,24 @@ def test_a_restarted_transfer_has_a_new_number(tmp_path):
 def test_the_log_is_retained_for_as_long_as_there_is_any_sign_of_progress(tmp_path, sign):
     sender = SnapshotSender(storage_with_snapshot(tmp_path, b"a"), Library([b"book 1"]))
     all_chunks(sender)
-    progress = SimpleNamespace(snapshot=None if sign == "entries" else META, chunk=0, match_index=0)
-    newest = SimpleNamespace(index=META.index + 1000)
-    raft = SimpleNamespace(state=SimpleNamespace(progress={2: progress}, snapshot=newest))
+    raft = leader()
+    progress = raft.state.progress[2] = Progress(1, 0, snapshot=None if sign == "entries" else META)
+    newest = raft.state.snapshot = SimpleNamespace(index=META.index + 1000)
     for step in range(100):
         progress.chunk += sign == "chunks"
         progress.match_index += sign == "entries"
         receiving = {2} if sign == "bytes" else ()
         sender.expire_idle(raft, step * TRANSFER_IDLE_TIMEOUT_SECONDS, receiving)
     assert (sender.entries_needed(raft, newest.index) > 0) == (sign != "none")
+
+
+def test_the_log_is_retained_for_a_followers_clients_until_they_time_out(tmp_path):
+    sender = SnapshotSender(storage_with_snapshot(tmp_path, b"a"), Library([]))
+    raft = leader()
+    raft.state.commit_index = 100
+    raft.state.progress[2] = Progress(61, 0, match_index=60)
+    assert not sender.entries_needed(raft, 100)
+    raft.state.progress[2].awaited_index = 70
+    for now, needed in ((0, 41), (6, 41), (8, 0)):
+        sender.expire_idle(raft, now)
+        assert sender.entries_needed(raft, 100) == needed
