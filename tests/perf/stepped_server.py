@@ -166,7 +166,8 @@ class SteppedLoop(uvloop.Loop):
 
 
 def replace_threads(loop):
-    from vard_http._member.storage.worker import Worker
+    # This file also runs on earlier releases, so it uses their import paths.
+    from vard_http.storage.worker import Worker
 
     def run_job(job, callback):
         try:
@@ -185,7 +186,7 @@ def replace_threads(loop):
 def allow_own_checkpoints():
     """The command `checkpoint` bypasses the member, which would take that for an overwrite."""
     with suppress(ImportError):  # Early releases have no such module.
-        from vard_http._member.storage.mark import Mark
+        from vard_http.storage.mark import Mark
 
         Mark.is_overwritten = lambda _: False
 

@@ -145,6 +145,7 @@ def test_our_own_source_uses_no_old_path():
         for path in paths_in(file.read_text())
         if path in MOVED and not module.startswith("tests.surface.")
     }
-    # The first is the name of a logger, and the second an example in a docstring.
-    uses.discard(("tests.embed.test_server", "vard_http.server"))
-    assert not {(module, path) for module, path in uses if module != "vard_http._compat.old_paths"}
+    uses.discard(("tests.embed.test_server", "vard_http.server"))  # It is the name of a logger.
+    # One has an example in a docstring, and the other runs on earlier releases too.
+    exempt = {"vard_http._compat.old_paths", "tests.perf.stepped_server"}
+    assert not {(module, path) for module, path in uses if module not in exempt}
