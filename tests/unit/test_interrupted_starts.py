@@ -30,7 +30,7 @@ sys.exit({command}())
     [
         ("main", "--version", "vard_http._server"),
         ("main", "dev", "vard_http._programs.dev.cli"),
-        ("ctl", "--version", "vard_http.client"),
+        ("ctl", "--version", "vard_http.client.errors"),
     ],
 )
 def test_ctrl_c_during_import_leaves_no_traceback(command: str, argument: str, module: str) -> None:

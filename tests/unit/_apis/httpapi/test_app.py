@@ -20,12 +20,13 @@ from tests.unit._apis.httpapi.serving import (
     mounted,
     serving,
 )
-from vard_http._apis.httpapi import aiohttp_requests, create_app
+from vard_http._apis.httpapi import aiohttp_requests
 from vard_http._apis.v2.keys import MAX_FORM_BYTES
 from vard_http._apis.v2.keys_handler import MAX_BACKLOG_EVENTS, keys
 from vard_http._apis.web.request import Request
 from vard_http._member.net.handler import WRITE_SLICE_BYTES
 from vard_http.embed import Server
+from vard_http.httpapi import create_app
 
 KEY = "/v2/keys/k"
 ROOT = {"Authorization": "Basic " + b64encode(b"root:secret").decode()}

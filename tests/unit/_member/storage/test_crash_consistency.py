@@ -131,6 +131,8 @@ class Model:
 class CopyingDatabase(MemoryDatabase):
     """Keeps a copy of the database as each transaction has left it."""
 
+    slow_disk_factor = 1
+
     def __init__(self, image, copies):
         super().__init__(image)
         self._copies = copies
