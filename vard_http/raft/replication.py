@@ -35,9 +35,6 @@ from vard_http.raft.state import NEVER, State
 
 MAX_PROBE_BYTES = 64 << 10
 
-_CATCH_UP_FACTOR = 4
-"""Multiplies `max_unstable_bytes` for a follower that lags; see `_is_full`."""
-
 Appends = list[tuple[int, AnyMessage]]
 
 
@@ -115,7 +112,7 @@ def _is_full(state: State, m: AppendEntries) -> bool:
     that is behind the commit index has to follow a pace that faster disks set, or its clients time
     out. It may take more, and so makes up for slow syncs with larger writes.
     """
-    factor = _CATCH_UP_FACTOR if state.received_index <= m.leader_commit else 1
+    factor = state.settings.catch_up_factor if state.received_index <= m.leader_commit else 1
     return state.log.unstable_bytes >= factor * state.settings.max_unstable_bytes
 
 

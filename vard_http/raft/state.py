@@ -52,6 +52,7 @@ class Settings(msgspec.Struct, frozen=True):
     `notice_delay` is the longest time for which a leader defers a message (see replication.py).
     `initial_election_advance` shortens the first election timeout after a start.
     `max_unstable_bytes` bounds the log that waits for the disk; see `State.is_backlogged`.
+    `catch_up_factor` multiplies that bound on a follower that is behind the commit index.
     """
 
     heartbeat_interval: int = 100
@@ -62,6 +63,7 @@ class Settings(msgspec.Struct, frozen=True):
     max_append_bytes: int = 1 << 20
     max_inflight_bytes: int = 8 << 20
     max_unstable_bytes: int = 16 << 20
+    catch_up_factor: int = 4
 
 
 class Recovered(msgspec.Struct):

@@ -558,3 +558,11 @@ def test_the_properties_hold_in_a_full_store_with_faults(seed):
         "fault_ms=2000,budget_percent=10,kill,split,v3_watches,lease_holders"
     )
     assert play(profile, seed, 1000).committed
+
+
+@pytest.mark.parametrize(("limit_mib", "factor"), [(-1, 4), (256, 1), (1024, 2), (8192, 4)])
+def test_a_small_memory_limit_shortens_the_backlog_of_a_follower_that_lags(limit_mib, factor):
+    async def scenario(world):
+        return world.site.any_host().replica.raft.state.settings.catch_up_factor
+
+    assert simulate(scenario, "size=1", memory_limit_bytes=max(-1, limit_mib << 20)) == factor

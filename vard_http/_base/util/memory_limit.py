@@ -25,6 +25,19 @@ _MIN_INDEX_DIVISOR: Final = 3
 
 _DELETED_DIVISOR: Final = 4
 
+_MAX_CATCH_UP_FACTOR: Final = 4
+_BYTES_PER_CATCH_UP_FACTOR: Final = 512 << 20
+
+
+def catch_up_factor(limit_bytes: int) -> int:
+    """Returns how many times the usual backlog a lagging follower can afford. 0 means no limit.
+
+    Under a flood, each backlog that waits for a slow disk costs about ten times its size in memory.
+    """
+    if not limit_bytes:
+        return _MAX_CATCH_UP_FACTOR
+    return min(max(1, limit_bytes // _BYTES_PER_CATCH_UP_FACTOR), _MAX_CATCH_UP_FACTOR)
+
 
 def index_bytes(keys: int, key_bytes: int, leases: int) -> int:
     """Estimates the memory of live v3 keys, whose names have `key_bytes` in all, and of leases."""

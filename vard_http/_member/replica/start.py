@@ -19,7 +19,7 @@ from vard_http._base.dial import dialing
 from vard_http._base.dial.tls import SYSTEM_TLS
 from vard_http._base.util import clocks
 from vard_http._base.util.logger import Logger
-from vard_http._base.util.memory_limit import memory_limit_bytes
+from vard_http._base.util.memory_limit import catch_up_factor, memory_limit_bytes
 from vard_http._base.util.randomness import rng as process_rng
 from vard_http._member.peer import Handshake, InboundConnection, Transport
 from vard_http._member.replica.clock import Clock
@@ -268,6 +268,7 @@ def _load_opened(
             election_timeout=config.election_timeout,
             pre_vote=config.pre_vote,
             initial_election_advance=config.initial_election_tick_advance,
+            catch_up_factor=catch_up_factor(memory_limit_bytes(config.memory_limit_bytes)),
         ),
         storage,
         recovered,
