@@ -194,11 +194,11 @@ class Choices:
             self.flags["auto-compaction-mode"] = "revision"
             self.flags["auto-compaction-retention"] = self.retained_revisions
         self.has_power_cuts = nemesis.power_cut in self.faults
+        self.flags.setdefault("memory-limit-bytes", -1)  # The machine's own would change the run.
         if self.quota_bytes:
             self.flags["quota-mode"] = "alarm" if self.quota_alarm else "recover"
             self.flags["auto-disarm-nospace"] = self.quota_alarm
             self.flags["quota-backend-bytes"] = self.quota_bytes
-            self.flags["memory-limit-bytes"] = -1  # The machine's own would change the run.
             self.workloads.append(workloads.runaway)
 
     def _choose_events(self, rng, named, focus):

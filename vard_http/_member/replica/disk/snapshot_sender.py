@@ -183,6 +183,7 @@ class SnapshotSender:
         """Returns how many entries up to `index` the slowest recent snapshot receiver needs.
 
         A follower whose clients wait for entries counts too: a snapshot would fail their writes.
+        But a snapshot takes less of its memory, which this member assumes to be like its own.
         """
         progress = raft.state.progress
         reached = [
@@ -190,11 +191,12 @@ class SnapshotSender:
             for to, transfer in self._transfers.items()
             if to in progress
         ]
-        reached += [
-            follower.match_index
-            for follower in progress.values()
-            if self._overdue_index <= follower.match_index < follower.awaited_index
-        ]
+        if raft.state.settings.catch_up_factor > 1:
+            reached += [
+                follower.match_index
+                for follower in progress.values()
+                if self._overdue_index <= follower.match_index < follower.awaited_index
+            ]
         lowest = min(reached, default=index)
         # The next message also names the term of the last entry that the follower has.
         return index - lowest + 1 if lowest < index else 0

@@ -17,7 +17,7 @@ from vard_http._member.replica.disk.snapshot_sender import (
     SnapshotSender,
 )
 from vard_http._member.storage import Storage
-from vard_http.raft import NORMAL, Configuration, Entry, SnapshotMeta
+from vard_http.raft import NORMAL, Configuration, Entry, Settings, SnapshotMeta
 from vard_http.raft.progress import Progress
 
 META = SnapshotMeta(3, 1, Configuration((1, 2)))
@@ -145,13 +145,17 @@ def test_the_log_is_retained_for_as_long_as_there_is_any_sign_of_progress(tmp_pa
     assert (sender.entries_needed(raft, newest.index) > 0) == (sign != "none")
 
 
-def test_the_log_is_retained_for_a_followers_clients_until_they_time_out(tmp_path):
+@pytest.mark.parametrize(("factor", "retained"), [(4, 41), (1, 0)])
+def test_the_log_is_retained_for_a_followers_clients_until_they_time_out(
+    tmp_path, factor, retained
+):
     sender = SnapshotSender(storage_with_snapshot(tmp_path, b"a"), Library([]))
     raft = leader()
+    raft.state.settings = Settings(catch_up_factor=factor)
     raft.state.commit_index = 100
     raft.state.progress[2] = Progress(61, 0, match_index=60)
     assert not sender.entries_needed(raft, 100)
     raft.state.progress[2].awaited_index = 70
-    for now, needed in ((0, 41), (6, 41), (8, 0)):
+    for now, needed in ((0, retained), (6, retained), (8, 0)):
         sender.expire_idle(raft, now)
         assert sender.entries_needed(raft, 100) == needed
