@@ -52,7 +52,7 @@ CLOCK = {
 }
 """These attributes of `State` determine only when something happens."""
 
-CONSTANT = {"settings", "rng", "archive", "status"}
+CONSTANT = {"settings", "rng", "archive", "status", "snapshot_room_bytes"}
 TRANSIENT = {"flush_due", "may_use_storage"}
 """These attributes are set before each use."""
 
