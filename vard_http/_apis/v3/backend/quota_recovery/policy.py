@@ -65,7 +65,7 @@ def is_lock(size: int, lease: int) -> bool:
 def bytes_to_compact(usage: Usage, baseline: float) -> float:
     """Returns how many bytes of old values to free, or 0 if no compaction is due.
 
-    `baseline` is what the most live data of any readable revision takes now, even if deleted.
+    `baseline` is the live data, plus the keys of a mass deletion that is still readable.
     Old values get a reserve on top of it, or a full store would compact after each write. Half of
     that stays, so a compaction reaches a deletion only once this much has been written after it.
     """

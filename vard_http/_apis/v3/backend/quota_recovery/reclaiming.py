@@ -94,7 +94,7 @@ class Reclaimer:
         return bytes_to_compact(usage, baseline) if _can_compact(self._replica) else 0
 
     def _revision_to_compact(self) -> int:
-        """Returns 0 unless a compaction is due, and the revisions for a whole step are old."""
+        """Returns the revision to compact at, or 0 until a whole step is due and old enough."""
         revisions = self._replica.mvcc.revisions
         if not (wanted := self.bytes_due()):
             return 0
@@ -109,7 +109,7 @@ class Reclaimer:
         return revision if freed >= min(wanted, RESERVE * self._monitor.usage().capacity) else 0
 
     def _update_baseline(self, usage: Usage) -> float:
-        """Records the live data, and returns what the most of any readable revision takes now.
+        """Returns the live data, plus what its fall from a still readable peak now takes.
 
         All that was deleted since the last look may have been live together, as a member that lags
         applies much at once. But live data cannot have grown beyond the last level.
@@ -139,7 +139,7 @@ class Reclaimer:
         return usage.live + factor * shrunk
 
     async def _compact(self) -> None:
-        """Decides again by the up-to-date size, because another member may just have compacted."""
+        """Proposes a compaction if one is still due, as another member may just have compacted."""
         if await self._update_size() is not None or not (revision := self._revision_to_compact()):
             return
         request = CompactionRequest(revision=revision)
