@@ -179,11 +179,12 @@ class SnapshotSender:
             or next(self._machine.freeze_persistent(), None) is None
         )
 
-    def entries_needed(self, raft: Raft, index: int) -> int:
+    def entries_needed(self, raft: Raft, index: int, disconnected: Collection[int] = ()) -> int:
         """Returns how many entries up to `index` the slowest recent snapshot receiver needs.
 
         A follower whose clients wait for entries counts too: a snapshot would fail their writes.
         But a snapshot takes less of its memory, which this member assumes to be like its own.
+        No client waits for entries on a follower that has stopped, and is therefore `disconnected`.
         """
         progress = raft.state.progress
         reached = [
@@ -194,8 +195,9 @@ class SnapshotSender:
         if raft.state.settings.catch_up_factor > 1:
             reached += [
                 follower.match_index
-                for follower in progress.values()
-                if self._overdue_index <= follower.match_index < follower.awaited_index
+                for member, follower in progress.items()
+                if member not in disconnected
+                and self._overdue_index <= follower.match_index < follower.awaited_index
             ]
         lowest = min(reached, default=index)
         # The next message also names the term of the last entry that the follower has.

@@ -413,7 +413,9 @@ class Snapshotter:
         """Returns how many entries before the snapshot the disk has to retain for a follower."""
         if self._quota.low_on_space:
             return 0
-        return self.sender.entries_needed(self._raft, self._raft.state.snapshot.index)
+        state = self._raft.state
+        disconnected = [to for to in state.progress if self._transport.active_since(to) is None]
+        return self.sender.entries_needed(self._raft, state.snapshot.index, disconnected)
 
     def _drop_log(self, keep: int, min_slices: int = _MIN_DROP_SLICES) -> Iterator[None]:
         """Deletes the log before the snapshot, except for at least `keep` entries."""

@@ -159,3 +159,4 @@ def test_the_log_is_retained_for_a_followers_clients_until_they_time_out(
     for now, needed in ((0, retained), (6, retained), (8, 0)):
         sender.expire_idle(raft, now)
         assert sender.entries_needed(raft, 100) == needed
+        assert not sender.entries_needed(raft, 100, disconnected=[2])
