@@ -15,7 +15,7 @@ An applier's snapshot chunks use the same encoding, each preceded by its CRC-32.
 """
 
 from collections.abc import Collection, Iterable, Iterator
-from typing import Final, Protocol, final
+from typing import Any, Final, Protocol, final
 from zlib import crc32
 
 import msgspec
@@ -39,6 +39,8 @@ class ApplierCommand(msgspec.Struct, frozen=True):
 
     kind: str
     body: bytes
+    decoded: Any = None
+    """The proposer of a v3 batch keeps it here, so that it need not decode the `body`."""
 
 
 class Applier(Protocol):
@@ -90,19 +92,19 @@ def encode(kind: str, body: bytes) -> bytes:
     return b"%b%c%b%b" % (COMMAND_MARKER, len(name), name, body)
 
 
-def decode(data: bytes) -> ApplierCommand:
+def decode(data: bytes | memoryview) -> ApplierCommand:
     """Decodes `data`, which must start with COMMAND_MARKER. Raises ValueError."""
     kind_length = data[1] if len(data) >= _HEADER_BYTES else 0
     end = _HEADER_BYTES + kind_length
     if not kind_length or end > len(data):
         raise ValueError("the command is truncated")
-    return ApplierCommand(data[_HEADER_BYTES:end].decode("ascii"), data[end:])
+    return ApplierCommand(str(data[_HEADER_BYTES:end], "ascii"), bytes(data[end:]))
 
 
 def encode_chunk(kind: str, data: bytes) -> bytes:
     """Returns a snapshot chunk that holds `data`, its kind and a checksum."""
-    body = encode(kind, data)
-    return crc32(body).to_bytes(_CHECKSUM_BYTES, "big") + body
+    header = encode(kind, b"")
+    return crc32(data, crc32(header)).to_bytes(_CHECKSUM_BYTES, "big") + header + data
 
 
 def chunk_kind(chunk: bytes) -> str:
@@ -113,7 +115,7 @@ def chunk_kind(chunk: bytes) -> str:
 
 def decode_chunk(chunk: bytes) -> bytes:
     """Returns the data that `encode_chunk` was given. Raises ValueError if the chunk is damaged."""
-    body = chunk[_CHECKSUM_BYTES:]
+    body = memoryview(chunk)[_CHECKSUM_BYTES:]
     if chunk[:_CHECKSUM_BYTES] != crc32(body).to_bytes(_CHECKSUM_BYTES, "big"):
         raise ValueError("a snapshot is damaged: a checksum does not match")
     return decode(body).body

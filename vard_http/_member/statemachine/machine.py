@@ -31,9 +31,11 @@ from vard_http._member.statemachine.incarnation import IncarnationApplier
 from vard_http._member.statemachine.key_history import AuthoredCommand, KeyHistoryApplier
 from vard_http._member.statemachine.members import SYSTEM_PREFIX, read_cluster
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH
 from vard_http._member.statemachine.mvcc.snapshot import ROW_FRAMING_BYTES
 from vard_http._member.statemachine.protocol import (
     MORE_DUE,
+    REQUEST_NUMBER_BYTES,
     UNFINISHED,
     Cluster,
     Restoration,
@@ -77,6 +79,9 @@ Until then the first proposal may be waiting for a disk, and a second would use 
 MAX_EXPIRED_NODES_PER_SYNC: Final = 2000
 """One `sync` deletes this many nodes, in about 10 ms, plus any that expire at the same instant."""
 
+_BATCH_PREFIX: Final = appliers.encode(KIND_BATCH, b"")
+_BATCH_START: Final = REQUEST_NUMBER_BYTES + len(_BATCH_PREFIX)
+
 
 class ServerMachine:
     """Holds all replicated state of a member.
@@ -105,13 +110,13 @@ class ServerMachine:
         self.store = Store()
         self.clients = ClientCache()
         histories = [applier for applier in appliers if isinstance(applier, KeyHistoryApplier)]
-        has_v3 = any(isinstance(applier, V3Applier) for applier in appliers)
+        self._v3 = next((each for each in appliers if isinstance(each, V3Applier)), None)
         self.backup = BackupProgressApplier()
         self.history_id = IncarnationApplier()
         self.appliers: tuple[Applier, ...] = (
             *appliers,
             *(PurgeApplier(self.store, applier.changes) for applier in histories),
-            *((self.backup, self.history_id) if has_v3 else ()),
+            *((self.backup, self.history_id) if self._v3 else ()),
         )
         self._by_kind = {kind: applier for applier in self.appliers for kind in applier.kinds}
         self.cluster: Cluster = read_cluster(self.store)
@@ -119,9 +124,8 @@ class ServerMachine:
             self.store.register_recorder(applier.record)
             applier.register_directory_expiry(self.store.directory_expiry)
             applier.register_support_check(self._supports_authors)
-        for component in appliers:
-            if isinstance(component, V3Applier):
-                component.register_support_check(self.supports)
+        if self._v3 is not None:
+            self._v3.register_support_check(self.supports)
 
     def _supports_authors(self) -> bool:
         # Every v2 write asks. A Cluster is immutable, so the same object has the same members.
@@ -172,7 +176,7 @@ class ServerMachine:
         it lacks `kind`, it will fail to join a cluster whose log already contains that kind.
         """
         for member in self.cluster.members.values():
-            if member.has_started and kind not in member.commands:
+            if kind not in member.commands and member.has_started:
                 raise UnsupportedByCluster(f"member {member.name} does not know {kind!r} yet")
 
     def supports(self, kind: str) -> bool:
@@ -190,7 +194,10 @@ class ServerMachine:
             store.author = command.by
             command = command.command
         elif type(command) is ApplierCommand:
-            result = self._by_kind[command.kind].apply(index, command.kind, command.body)
+            if command.decoded is not None and self._v3 is not None:
+                result = self._v3.apply(index, command.kind, command.body, batch=command.decoded)
+            else:
+                result = self._by_kind[command.kind].apply(index, command.kind, command.body)
             return UNFINISHED if result is None else result
         elif type(command) is ClientRequest:
             store.author = command.client.hex()
@@ -216,6 +223,17 @@ class ServerMachine:
             self._partial_sync_time = None
             return MORE_DUE
         return outcome
+
+    def replay(self, index: int, data: bytes) -> object:
+        """Decodes and applies an entry's data, for whose outcome no client of this member waits.
+
+        The result only tells whether the command is UNFINISHED.
+        """
+        if self._v3 is None or data[REQUEST_NUMBER_BYTES:_BATCH_START] != _BATCH_PREFIX:
+            return self.apply(index, self.decode(data[REQUEST_NUMBER_BYTES:]))
+        body = memoryview(data)[_BATCH_START:]
+        result = self._v3.apply(index, KIND_BATCH, body, responds=False)
+        return UNFINISHED if result is None else result
 
     def reconfigure(self, index: int, change: Change) -> None:
         members.apply_change(self.store, change)

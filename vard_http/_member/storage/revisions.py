@@ -149,7 +149,6 @@ class SqliteRevisions:
         self._released_rows = 0
         """This many of the pending rows may be written."""
         self._released_bytes = 0
-        self._held_bytes = 0
         self._slice: list[Row] = []
         """The pending rows that the open transaction writes."""
         self._dropped: dict[int, int] = {}
@@ -165,8 +164,10 @@ class SqliteRevisions:
 
     def cached(self, number: int) -> bytes | None:
         pending = self._pending
-        if pending and number >= pending[0].number:
-            index = bisect_left(pending, number, key=_number_of)
+        if pending and (index := number - pending[0].number) >= 0:
+            # Only the rows of a copied store have gaps in their numbers.
+            if index >= len(pending) or pending[index].number != number:
+                index = bisect_left(pending, number, key=_number_of)
             if index < len(pending) and pending[index].number == number:
                 return pending[index].kv
         return self._cache.get(number)
@@ -258,8 +259,6 @@ class SqliteRevisions:
     def add(self, rows: Sequence[Row]) -> None:
         with self._pending_lock:
             self._pending += rows
-        for row in rows:
-            self._held_bytes += len(row.kv)
         if not self._holds_changes:
             self._release_rows()
 
@@ -282,10 +281,10 @@ class SqliteRevisions:
         self._history.release()
 
     def _release_rows(self) -> None:
+        for row in self._pending[self._released_rows :]:
+            self._released_bytes += len(row.kv)
         self._released_rows = len(self._pending)
         self._released_drops = len(self._dropped)
-        self._released_bytes += self._held_bytes
-        self._held_bytes = 0
 
     @property
     def pending_drops(self) -> int:
@@ -324,7 +323,6 @@ class SqliteRevisions:
         kept = bisect_left(self._pending, number, key=_number_of)
         released = self._released_rows
         self._released_bytes -= _bytes_of(self._pending[kept:released])
-        self._held_bytes -= _bytes_of(self._pending[max(kept, released) :])
         self._released_rows = min(kept, released)
         self._pending = self._pending[:kept]
         self._truncating_from = min(number, self._truncating_from)

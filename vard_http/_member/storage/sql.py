@@ -12,7 +12,7 @@ BUSY_TIMEOUT_MS = 60_000
 """A connection waits this long for a lock. Only the pool's connections take one, for an instant."""
 
 _ROWS_PER_STATEMENT = 64
-_MAX_COPIED_BYTES = 8 << 10
+_MAX_COPIED_BYTES = 1 << 10
 
 Query = Callable[[str, Sequence[object]], list[tuple[Any, ...]]]
 """A Query runs SQL with parameters: it is `Database.query` or `Database.read`."""
@@ -58,7 +58,7 @@ def connect_without_writing(path: Path, *, uses_wal: bool) -> sqlite3.Connection
 def as_parameter(blob: bytes) -> bytes | bytearray:
     """Returns `blob` in the form that sqlite3 binds fastest: a bytearray if it is small.
 
-    sqlite3 looks for an adapter for `bytes`, which takes longer than to copy a few pages.
+    sqlite3 looks for an adapter for `bytes`, which takes longer than to copy a kilobyte.
     """
     return bytearray(blob) if len(blob) <= _MAX_COPIED_BYTES else blob
 

@@ -41,11 +41,11 @@ class V3Order(Order):
         apply = applier_class.apply
         check = self.world.system.check
 
-        def apply_to_both(applier, index, kind, body):
+        def apply_to_both(applier, index, kind, body, **options):
             store = applier.store
             is_new = index > store.applied
             before = check(self.step_of_store, store)
-            outcome = apply(applier, index, kind, body)
+            outcome = apply(applier, index, kind, body, **options)
             if is_new and outcome is not None:
                 check(self._advance, store, before, (index, kind, bytes(body)), outcome)
             return outcome

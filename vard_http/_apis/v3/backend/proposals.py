@@ -14,7 +14,7 @@ of its own (`mvcc.log.commands`, or `mvcc.log.sliced_txn` for a Txn) in these ca
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -61,6 +61,8 @@ class _PendingBatch(msgspec.Struct):
     """Holds the requests of one batch until they are applied."""
 
     requests: list[_Arguments] = []
+    writes: list[Any] = []
+    """This member applies these `batches.Write` objects, and the others decode their `records`."""
     records: list[msgspec.Raw] = []
     size: int = 0
     reservation: Reservation | None = None
@@ -90,6 +92,8 @@ class Proposer:
         `peer` is the client's address. It is empty for the cluster's own requests, which need no
         permission. Raises StatusError if the request must not enter the log. The caller checks the
         size of a large Txn, because that takes too long for the event loop.
+
+        The caller must not change `request` afterwards, or the members would apply different ones.
         """
         # Of the cluster's own requests, only the Txns of --v2-data are frequent.
         fits_batch = (
@@ -98,7 +102,8 @@ class Proposer:
         if not (fits_batch and self._supports_batches()):
             self._propose_alone(request, peer, done, user)
             return
-        record = batches.encode_write(request, peer, user)
+        write = batches.write_of(request, peer, user)
+        record = batches.record_of(write)
         size = len(record)
         if size > LARGE_REQUEST_BYTES and _operations_of(request) > validation.LARGE_TXN_OPERATIONS:
             self._propose_alone(request, peer, done, user)
@@ -120,6 +125,7 @@ class Proposer:
             self._batches.append(batch)
             self._replica.schedule()
         batch.requests.append((request, peer, done, user))
+        batch.writes.append(write)
         batch.records.append(record)
         batch.size += size
         if size > LARGE_REQUEST_BYTES:
@@ -153,9 +159,10 @@ class Proposer:
                 # A member of an older version has joined since these requests were accepted.
                 self._complete(batch, [batches.TOO_COSTLY] * len(batch.requests))
                 continue
-            body = batches.encode_batch(batch.records, self._replica.clock.time_ns())
+            decoded = batches.Batch(self._replica.clock.time_ns(), batch.writes)
+            body = batches.encode_batch(batch.records, decoded.at)
             batch.records.clear()
-            yield ApplierCommand(batches.KIND_BATCH, body), partial(self._complete, batch)
+            yield ApplierCommand(batches.KIND_BATCH, body, decoded), partial(self._complete, batch)
 
     def _complete(
         self,
@@ -169,23 +176,23 @@ class Proposer:
             outcome = status_of_failed_write(self._replica, outcome)
         results = [outcome] * len(batch.requests) if isinstance(outcome, StatusError) else outcome
         for (request, peer, done, user), result in zip(batch.requests, results, strict=True):
-            exceeds_old_limit = (
-                type(result) is StatusError and result.status == errors.TOO_MANY_KEYS
-            )
-            # A batch checks alarms and permissions, which do not hold for the cluster's own writes.
-            # An error of the whole batch is final, because its writes may have been applied.
-            may_be_exempt = not peer and type(result) is StatusError and result is not outcome
-            if not (
-                isinstance(result, batches.TooCostly)
-                or may_be_exempt
-                or (exceeds_old_limit and self._supports(KIND_TXN))
-            ):
+            if type(result) is StatusError:
+                # An error of the whole batch is final, because its writes may have been applied.
+                is_final = result is outcome or not self._may_succeed_alone(result, peer)
+            else:
+                is_final = True
+            if is_final and not isinstance(result, batches.TooCostly):
                 run_callback(done, result)
                 continue
             try:
                 self._propose_alone(request, peer, done, user)
             except StatusError as error:
                 run_callback(done, error)
+
+    def _may_succeed_alone(self, error: StatusError, peer: str) -> bool:
+        """Returns whether a write that its batch has rejected should get an entry of its own."""
+        # A batch checks alarms and permissions, which do not hold for the cluster's own writes.
+        return not peer or (error.status == errors.TOO_MANY_KEYS and self._supports(KIND_TXN))
 
     def _propose_alone(
         self, request: Message, peer: str, done: ResponseCallback, user: str

@@ -7,6 +7,7 @@ from vard_http._base.pb.administration import LeaderRequest, LockRequest
 from vard_http._base.pb.messages import TxnRequest, WatchRequest
 from vard_http._base.pb.protobuf import Message
 from vard_http._member.net.http1 import FIELD_OVERHEAD_BYTES
+from vard_http._member.statemachine.mvcc.validation import count_operations
 
 MIN_EXPANDING_BYTES: Final = 512
 """A shorter request is not worth passing to `expansion_of`."""
@@ -28,10 +29,7 @@ def metadata_size(metadata: Mapping[bytes, bytes]) -> int:
 def expansion_of(request: Message) -> int:
     """Returns how many bytes a request takes beyond the length of its encoding."""
     if isinstance(request, TxnRequest):
-        operations = (*request.success, *request.failure)
-        nested = [op.request_txn for op in operations if op.request_txn is not None]
-        count = len(operations) + len(request.compare)
-        return OPERATION_BYTES * count + sum(map(expansion_of, nested))
+        return OPERATION_BYTES * count_operations(request)
     if isinstance(request, LockRequest):
         return _QUEUED_NAME_COPIES * len(request.name)
     if isinstance(request, LeaderRequest):

@@ -4,6 +4,8 @@ Each method validates its request and passes it to `executor`.
 """
 
 from functools import partial
+from operator import attrgetter
+from typing import Final
 
 from vard_http._apis.v3.backend.authorizer import Authorizer
 from vard_http._apis.v3.backend.backend import V3Backend
@@ -24,6 +26,8 @@ from vard_http._member.statemachine.mvcc import validation
 from vard_http._member.statemachine.mvcc.errors import TOO_LARGE, TOO_MANY_REQUESTS, StatusError
 from vard_http._member.statemachine.mvcc.log.sliced_txn import parts_of
 from vard_http._member.statemachine.mvcc.reads.pending import UncachedKey
+
+_range_of: Final = attrgetter("request_range")
 
 
 class KvService(RpcService):
@@ -193,4 +197,4 @@ class KvService(RpcService):
 
 
 def _is_read_only(request: pb.TxnRequest) -> bool:
-    return all(op.request_range is not None for op in (*request.success, *request.failure))
+    return all(map(_range_of, request.success)) and all(map(_range_of, request.failure))

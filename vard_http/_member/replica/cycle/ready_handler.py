@@ -16,6 +16,7 @@ from vard_http._member.replica.disk.disk import Disk
 from vard_http._member.replica.disk.writer import WrittenCallback
 from vard_http._member.replica.requests.waiting import WaitingRequests
 from vard_http._member.statemachine import REQUEST_NUMBER_BYTES, UNFINISHED
+from vard_http._member.statemachine.machine import ServerMachine
 from vard_http.raft import CONFIGURATION, NORMAL, Ready, decode_data
 from vard_http.raft.log import data_bytes
 from vard_http.raft.messages import AnyMessage, Entry, InstallSnapshot, ReadState, SnapshotMeta
@@ -59,7 +60,10 @@ class ReplicaReadyHandler:
         self._schedule = context.scheduler.schedule
         self._clock = context.clock
         self._raft = context.raft
-        self._machine = context.machine
+        self._machine = machine = context.machine
+        self._replay = (
+            machine.replay if isinstance(machine, ServerMachine) else self._decode_and_apply
+        )
         self._receiver = disk.receiver
         self._writer = disk.writer
         self._snapshotter = disk.snapshotter
@@ -179,7 +183,6 @@ class ReplicaReadyHandler:
         machine = self._machine
         committed = self.unapplied
         pending = self._proposals.pending
-        decode = machine.decode
         monotonic = self._clock.monotonic
         needs_storage = self._needs_storage
         while committed:
@@ -190,10 +193,12 @@ class ReplicaReadyHandler:
                 data = entry.data
                 number = data[_REQUEST_NUMBER]
                 proposal = pending.get(number)
-                # A command that was proposed here is still in memory and needs no decoding.
-                command = proposal.command if proposal else decode(data[_COMMAND])
                 started = monotonic()
-                outcome = machine.apply(entry.index, command)
+                if proposal is None:
+                    outcome = self._replay(entry.index, data)
+                else:
+                    # A command that was proposed here is still in memory and needs no decoding.
+                    outcome = machine.apply(entry.index, proposal.command)
                 seconds = self._apply_seconds + monotonic() - started
                 if outcome is UNFINISHED:
                     self._apply_seconds = seconds
@@ -220,6 +225,10 @@ class ReplicaReadyHandler:
         # The machine replaces its Cluster object whenever the members change.
         if machine.cluster is not self._presence.known_cluster:
             self._presence.update_peers()
+
+    def _decode_and_apply(self, index: int, data: bytes) -> object:
+        """Does what `ServerMachine.replay` does, for any other state machine."""
+        return self._machine.apply(index, self._machine.decode(data[_COMMAND]))
 
     def confirm(self, state: ReadState) -> None:
         self._reads.confirm(state)

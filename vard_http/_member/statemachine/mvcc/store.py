@@ -5,6 +5,10 @@ Requests have already passed validation.py. A method that raises StatusError has
 
 A response's header has only the store's revision; the service that sends it fills in the rest. A
 response that contains values is returned as a PendingResponse, which reads them after the apply.
+
+Only one member has the client of a write. The others pass `responds=False`, which has the same
+effect on the store, but may return an empty response. So an operation's response is built by a
+method of its own, from the state before the operation.
 """
 
 import hashlib
@@ -90,6 +94,9 @@ _STAGED_NAME: Final = "staged"
 
 _PAGE_BYTES: Final = 4096
 _FIXED_PAGES: Final = 4
+
+_EMPTY_PUT_RESPONSE: Final = pb.PutResponse()
+_EMPTY_TXN_RESPONSE: Final = pb.TxnResponse()
 
 
 class StoreCounters(msgspec.Struct):
@@ -328,7 +335,9 @@ class MvccStore:
         response.kvs = (kv,)
         return response
 
-    def put(self, request: pb.PutRequest) -> pb.PutResponse | PendingResponse:
+    def put(
+        self, request: pb.PutRequest, responds: bool = True
+    ) -> pb.PutResponse | PendingResponse:
         """Executes a Put.
 
         Raises StatusError for an unknown lease, or for ignore_value or ignore_lease on a key that
@@ -339,8 +348,9 @@ class MvccStore:
         needs_existing_key = request.ignore_value or request.ignore_lease
         if needs_existing_key and self.revisions.get_live(request.key) is None:
             raise KEY_NOT_FOUND.error()
-        pending = self._pending() if request.prev_kv else None
-        response = self._put(request, pending)
+        pending = self._pending() if responds and request.prev_kv else None
+        response = self._put_response(request, pending) if responds else _EMPTY_PUT_RESPONSE
+        self._put(request)
         self.changes = self.revisions.commit()
         return response if pending is None else pending.wrap(response)
 
@@ -364,25 +374,31 @@ class MvccStore:
         self.changes = revisions.commit()
         return pending.wrap(response)
 
-    def txn(self, request: pb.TxnRequest) -> pb.TxnResponse | PendingResponse:
+    def txn(
+        self, request: pb.TxnRequest, responds: bool = True
+    ) -> pb.TxnResponse | PendingResponse:
         """Executes a Txn in one step, so the caller must have bounded its work."""
         revisions = self.revisions
         succeeded = decide_simple(revisions, self.leases, request)
         if succeeded is None:
             return run_all(self.txn_in_slices(request))
-        pending = PendingResponse(revisions, revisions.revision)
+        operations = request.success if succeeded else request.failure
+        pending = PendingResponse(revisions, revisions.revision) if responds else None
         responses = []
-        for operation in request.success if succeeded else request.failure:
+        for operation in operations:
+            if pending is not None:
+                responses.append(self._response_to(operation, pending))
             if (put := operation.request_put) is not None:
-                response = pb.ResponseOp(response_put=self._put(put, pending))
-            elif (read := operation.request_range) is not None:
-                response = pb.ResponseOp(response_range=self._range(read, pending))
+                self._put(put)
+            elif (delete := operation.request_delete_range) is not None:
+                self._delete_key(delete.key)
             else:
-                assert operation.request_delete_range is not None
-                deleted = self._delete_key(operation.request_delete_range, pending)
-                response = pb.ResponseOp(response_delete_range=deleted)
-            responses.append(response)
-        return self._commit_txn(pb.TxnResponse(succeeded=succeeded, responses=responses), pending)
+                self.counters.ranges += 1
+        self._commit_txn(len(operations))
+        if pending is None:
+            return _EMPTY_TXN_RESPONSE
+        header = pb.ResponseHeader(revision=revisions.revision)
+        return pending.wrap(pb.TxnResponse(header, succeeded, responses))
 
     def txn_in_slices(
         self, request: pb.TxnRequest, operations: int = 0
@@ -397,17 +413,15 @@ class MvccStore:
         branch = yield from Evaluation(revisions, self.leases, budget).choose_branch(request)
         pending = PendingResponse(revisions, revisions.revision, operations)
         response = yield from self._execute_branch(branch, pending, budget)
-        return self._commit_txn(response, pending)
+        self._commit_txn(len(branch.operations))
+        response.header = self._header()
+        return pending.wrap(response)
 
-    def _commit_txn(
-        self, response: pb.TxnResponse, pending: PendingResponse
-    ) -> pb.TxnResponse | PendingResponse:
+    def _commit_txn(self, operations: int) -> None:
         # etcd's metric counts only transactions with several operations.
-        if len(response.responses) > 1:
+        if operations > 1:
             self.counters.txns += 1
         self.changes = self.revisions.commit()
-        response.header = pb.ResponseHeader(revision=self.revisions.revision)
-        return pending.wrap(response)
 
     def read_only_txn(self, request: pb.TxnRequest) -> PendingResponse:
         """Prepares a Txn that has only Ranges, which runs outside the log like a long Range."""
@@ -519,17 +533,14 @@ class MvccStore:
     def _pending(self) -> PendingResponse:
         return PendingResponse(self.revisions, self.revisions.revision)
 
-    def _put(self, request: pb.PutRequest, pending: PendingResponse | None) -> pb.PutResponse:
+    def _put(self, request: pb.PutRequest) -> None:
         self.counters.puts += 1
         revisions = self.revisions
         value = request.value
         lease = request.lease
-        response = pb.PutResponse(pb.ResponseHeader(revision=revisions.revision + 1))
-        if request.prev_kv or request.ignore_value or request.ignore_lease:
-            # With `ignore_*`, the key is missing only if the same transaction has just deleted it.
+        if request.ignore_value or request.ignore_lease:
+            # The key is missing only if the same transaction has just deleted it.
             item = revisions.get_live(request.key)
-            if item is not None and request.prev_kv and pending is not None:
-                pending.defer(response, "prev_kv", DeferredValues((item.last,)))
             if item is not None and request.ignore_value:
                 value = fields_of(revisions.newest(item)).value
             if request.ignore_lease:
@@ -537,28 +548,50 @@ class MvccStore:
         previous_lease = revisions.put(request.key, value, lease)
         if previous_lease != lease:
             self.leases.move(request.key, previous_lease, lease)
+
+    def _delete_key(self, key: bytes) -> None:
+        """Works like `_delete_range` for a request without a `range_end`."""
+        self.counters.deletes += 1
+        if (item := self.revisions.get_live(key)) is not None:
+            self._delete((item,))
+
+    def _response_to(self, operation: pb.RequestOp, pending: PendingResponse) -> pb.ResponseOp:
+        """Returns the response to a Txn's next operation: a Put, a Range or a key's deletion."""
+        if (put := operation.request_put) is not None:
+            return pb.ResponseOp(response_put=self._put_response(put, pending))
+        if (read := operation.request_range) is not None:
+            return pb.ResponseOp(response_range=self._range_response(read, pending))
+        assert operation.request_delete_range is not None
+        deleted = self._delete_key_response(operation.request_delete_range, pending)
+        return pb.ResponseOp(response_delete_range=deleted)
+
+    def _put_response(
+        self, request: pb.PutRequest, pending: PendingResponse | None
+    ) -> pb.PutResponse:
+        response = pb.PutResponse(pb.ResponseHeader(revision=self.revisions.revision + 1))
+        if request.prev_kv and (item := self.revisions.get_live(request.key)) is not None:
+            assert pending is not None
+            pending.defer(response, "prev_kv", DeferredValues((item.last,)))
         return response
 
-    def _range(self, request: pb.RangeRequest, pending: PendingResponse) -> pb.RangeResponse:
-        """Executes a Range of a transaction, which sees the operations before it."""
-        self.counters.ranges += 1
+    def _range_response(
+        self, request: pb.RangeRequest, pending: PendingResponse
+    ) -> pb.RangeResponse:
         revisions = self.revisions
         if is_single_key_read(request):
             return pending.add_key(request.key, revisions.current)
         return pending.add_range(request, revisions.end, revisions.current)
 
-    def _delete_key(
+    def _delete_key_response(
         self, request: pb.DeleteRangeRequest, pending: PendingResponse
     ) -> pb.DeleteRangeResponse:
-        """Works like `_delete_range` for a request without a `range_end`."""
-        self.counters.deletes += 1
-        response = pb.DeleteRangeResponse()
-        if (item := self.revisions.get_live(request.key)) is not None:
-            if request.prev_kv:
-                pending.defer(response, "prev_kvs", DeferredValues((item.last,)))
-            self._delete((item,))
-            response.deleted = 1
-        response.header = self._header()
+        item = self.revisions.get_live(request.key)
+        if item is None:
+            return pb.DeleteRangeResponse(self._header())
+        header = pb.ResponseHeader(revision=self.revisions.revision + 1)
+        response = pb.DeleteRangeResponse(header, deleted=1)
+        if request.prev_kv:
+            pending.defer(response, "prev_kvs", DeferredValues((item.last,)))
         return response
 
     def _delete_range(
@@ -606,12 +639,13 @@ class MvccStore:
                 revisions.preload_keys(put.key for put in ahead if put and put.ignore_value)
             size_before = revisions.size
             if operation.request_put is not None:
-                response = pb.ResponseOp(response_put=self._put(operation.request_put, pending))
+                response = self._response_to(operation, pending)
+                self._put(operation.request_put)
                 if operation.request_put.ignore_value:
                     budget.spend(ROW_READ_KEYS)
             elif operation.request_range is not None:
-                read = self._range(operation.request_range, pending)
-                response = pb.ResponseOp(response_range=read)
+                response = self._response_to(operation, pending)
+                self.counters.ranges += 1
             elif operation.request_delete_range is not None:
                 deleted = yield from self._delete_range(
                     operation.request_delete_range, pending, budget

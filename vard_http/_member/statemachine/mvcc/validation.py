@@ -104,7 +104,8 @@ def check_txn(request: pb.TxnRequest, limit: int = MAX_TXN_OPERATIONS) -> int:
     """
     count = check_txn_fields(request, limit)
     for branch in (request.success, request.failure):
-        if branch and _may_conflict(branch):
+        can_conflict = len(branch) > 1 or (branch and branch[0].request_txn is not None)
+        if can_conflict and _may_conflict(branch):
             _collect_writes(branch)
     return count
 

@@ -64,9 +64,9 @@ class Member:
         self._apply = self.replica.v3.apply
         self.replica.v3.apply = self._apply_slowly
 
-    def _apply_slowly(self, index, kind, body):
-        self.applying = self.slow and LONG_DELETE.key in body
-        return None if self.applying else self._apply(index, kind, body)
+    def _apply_slowly(self, index, kind, body, **options):
+        self.applying = self.slow and LONG_DELETE.key in bytes(body)
+        return None if self.applying else self._apply(index, kind, body, **options)
 
     def has(self, lease):
         return self.host.store.leases.get(lease) is not None

@@ -4,6 +4,8 @@ import asyncio
 from functools import partial
 from typing import Final
 
+import msgspec
+
 from vard_http._apis.v3.backend.proposals import Proposer
 from vard_http._apis.v3.backend.quota import DecisionCallback, SpaceQuota
 from vard_http._apis.v3.backend.quota_recovery import measuring, policy
@@ -24,6 +26,16 @@ from vard_http._member.statemachine.mvcc.validation import PUT_OVERHEAD_BYTES, a
 
 _LARGE_WRITE_DIVISOR: Final = 1000
 """Only a write of more than this part of the quota ever waits for a compaction."""
+
+
+class _Room(msgspec.Struct, gc=False):
+    """Holds the result of a check, which all writes share until the store changes."""
+
+    applied: int
+    next_row: int
+    unchecked_bytes: int
+    """A write up to this size reaches no limit, and needs no check of its own."""
+    remaining_bytes: int
 
 
 class RecoveringQuota(SpaceQuota):
@@ -50,6 +62,7 @@ class RecoveringQuota(SpaceQuota):
         self._reclaimers = [
             Reclaimer(replica, proposer, monitor, self._update_size) for monitor in self._enforced
         ]
+        self._last_room: _Room | None = None
         self._ticked = asyncio.Event()
         self._decisions: set[asyncio.Task[None]] = set()
 
@@ -63,6 +76,7 @@ class RecoveringQuota(SpaceQuota):
             reclaimer.close()
 
     def tick(self) -> None:
+        self._last_room = None  # The memory limit may have changed.
         for monitor in self.monitors:
             monitor.tick()
         for reclaimer in self._reclaimers:
@@ -94,14 +108,28 @@ class RecoveringQuota(SpaceQuota):
                 fit = Fit.COMPACTS_FOR_QUOTA if is_quota else Fit.COMPACTS_FOR_MEMORY
         return fit
 
+    def _room(self) -> _Room:
+        store = self._replica.v3.store
+        next_row = store.revisions.next_number
+        room = self._last_room
+        if room is None or room.applied != store.applied or room.next_row != next_row:
+            quota = self.monitors[0].usage()
+            unchecked = _free_bytes(quota)
+            for monitor in self._enforced[1:]:
+                unchecked = min(unchecked, _free_bytes(monitor.usage()))
+            remaining = max(0, quota.capacity - quota.live) + round(RESERVE * quota.capacity)
+            room = self._last_room = _Room(store.applied, next_row, unchecked, remaining)
+        return room
+
     def _remaining_bytes(self) -> int:
-        usage = self.monitors[0].usage()
-        return max(0, usage.capacity - usage.live) + round(RESERVE * usage.capacity)
+        return self._room().remaining_bytes
 
     def _check_alone(self, request: Message) -> None:
         """Rejects nothing, because the write passes `_allows` again before it is proposed."""
 
     def _allows(self, request: Message, size: int) -> bool:
+        if 0 < size <= self._room().unchecked_bytes:
+            return True
         for monitor in self._enforced:
             usage = monitor.usage()
             if usage.live + size > usage.capacity and self._exceeds(monitor, request):
@@ -160,6 +188,10 @@ class RecoveringQuota(SpaceQuota):
             else:
                 await full.refresh()
         return None
+
+
+def _free_bytes(usage: Usage) -> int:
+    return 0 if usage.needs_backpressure else usage.capacity - usage.live
 
 
 async def _assured_level(monitor: ResourceMonitor, prefix: bytes) -> float:

@@ -12,7 +12,7 @@ A row is the stored form of one change of one v3 key (rows.py).
 
 import contextlib
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, takewhile
 from typing import Final
 
@@ -30,6 +30,7 @@ from vard_http._member.statemachine.mvcc.lease.checkpoints import (
 )
 from vard_http._member.statemachine.mvcc.log.batches import (
     KIND_BATCH,
+    Batch,
     apply_batch,
     check_batch,
     decode_batch,
@@ -167,10 +168,19 @@ class V3Applier:
         else:
             check_command(body, kind)
 
-    def apply(self, index: int, kind: str, body: bytes) -> object:
+    def apply(
+        self,
+        index: int,
+        kind: str,
+        body: bytes | memoryview,
+        *,
+        batch: Batch | None = None,
+        responds: bool = True,
+    ) -> object:
         """Applies a command, notifies the watchers, and returns the outcome for the client.
 
-        The outcome of a batch is a list with an item for each write.
+        The outcome of a batch is a list with an item for each write. Its proposer passes the
+        `batch` that `body` encodes. Any other member can save the responses with `responds=False`.
 
         Returns None if only a slice is done. The caller must then apply the same entry again.
         """
@@ -182,17 +192,9 @@ class V3Applier:
         self.hub.spare_responses = RESPONSES_PER_SLICE
         outcome: object
         if kind == KIND_BATCH:
-            outcome = apply_batch(store, decode_batch(body), self._publish)
-        elif kind in (KIND_PUTS, KIND_SWAPS):
-            outcome = apply_batch(store, decode_old_batch(body, kind), self._publish, bounded=False)
-        elif kind == KIND_CHECKPOINTS:
-            outcome = store.checkpoint(decode_checkpoints(body))
-        elif kind == KIND_TXN:
-            outcome = self._apply_slice(self._unfinished or apply_sliced_txn(store, body))
-        elif kind in (KIND_STANDBY, KIND_STANDBY_STATE):
-            outcome = self._apply_slice(self._unfinished or self._apply_standby(body))
+            outcome = self._apply_batch(batch or decode_batch(body), responds)
         else:
-            outcome = apply_command(store, body, kind, self.hub.flush_postponed)
+            outcome = self._apply_other(kind, bytes(body))
         if outcome is None:
             return None
         store.applied = index
@@ -202,6 +204,37 @@ class V3Applier:
         elif type(outcome) is CompactionResponse:
             self._on_work()
         return outcome
+
+    def _apply_batch(self, batch: Batch, responds: bool) -> object:
+        """Applies all writes of a batch, and then sends their events together."""
+        store = self.store
+        revisions = store.revisions
+        writes: list[Sequence[Row]] = []
+
+        def collect_changes() -> None:
+            writes.append(store.changes)
+            store.changes = ()
+
+        # The first term grows by each new row, and the second by the row that it replaces.
+        bytes_before = revisions.size + revisions.obsolete.readable_bytes
+        outcomes = apply_batch(store, batch, collect_changes, responds=responds)
+        if writes and self.hub.is_watched:
+            event_bytes = revisions.size + revisions.obsolete.readable_bytes - bytes_before
+            if self.hub.publish_all(writes, event_bytes):
+                self._on_work()
+        return outcomes
+
+    def _apply_other(self, kind: str, body: bytes) -> object:
+        store = self.store
+        if kind in (KIND_PUTS, KIND_SWAPS):
+            return apply_batch(store, decode_old_batch(body, kind), self._publish, bounded=False)
+        if kind == KIND_CHECKPOINTS:
+            return store.checkpoint(decode_checkpoints(body))
+        if kind == KIND_TXN:
+            return self._apply_slice(self._unfinished or apply_sliced_txn(store, body))
+        if kind in (KIND_STANDBY, KIND_STANDBY_STATE):
+            return self._apply_slice(self._unfinished or self._apply_standby(body))
+        return apply_command(store, body, kind, self.hub.flush_postponed)
 
     def _apply_standby(self, body: bytes) -> Sliced[object]:
         command = decode_standby_command(body)

@@ -24,7 +24,7 @@ from vard_http._base.pb.protobuf import DecodeError, Message
 from vard_http._member.statemachine.mvcc.errors import StatusError
 from vard_http._member.statemachine.mvcc.keys.key_history import author_of
 from vard_http._member.statemachine.mvcc.keys.stamps import size_of
-from vard_http._member.statemachine.mvcc.log import commands
+from vard_http._member.statemachine.mvcc.log import commands, old_limits
 from vard_http._member.statemachine.mvcc.store import MvccStore
 from vard_http._member.statemachine.mvcc.transactions import VALUE_TARGET
 
@@ -111,10 +111,19 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 decode_batch: Final = msgspec.msgpack.Decoder(Batch).decode
 
 
+def write_of(request: Message, client: str, user: str) -> Write:
+    """Returns the Write of a request whose type is in WRITE_TYPES."""
+    name = user.encode("utf-8", "surrogateescape") if user else b""
+    return WRITE_TYPES[type(request)](client, name, request)
+
+
+def record_of(write: Write) -> msgspec.Raw:
+    return msgspec.Raw(_encode(write))
+
+
 def encode_write(request: Message, client: str, user: str) -> msgspec.Raw:
     """Returns the record of a request whose type is in WRITE_TYPES."""
-    name = user.encode("utf-8", "surrogateescape")
-    return msgspec.Raw(_encode(WRITE_TYPES[type(request)](client, name, request)))
+    return record_of(write_of(request, client, user))
 
 
 def encode_batch(writes: Sequence[msgspec.Raw], now: int) -> bytes:
@@ -133,20 +142,30 @@ def check_batch(batch: Batch) -> None:
 
 
 def apply_batch(
-    store: MvccStore, batch: Batch, publish: Callable[[], None], *, bounded: bool = True
+    store: MvccStore,
+    batch: Batch,
+    publish: Callable[[], None],
+    *,
+    bounded: bool = True,
+    responds: bool = True,
 ) -> list[WriteOutcome]:
     """Applies the writes, and returns for each its response, a StatusError or TOO_COSTLY.
 
     It calls `publish` after each write that has left rows in `store.changes`. The work budget
-    applies only if `bounded`.
+    applies only if `bounded`. Unless this member `responds`, a response may be empty.
     """
     revisions = store.revisions
     revisions.at = batch.at
     budget = WORK_BUDGET_KEYS
+    # No write of a batch changes the alarms or the accounts.
+    has_checks = commands.has_write_checks(store)
     outcomes: list[WriteOutcome] = []
+    response: commands.Response | None
     for write in batch.writes:
         request: Any = write.request
-        if bounded and (type(request) is not pb.PutRequest or request.ignore_value):
+        kind = type(request)
+        cost = 0
+        if bounded and (kind is not pb.PutRequest or request.ignore_value):
             cost = _cost(store, request, budget)
             if cost > budget:
                 # Finding that out took as long as the budget allows.
@@ -154,13 +173,21 @@ def apply_batch(
                 outcomes.append(TOO_COSTLY)
                 continue
             budget -= cost
-        user = write.user.decode("utf-8", "surrogateescape") if write.user else ""
-        revisions.by = author_of(write.user, write.client) if user else write.client
+        revisions.by = author_of(write.user, write.client) if write.user else write.client
         try:
-            commands.check_alarms_and_auth(store, user, request)
-            # The budget covers all slices of the write.
-            while (response := commands.BY_REQUEST[type(request)].apply(store, request)) is None:
-                pass
+            if has_checks:
+                user = write.user.decode("utf-8", "surrogateescape")
+                commands.check_alarms_and_auth(store, user, request)
+            if kind is pb.PutRequest:
+                response = store.put(request, responds)
+            elif kind is pb.TxnRequest:
+                if cost or not bounded:  # Every range has a cost.
+                    old_limits.check_ranges(revisions, request, old_limits.MAX_KEYS)
+                response = store.txn(request, responds)
+            else:
+                # The budget covers all slices of the write.
+                while (response := commands.BY_REQUEST[kind].apply(store, request)) is None:
+                    pass
         except StatusError as error:
             outcomes.append(error.with_traceback(None))
             continue
@@ -205,7 +232,9 @@ def _txn_cost(store: MvccStore, request: pb.TxnRequest, budget: int) -> int:
         if (read := operation.request_range) is not None:
             # The keys are only counted now. They are read after the entry has been applied.
             cost += _RANGE_COST_KEYS if read.range_end else 0
-        elif (inner := put or operation.request_delete_range or operation.request_txn) is not None:
+        elif (delete := operation.request_delete_range) is not None:
+            cost += _range_cost(store, delete.key, delete.range_end, budget)
+        elif (inner := put or operation.request_txn) is not None:
             cost += _cost(store, inner, budget)
         if cost > budget:
             break

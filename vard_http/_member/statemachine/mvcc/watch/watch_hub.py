@@ -4,7 +4,7 @@ A watcher is in one of three states:
 
 | state | its next revision is | it receives |
 | --- | --- | --- |
-| synced | the store's next one, or later | the events of each write as soon as it is applied |
+| synced | the store's next one, or later | the events of each entry as soon as it is applied |
 | unsynced | in the past | events that `catch_up` reads from storage, in slices |
 | compacted | no longer readable | nothing; it remains until the client cancels it |
 
@@ -20,6 +20,8 @@ Watchers also become unsynced so that they do not hold up applying:
 """
 
 from collections.abc import Sequence
+from itertools import chain
+from operator import attrgetter
 from typing import Final
 
 from vard_http._member.statemachine.mvcc.keys.readers import Pause
@@ -27,6 +29,7 @@ from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
 from vard_http._member.statemachine.mvcc.keys.rows import Row
 from vard_http._member.statemachine.mvcc.watch.catch_up import CatchUp
 from vard_http._member.statemachine.mvcc.watch.delivery import (
+    MAX_BUFFERED_ROWS,
     RESPONSE_COST_BYTES,
     RESPONSES_PER_SLICE,
     EventEncoder,
@@ -41,8 +44,13 @@ RESPONSES_PER_ROW: Final = 2
 
 MAX_FLUSHED_SLICES: Final = 16
 
+MAX_MERGED_BYTES: Final = 256 << 10
+"""Revisions share a response only up to this size, which is far below the limits of clients."""
+
 _RECENT_REVISIONS: Final = 16
 """A watch that starts no further back, as after a list, is not a replay."""
+
+_next_revision_of: Final = attrgetter("next_revision")
 
 
 class WatchHub:
@@ -104,10 +112,26 @@ class WatchHub:
 
         Returns whether `catch_up` has to run for watchers whose clients are ready for events.
         """
-        revision = changes[0].revision
         if len(changes) > 1 and not any(buffered_revisions(self.revisions, changes)):
-            self.postpone_all(revision)
+            self.postpone_all(changes[0].revision)
             return True
+        return self._publish_rows(changes)
+
+    def publish_all(self, writes: Sequence[Sequence[Row]], event_bytes: int) -> bool:
+        """Works like `publish` for the revisions of one entry, with one response for each watcher.
+
+        `event_bytes` is the size of their rows and of the rows that these have replaced.
+        """
+        rows = [*chain.from_iterable(writes)]
+        if event_bytes <= MAX_MERGED_BYTES and len(rows) <= MAX_BUFFERED_ROWS:
+            return self._publish_rows(rows)
+        has_postponed = False
+        for changes in writes:
+            has_postponed |= self.publish(changes)
+        return has_postponed
+
+    def _publish_rows(self, changes: Sequence[Row]) -> bool:
+        """Sends whole revisions, whose events may all be held in memory."""
         rows_by_group: dict[WatcherGroup, list[Row]] = {}
         for row in changes:
             for group in self._groups.synced.watchers_of(row.key):
@@ -119,9 +143,10 @@ class WatchHub:
         encoder = EventEncoder(self.revisions)
         has_postponed = False
         for group, rows in rows_by_group.items():
-            watchers = [each for each in group.synced if each.next_revision <= revision]
+            last = rows[-1].revision
+            watchers = [each for each in group.synced if each.next_revision <= last]
             if watchers and not self._send(group, watchers, rows, encoder):
-                self._groups.postpone(group, watchers, revision)
+                self._groups.postpone(group, watchers, rows[0].revision)
                 has_postponed = True
                 self._owes_events = True
         return has_postponed
@@ -133,7 +158,11 @@ class WatchHub:
         rows: list[Row],
         encoder: EventEncoder,
     ) -> bool:
-        """Sends a revision's events. Returns False instead if that would hold up applying."""
+        """Sends the events of `rows`. Returns False instead if `catch_up` has to send them."""
+        first = rows[0].revision
+        last = rows[-1].revision
+        if first < last and max(map(_next_revision_of, watchers)) > first:
+            return False  # A watch of a future revision starts among these rows.
         events = self.spare_responses and encoder.encode(rows, group.subscription.prev_kv)
         if not events:
             return False
@@ -143,15 +172,14 @@ class WatchHub:
         if cost > self.spare_responses:
             return False
         self.spare_responses -= cost
-        revision = rows[0].revision
         for sharing in split_into_sends(watchers, size):
             stream = sharing[0].stream
             if stream.client.accepts(size):
-                stream.deliver(sharing, revision, events)
+                stream.deliver(sharing, last, events)
             else:
                 # An earlier send may have closed the stream.
                 remaining = [watcher for watcher in sharing if watcher in group.synced]
-                self._groups.postpone(group, remaining, revision)
+                self._groups.postpone(group, remaining, first)
         return True
 
     def postpone_all(self, revision: int) -> None:

@@ -46,7 +46,8 @@ class WatchedMember(Member):
     def state(self):
         store = self.applier.store
         leases = [(lease.id, lease.keys) for lease in store.leases]
-        return list(store.revisions.since(0)), leases, store.counters, self.client.responses
+        events = [event for response in self.client.responses for event in response.events]
+        return list(store.revisions.since(0)), leases, store.counters, events
 
 
 def visible(outcome):
