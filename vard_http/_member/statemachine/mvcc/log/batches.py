@@ -157,8 +157,6 @@ def apply_batch(
     revisions = store.revisions
     revisions.at = batch.at
     budget = WORK_BUDGET_KEYS
-    # No write of a batch changes the alarms or the accounts.
-    has_checks = commands.has_write_checks(store)
     outcomes: list[WriteOutcome] = []
     response: commands.Response | None
     for write in batch.writes:
@@ -173,11 +171,10 @@ def apply_batch(
                 outcomes.append(TOO_COSTLY)
                 continue
             budget -= cost
-        revisions.by = author_of(write.user, write.client) if write.user else write.client
+        user = write.user.decode("utf-8", "surrogateescape") if write.user else ""
+        revisions.by = author_of(write.user, write.client) if user else write.client
         try:
-            if has_checks:
-                user = write.user.decode("utf-8", "surrogateescape")
-                commands.check_alarms_and_auth(store, user, request)
+            commands.check_alarms_and_auth(store, user, request)
             if kind is pb.PutRequest:
                 response = store.put(request, responds)
             elif kind is pb.TxnRequest:

@@ -209,11 +209,6 @@ def apply_command(
         return error.with_traceback(None)  # It would make a cycle with the caller's frame.
 
 
-def has_write_checks(store: MvccStore) -> bool:
-    """Returns whether `check_alarms_and_auth` could reject any request in this state."""
-    return store.is_standby or bool(store.alarms.raised) or store.auth.enabled
-
-
 def check_alarms_and_auth(store: MvccStore, user: str, request: Message) -> None:
     """Raises StatusError if an alarm forbids the request, or if `user` may not execute it.
 
