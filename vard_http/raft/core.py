@@ -137,7 +137,8 @@ class Raft:
         if state.is_leader:
             if state.now >= state.heartbeat_deadline:
                 check_quorum(state)
-            continue_transfer(state)
+            if state.transferee != NOBODY:
+                continue_transfer(state)
         elif state.now >= state.election_deadline:
             handle_timeout(state)
 
@@ -286,7 +287,8 @@ class Raft:
         state.may_use_storage = not (is_storage_busy or state.is_writing)
         if state.queued_chunks and state.may_use_storage and log.durable_index == log.last_index:
             receive_queued_chunk(state)
-        step_down_if_removed(state)
+        if state.is_leader and state.me not in log.configuration.voters:
+            step_down_if_removed(state)
         is_term_durable = state.is_term_durable
         appends = do_leader(state) if state.is_leader else []
         if appends and not is_term_durable:

@@ -84,17 +84,23 @@ def _dispatch(state: State, source: int, message: HandledMessage) -> None:
             if state.leader_id != source:
                 state.become_follower(state.current_term, source)
             state.record_leader_contact()
+    # A class pattern costs several times as much as these tests for the three frequent messages.
+    if type(message) is msg.AppendEntries:
+        handle_append_entries(state, source, message)
+    elif type(message) is msg.AppendEntriesReply:
+        handle_append_entries_reply(state, source, message)
+        if state.is_leader:
+            advance_commit_index(state)
+            if source == state.transferee:
+                continue_transfer(state)
+    elif type(message) is msg.CommitIndex:
+        handle_commit_index(state, message)
+    else:
+        _dispatch_rare(state, source, message)
+
+
+def _dispatch_rare(state: State, source: int, message: HandledMessage) -> None:
     match message:
-        case msg.AppendEntries():
-            handle_append_entries(state, source, message)
-        case msg.AppendEntriesReply():
-            handle_append_entries_reply(state, source, message)
-            if state.is_leader:
-                advance_commit_index(state)
-                if source == state.transferee:
-                    continue_transfer(state)
-        case msg.CommitIndex():
-            handle_commit_index(state, message)
         case msg.InstallSnapshot():
             handle_install_snapshot(state, source, message)
         case msg.InstallSnapshotReply():

@@ -30,6 +30,10 @@ def data_bytes(items: Sequence[Item]) -> int:
     return size
 
 
+def _memory_bytes(entries: Sequence[Entry]) -> int:
+    return data_bytes(entries) + len(entries) * _ENTRY_MEMORY_BYTES
+
+
 def find_batch_end(items: Sequence[Item], start: int, max_bytes: int) -> int:
     """Returns the exclusive end of the batch from `start` that fits into `max_bytes`.
 
@@ -102,9 +106,12 @@ class Log:
         self.unstable_from = snapshot.index + 1
         self._writing_to = snapshot.index
         """The write in progress makes the log durable up to here."""
-        self._unstable_data_bytes = 0
+        self.unstable_bytes = 0
+        """Estimates the memory that waits for the disk."""
         self._entries: list[Entry] = []
         self._configurations = [(snapshot.index, snapshot.configuration)]
+        self.configuration = snapshot.configuration
+        """The configuration in effect, which is the last of those."""
 
     @property
     def last_term(self) -> int:
@@ -114,17 +121,6 @@ class Log:
     def durable_index(self) -> int:
         """Returns the index of the last durable entry."""
         return self.unstable_from - 1
-
-    @property
-    def unstable_bytes(self) -> int:
-        """Estimates the memory that waits for the disk."""
-        count = self.last_index - self.unstable_from + 1
-        return self._unstable_data_bytes + count * _ENTRY_MEMORY_BYTES
-
-    @property
-    def configuration(self) -> Configuration:
-        """Returns the configuration in effect."""
-        return self._configurations[-1][1]
 
     @property
     def configuration_index(self) -> int:
@@ -162,16 +158,16 @@ class Log:
         self._entries.extend(entries)
         self.last_index += len(entries)
         for entry in entries:
-            self._unstable_data_bytes += len(entry.data)
+            self.unstable_bytes += len(entry.data) + _ENTRY_MEMORY_BYTES
             if entry.kind == CONFIGURATION and entry.index > self._configurations[-1][0]:
-                configuration = decode_data(entry.data).configuration
-                self._configurations.append((entry.index, configuration))
+                self.configuration = decode_data(entry.data).configuration
+                self._configurations.append((entry.index, self.configuration))
 
     def append_own(self, term: int, kind: int, data: bytes) -> None:
         """Appends one new entry as leader. It must not be a CONFIGURATION entry."""
         self.last_index = index = self.last_index + 1
         self._entries.append(Entry(index, term, kind, data))
-        self._unstable_data_bytes += len(data)
+        self.unstable_bytes += len(data) + _ENTRY_MEMORY_BYTES
 
     def merge(self, entries: Sequence[Entry]) -> None:
         """Adds a leader's entries and truncates the log only where it conflicts with them.
@@ -194,9 +190,10 @@ class Log:
         self.unstable_from = min(self.unstable_from, index)
         # The write in progress stores the removed entries, and not those that take their indexes.
         self._writing_to = min(self._writing_to, index - 1)
-        self._unstable_data_bytes = data_bytes(self.unstable())
+        self.unstable_bytes = _memory_bytes(self.unstable())
         while self._configurations[-1][0] >= index:
             self._configurations.pop()
+        _, self.configuration = self._configurations[-1]
 
     def unstable(self) -> list[Entry]:
         """Returns the entries that are not durable yet."""
@@ -210,7 +207,7 @@ class Log:
         """Records that those entries are durable, unless they have been replaced meanwhile."""
         self.unstable_from = self._writing_to + 1
         is_stable = self._writing_to == self.last_index
-        self._unstable_data_bytes = 0 if is_stable else data_bytes(self.unstable())
+        self.unstable_bytes = 0 if is_stable else _memory_bytes(self.unstable())
 
     def conflict_hint(self, index: int, term: int) -> tuple[int, int]:
         """Returns the last index up to `index` whose term is at most `term`, and that term.

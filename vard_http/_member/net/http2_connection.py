@@ -449,7 +449,8 @@ class Http2Connection(UpgradedProtocol):
         self._unflushed_bytes += size
         if self._unflushed_bytes > LARGE_WRITE_BYTES:
             self.flush()
-            self._account_memory()
+            if not self._accounted:  # Otherwise `flush` has done it.
+                self._account_memory()
         elif not self._flush_pending:
             self._flush_pending = True
             self._loop.call_soon(self.flush)

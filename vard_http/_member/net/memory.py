@@ -216,7 +216,9 @@ class MemoryBudget:
         if not size and timeout is None:
             self.release(connection)
             return False
-        usage = self._usage.setdefault(connection, _Usage(address=address))
+        usage = self._usage.get(connection)
+        if usage is None:
+            usage = self._usage[connection] = _Usage(address=address)
         if usage.closing:
             return True
         loop = asyncio.get_running_loop()

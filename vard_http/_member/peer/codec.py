@@ -34,6 +34,21 @@ def encode_frame(messages: Sequence[AnyMessage]) -> bytearray:
     return frame
 
 
+class SharedFrames:
+    """Encodes a message once for all the peers that it is sent to in a row."""
+
+    _message: AnyMessage | None = None
+    _frame: bytearray
+
+    def frame_of(self, message: AnyMessage) -> bytearray:
+        """Returns the frame of a single message. The caller must not change it."""
+        # The followers' messages hold the same Entry objects, so this compares none of their data.
+        if message != self._message:
+            self._frame = encode_frame((message,))
+            self._message = message
+        return self._frame
+
+
 def encode_acknowledgement(offset: int) -> bytes:
     body = _encoder.encode(offset)
     return len(body).to_bytes(_LENGTH_BYTES, "big") + body

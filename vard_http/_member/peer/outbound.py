@@ -18,7 +18,7 @@ from vard_http._base.util import clocks, system
 from vard_http._base.util.logger import Logger
 from vard_http._member.peer import handshake as hs
 from vard_http._member.peer import log_phrases
-from vard_http._member.peer.codec import FrameDecoder, FrameError, encode_frame
+from vard_http._member.peer.codec import FrameDecoder, FrameError, SharedFrames, encode_frame
 from vard_http._member.peer.connection import Connection
 from vard_http._member.peer.dialer import CONNECT_ERRORS, Dialer, Route
 from vard_http._member.peer.stream import OutgoingStream
@@ -105,7 +105,7 @@ class Peer:
         self._seen_alive = asyncio.Event()
         self._task = asyncio.get_running_loop().create_task(self._stay_connected())
 
-    def send(self, messages: Sequence[AnyMessage]) -> int:
+    def send(self, messages: Sequence[AnyMessage], shared: SharedFrames | None = None) -> int:
         """Sends or drops `messages`, and returns the number of bytes that were not dropped."""
         control, bulk = self._transports or (None, None)
         sent = 0
@@ -116,7 +116,7 @@ class Peer:
             elif self._stream is None:
                 sent += self._write(bulk, (message,))
             else:
-                sent += self._add_to_stream(self._stream, message)
+                sent += self._add_to_stream(self._stream, message, shared)
         if small:
             sent += self._write(control, small)
         return sent
@@ -136,12 +136,14 @@ class Peer:
         self.sent_bytes += len(frame)
         return len(frame)
 
-    def _add_to_stream(self, stream: OutgoingStream, message: AnyMessage) -> int:
+    def _add_to_stream(
+        self, stream: OutgoingStream, message: AnyMessage, shared: SharedFrames | None
+    ) -> int:
         """Adds a message even while disconnected, because a gap would waste all that follows it."""
         if stream.backlog >= MAX_BUFFER_BYTES:
             self.lost_messages += 1
             return 0
-        frame = encode_frame((message,))
+        frame = encode_frame((message,)) if shared is None else shared.frame_of(message)
         stream.add(frame, discardable=type(message) is not Propose)
         self._flush(stream)
         return len(frame)

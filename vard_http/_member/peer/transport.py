@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, Protocol
 
 from vard_http._base.dial.tls import SYSTEM_TLS
-from vard_http._member.peer.codec import encode_frame
+from vard_http._member.peer.codec import SharedFrames, encode_frame
 from vard_http._member.peer.dialer import Dialer
 from vard_http._member.peer.handshake import Handshake
 from vard_http._member.peer.http_client import PeerHttpClient
@@ -164,6 +164,7 @@ class Transport:
         batches: dict[int, list[AnyMessage]] = {}
         for member, message in messages:
             batches.setdefault(member, []).append(message)
+        shared = SharedFrames() if len(batches) > 1 else None
         sent = 0
         for member, batch in batches.items():
             peer = self.peers.get(member)
@@ -171,7 +172,7 @@ class Transport:
             if member in self._unverified and (peer is None or peer.active_since is None):
                 sent += self._send_replies(self._unverified[member], batch)
             elif peer is not None:
-                sent += peer.send(batch)
+                sent += peer.send(batch, shared)
         return sent
 
     def _send_replies(self, connection: InboundConnection, messages: Sequence[AnyMessage]) -> int:

@@ -119,6 +119,7 @@ class Replica(Generic[M]):
 
         # These are bound methods rather than wrappers, which saves a call per request.
         self.schedule = scheduler.schedule
+        self.schedule_proposal = scheduler.schedule_proposal
         self.propose = self.proposals.propose
         self.propose_as_leader = self.proposals.propose_as_leader
         self.register_batch_source = self.proposals.register_batch_source
@@ -161,7 +162,7 @@ class Replica(Generic[M]):
     @property
     def leader(self) -> int:
         """Returns the leader's id as far as this member knows, or NOBODY during an election."""
-        return self.raft.leader_id
+        return self.raft.state.leader_id
 
     @property
     def is_leader(self) -> bool:

@@ -53,7 +53,7 @@ from vard_http._member.statemachine.v2 import Store
 from vard_http._member.statemachine.vard_sessions import ClientCache
 from vard_http._member.storage import Durable, Identity, Storage, StorageError, exists, open_storage
 from vard_http._member.storage.key_history import SqliteKeyHistory
-from vard_http.raft.incarnation import Incarnation
+from vard_http.raft.incarnation import Incarnation, IncarnationClaim
 from vard_http.raft.messages import NOOP
 
 log = Logger("start")
@@ -142,8 +142,11 @@ class ServerReplica(Replica[ServerMachine]):
         return PeerCalls(client, self.cluster_id, self.me, lambda: self.history_id, urls_of)
 
     @cached_property
-    def _accepted(self) -> dict[int, tuple[Handshake, Cluster]]:
-        """Has each member's last accepted handshake, and the membership at that time."""
+    def _accepted(self) -> dict[tuple[int, bool], tuple[Handshake, Cluster, IncarnationClaim]]:
+        """Has the last accepted handshakes, each with the membership and our claim at that time.
+
+        The key is the member, and whether the connection is its bulk or its control connection.
+        """
         return {}
 
     def accept_peer(self, handshake: Handshake, connection: InboundConnection) -> None:
@@ -153,20 +156,18 @@ class ServerReplica(Replica[ServerMachine]):
         """
         source = handshake.source
         cluster = self.machine.cluster
-        accepted = self._accepted.get(source)
-        if accepted is not None and accepted[0] is handshake and accepted[1] is cluster:
+        ours = self.history_guard.claim_for(handshake)
+        link = (source, bool(handshake.stream))
+        last = self._accepted.get(link)
+        if last is not None and last[0] is handshake and last[1] is cluster and last[2] is ours:
             self.transport.register_inbound(source, handshake.urls, connection)
             return
         # This comes first: a removal in another incarnation must not make the peer drop its data.
         if handshake.cluster_id == self.cluster_id:
             self.history_guard.check_peer(handshake)
         super().accept_peer(handshake, connection)
-        if (
-            self.history_guard.is_claim_final
-            and source in cluster.members
-            and not handshake.is_offer
-        ):
-            self._accepted[source] = (handshake, cluster)
+        if source in cluster.members and not handshake.is_offer:
+            self._accepted[link] = (handshake, cluster, ours)
 
     def start(self) -> None:
         self.transport.register_claim(self.history_guard.claim)

@@ -12,7 +12,7 @@ of its own (`mvcc.log.commands`, or `mvcc.log.sliced_txn` for a Txn) in these ca
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -55,6 +55,8 @@ ResponseCallback = Callable[[commands.Outcome], None]
 
 _Arguments = tuple[Message, str, ResponseCallback, str]
 """The arguments of `Proposer.propose`."""
+
+_BatchProposal = tuple[ApplierCommand, OutcomeCallback[Sequence[batches.WriteOutcome]]]
 
 
 class _PendingBatch(msgspec.Struct):
@@ -123,7 +125,7 @@ class Proposer:
         ):
             batch = _PendingBatch()
             self._batches.append(batch)
-            self._replica.schedule()
+            self._replica.schedule_proposal()
         batch.requests.append((request, peer, done, user))
         batch.writes.append(write)
         batch.records.append(record)
@@ -136,7 +138,7 @@ class Proposer:
         return self._memory.under_pressure and not self._memory.spares(host_of(peer))
 
     def _supports_batches(self) -> bool:
-        cluster = self._replica.cluster
+        cluster = self._replica.machine.cluster
         # A Cluster is immutable, so the same object means the same members.
         if cluster is not self._checked_cluster:
             self._checked_cluster = cluster
@@ -149,10 +151,9 @@ class Proposer:
         if size > (sizes.MAX_COMMAND_BYTES if is_current else sizes.MAX_COMMAND_BYTES_BEFORE_0_8):
             raise errors.TOO_LARGE.error()
 
-    def _take_batches(
-        self,
-    ) -> Iterator[tuple[ApplierCommand, OutcomeCallback[Sequence[batches.WriteOutcome]]]]:
-        """Yields the command of each waiting batch, with the callback for its outcome."""
+    def _take_batches(self) -> list[_BatchProposal]:
+        """Returns the command of each waiting batch, with the callback for its outcome."""
+        taken: list[_BatchProposal] = []
         while self._batches:
             batch = self._batches.popleft()
             if not self._supports_batches():
@@ -162,7 +163,9 @@ class Proposer:
             decoded = batches.Batch(self._replica.clock.time_ns(), batch.writes)
             body = batches.encode_batch(batch.records, decoded.at)
             batch.records.clear()
-            yield ApplierCommand(batches.KIND_BATCH, body, decoded), partial(self._complete, batch)
+            command = ApplierCommand(batches.KIND_BATCH, body, decoded)
+            taken.append((command, partial(self._complete, batch)))
+        return taken
 
     def _complete(
         self,

@@ -106,7 +106,7 @@ class Admission:
         proposals = [proposal for proposal in message.proposals if self._is_valid(proposal)]
         if len(proposals) < len(message.proposals):
             log.warning("dropped an invalid proposal from a peer", peer=f"{source:x}")
-        message = Propose(tuple(proposals))
+            message = Propose(tuple(proposals))
         raft = self._raft
         if raft.accepts_proposals and not (raft.state.is_leader and self._leadership.is_log_full):
             self._step(source, message)

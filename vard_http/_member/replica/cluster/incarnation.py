@@ -87,7 +87,7 @@ class IncarnationGuard:
 
     def claim(self) -> IncarnationClaim:
         replica = self._replica
-        if self._claim.history is not None:
+        if self.is_claim_final:
             return self._claim
         # Until a new member receives its own addition, its log may end in an earlier incarnation.
         is_member = replica.me in replica.voters + replica.learners
@@ -105,13 +105,17 @@ class IncarnationGuard:
         )
         return self._claim
 
+    def claim_for(self, handshake: Handshake) -> IncarnationClaim:
+        """Returns the claim with which `check_peer` compares that of a handshake."""
+        return self._claim if handshake.claim.history is None else self.claim()
+
     def check_peer(self, handshake: Handshake) -> None:
         """Rejects a peer of another incarnation, or one that has run before on another directory.
 
         Raises HandshakeRejected. It can run for every read, so it avoids the log.
         """
         theirs = handshake.claim
-        ours = self._claim if theirs.history is None else self.claim()
+        ours = self.claim_for(handshake)
         cluster = self._replica.cluster
         is_removed = handshake.source in cluster.removed
         if ours.conflicts_with(theirs):

@@ -4,6 +4,9 @@ A cycle steps the Raft core with all queued input, then processes the core's out
 that ready.py defines. Batching follows from this: the input of the next cycle accumulates while the
 current one runs.
 
+A lone write takes several cycles on each member, so a cycle does little besides that. What is due
+by the clock, and the search for new maintenance, happen only every CHECK_INTERVAL_SECONDS.
+
 | state | entered when | what happens in it |
 | --- | --- | --- |
 | idle | no work is left | input or the timer schedules a cycle |
@@ -53,6 +56,9 @@ STALL_THRESHOLD_SECONDS: Final = 0.1
 CYCLE_BUDGET_SECONDS: Final = 0.02
 """A cycle that has run for this long yields to the event loop before its next Ready."""
 
+CHECK_INTERVAL_SECONDS: Final = 0.02
+"""Checks that depend on no request run in the first cycle after this long."""
+
 
 class RaftLoop:
     """Runs a member's Ready cycles, and storage maintenance between them.
@@ -90,7 +96,10 @@ class RaftLoop:
         self._finished = context.finished
 
         self.stopped = False
+        self._next_check = 0.0
+        self._may_have_maintenance = True
         self._inbox: list[tuple[int, AnyMessage]] = []
+        self._forwarded: list[tuple[int, Propose]] = []
         self._timer = DeadlineTimer(context.clock, context.scheduler.schedule)
         self._cycle_started = context.clock.monotonic()
         self._late_heartbeat_seconds = 2 * context.raft.state.settings.heartbeat_interval / 1000
@@ -102,8 +111,12 @@ class RaftLoop:
 
     def receive(self, source: int, message: AnyMessage) -> None:
         """Queues a message from the peer `source` for the next cycle."""
-        self._inbox.append((source, message))
-        self._scheduler.schedule()
+        if type(message) is Propose:
+            self._forwarded.append((source, message))
+            self._scheduler.schedule_proposal()
+        else:
+            self._inbox.append((source, message))
+            self._scheduler.schedule()
 
     def stop(self) -> None:
         """Stops the loop permanently."""
@@ -131,6 +144,7 @@ class RaftLoop:
         if self.stopped:
             return
         self._scheduler.scheduled = False
+        self._scheduler.is_committing = False
         previous_start = self._cycle_started
         self._cycle_started = now = self._clock.monotonic()
         # A leader runs a cycle for each heartbeat, so a long gap means that one is late.
@@ -140,7 +154,7 @@ class RaftLoop:
             if self._full_disk.active:
                 self._run_full_disk_cycle(now)
                 return
-            self._raft.tick(self.raft_time_ms())
+            self._raft.tick(int((now - self._stalled_seconds) * 1000))
             if written is not None:
                 finish_ready(self._raft, written, self._handler)
             self._step_inputs(now)
@@ -156,11 +170,31 @@ class RaftLoop:
 
     def _step_inputs(self, now: float) -> None:
         """Steps the Raft core with all queued messages, proposals and reads."""
-        if now >= self._requests.next_timeout_check:
-            self._requests.expire(now)
         raft = self._raft
-        admission = self._admission
-        self._leadership.is_log_full = self._leadership.cannot_commit or raft.state.is_backlogged
+        state = raft.state
+        is_check_due = now >= self._next_check
+        if is_check_due and now >= self._requests.next_timeout_check:
+            self._requests.expire(now)
+        if self._inbox:
+            self._step_messages(now)
+        is_tick_due = state.is_leader and now >= self._scheduler.next_leader_tick
+        if is_tick_due and self._handler.is_ready_leader:
+            self._periodic.run_leader_tick(now)
+        if not (self._scheduler.holds_proposals and self._is_committing()):
+            self._step_proposals(now)
+        # Under load, the storage is idle only in the cycle that follows a job.
+        if now >= self._periodic.next_housekeeping and not self._writer.busy:
+            self._periodic.run_housekeeping(now)
+        if is_check_due:
+            self._next_check = now + CHECK_INTERVAL_SECONDS
+            self._may_have_maintenance = True
+            if now >= self._placement.next_check:
+                self._placement.check(now)
+        if self._reads.are_waiting():
+            for context in self._reads.contexts_to_request(now, now - READ_RETRY_SECONDS):
+                raft.read_index(context)
+
+    def _step_messages(self, now: float) -> None:
         inbox = self._inbox
         self._inbox = []
         for source, message in inbox:
@@ -169,22 +203,24 @@ class RaftLoop:
                 self._traffic.record_received(source, message, received_bytes, now)
             elif type(message) is AppendEntriesReply:
                 self._traffic.record_reply(source, message, now)
-            if type(message) is Propose:
+            self._raft.step(source, message)
+
+    def _step_proposals(self, now: float) -> None:
+        self._scheduler.holds_proposals = False
+        leadership = self._leadership
+        leadership.is_log_full = leadership.cannot_commit or self._raft.state.is_backlogged
+        admission = self._admission
+        if self._forwarded:
+            for source, message in self._forwarded:
                 admission.receive(source, message, now)
-            else:
-                raft.step(source, message)
-        if now >= self._scheduler.next_leader_tick and self._handler.is_ready_leader:
-            self._periodic.run_leader_tick(now)
+            self._forwarded = []
         self._proposals.flush()
         if admission.forwarded or admission.changes:
             admission.flush(now)
-        if now >= self._periodic.next_housekeeping and not self._writer.busy:
-            self._periodic.run_housekeeping(now)
-        if now >= self._placement.next_check:
-            self._placement.check(now)
-        if self._reads.are_waiting():
-            for context in self._reads.contexts_to_request(now, now - READ_RETRY_SECONDS):
-                raft.read_index(context)
+
+    def _is_committing(self) -> bool:
+        state = self._raft.state
+        return state.is_leader and state.is_writing and state.commit_index < state.log.last_index
 
     def _process_ready(self) -> None:
         """Processes the core's output until none is left, a write starts or the budget is spent."""
@@ -218,7 +254,7 @@ class RaftLoop:
             self._leadership.record_change()
         # Proposals that were held back for lack of a leader can be sent now.
         has_proposals = self._proposals.queued or self._admission.forwarded
-        if has_proposals and self._leadership.leader_reachable:
+        if has_proposals and not scheduler.holds_proposals and self._leadership.leader_reachable:
             scheduler.schedule()
         if self._machine.sweep():
             scheduler.schedule()
@@ -226,6 +262,8 @@ class RaftLoop:
             scheduler.schedule()
         if not self._writer.busy:
             self._start_maintenance()
+        elif state.is_leader:
+            scheduler.is_committing = self._is_committing()
         duration = self._clock.monotonic() - self._cycle_started
         if duration > STALL_THRESHOLD_SECONDS:
             self._stalled_seconds += duration - STALL_THRESHOLD_SECONDS
@@ -234,7 +272,10 @@ class RaftLoop:
     def _start_maintenance(self) -> None:
         """Gives the idle storage thread a slice of the snapshotter's work, if there is any."""
         snapshotter = self._snapshotter
-        if snapshotter.begin_slice(self._handler.is_inside_command):
+        if not (self._may_have_maintenance or snapshotter.has_known_work()):
+            return
+        self._may_have_maintenance = snapshotter.begin_slice(self._handler.is_inside_command)
+        if self._may_have_maintenance:
             self._writer.run(snapshotter.run_slice, self._on_maintenance_done)
 
     # When the storage thread has ended a job.
@@ -272,6 +313,7 @@ class RaftLoop:
         if any(type(message) in (AppendEntries, InstallSnapshot) for _, message in self._inbox):
             self._full_disk.on_leader_contact(now)
         self._inbox.clear()
+        self._forwarded.clear()
         self._snapshotter.fail_jobs(StorageFull("the disk of this member is full"))
         self._full_disk.run_cycle(now)
         self._timer.set(self._full_disk.next_attempt)

@@ -1,8 +1,8 @@
 """Checkpoints the database, takes snapshots and compacts the log, in turn with the log's writes.
 
 The work runs in the storage thread in small slices, so that it never delays a write for long. What
-is due is derived from the current state, after every cycle and once a second. So the work also gets
-done after a restart and on an idle member.
+is due is derived from the current state, which the Raft loop checks regularly. So the work also
+gets done after a restart and on an idle member.
 
 The event loop steps the Raft core and applies entries during a slice. What a slice needs of these
 is therefore read before it, by `freeze_if_due` and `begin_slice`.
@@ -199,6 +199,17 @@ class Snapshotter:
     def due(self) -> bool:
         """Returns whether `run_slice` has work, for a caller that runs all steps in one thread."""
         return self._has_slice() or (self._postponed_until is None and self._snapshot_due())
+
+    def has_known_work(self) -> bool:
+        """Returns whether `begin_slice` should not wait for its next regular call. It is cheap."""
+        state = self._raft.state
+        return (
+            bool(self._jobs or self._work or self._frozen)
+            or self.requested_index > state.snapshot.index
+            or state.last_delivered - state.snapshot.index >= self._snapshot_count
+            or self._storage.appended_bytes - self._disk_checked_at_bytes
+            >= DISK_CHECK_INTERVAL_BYTES
+        )
 
     def _has_slice(self) -> bool:
         storage = self._storage

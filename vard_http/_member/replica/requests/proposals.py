@@ -98,7 +98,7 @@ class Proposals:
         self._machine = context.machine
         self._transport = context.transport
         self._leadership = context.leadership
-        self._schedule = context.scheduler.schedule
+        self._schedule = context.scheduler.schedule_proposal
 
     def register_batch_source(self, source: BatchSource) -> None:
         """Proposes the commands that `source` returns in each cycle, replacing any earlier source.
@@ -134,7 +134,9 @@ class Proposals:
             count = len(self.queued)
             if not self._raft.state.is_leader:
                 # What a slow link cannot carry now waits here, where it can still time out.
-                count = find_batch_end(self.queued, 0, self._transport.room(self._raft.leader_id))
+                count = find_batch_end(
+                    self.queued, 0, self._transport.room(self._raft.state.leader_id)
+                )
             if self._raft.propose(self.queued[:count]):
                 self.queued = self.queued[count:]
         if self._leader_only:
