@@ -49,6 +49,11 @@ from vard_http._member.statemachine.mvcc.keys.stamps import (
 ROW_OVERHEAD_BYTES: Final = 200
 """A retained row counts with this much more than its size, for the memory that its index takes."""
 
+_RUN_ROWS: Final = 64
+"""This many rows enter the history before the oldest ones are dropped to make room for them."""
+
+_stamp_of: Final = attrgetter("stamp")
+
 
 class ObsoleteRow(msgspec.Struct, gc=False):
     """Identifies a row of `item`. A compaction at `revision` or later makes it unreadable."""
@@ -75,9 +80,10 @@ class ObsoleteRow(msgspec.Struct, gc=False):
         return DeletedRow(deleted_at, self.item.key, self.stamp, self.item, self.created_at)
 
 
-def _memory_of(row: ObsoleteRow) -> int:
+def _memory_of(rows: Sequence[ObsoleteRow]) -> int:
     """Assumes the worst case, that each value is a deleted key's, and counts for both its rows."""
-    return 0 if row.stamp & DELETION else DELETED_KEY_MEMORY_BYTES + len(row.item.key)
+    key_sizes = [len(row.item.key) for row in rows if not row.stamp & DELETION]
+    return DELETED_KEY_MEMORY_BYTES * len(key_sizes) + sum(key_sizes)
 
 
 def _as_obsolete(row: DeletedRow) -> ObsoleteRow:
@@ -239,16 +245,15 @@ class ObsoleteRows:
     def retain(self, compacted: int, limit: int) -> int:
         """Moves up to `limit` rows past the first boundary, and returns their total size."""
         readable = self._readable
-        size = 0
-        while limit and readable and readable[0].revision <= compacted:
-            row = readable.popleft()
-            size += size_of(row.stamp)
-            if row.stamp & DELETION:
-                self.deletion_bytes -= size_of(row.stamp)
-                self.deletion_count -= 1
-            self._unchecked.append(row)
-            self.unswept_memory_bytes += _memory_of(row)
-            limit -= 1
+        run: list[ObsoleteRow] = []
+        while len(run) < limit and readable and readable[0].revision <= compacted:
+            run.append(readable.popleft())
+        size = total_size(map(_stamp_of, run))
+        deletions = [row.stamp for row in run if row.stamp & DELETION]
+        self.deletion_bytes -= total_size(deletions)
+        self.deletion_count -= len(deletions)
+        self._unchecked += run
+        self.unswept_memory_bytes += _memory_of(run)
         self.readable_bytes -= size
         self._retained_bytes += size
         self._unchecked_bytes += size
@@ -270,29 +275,41 @@ class ObsoleteRows:
         if not self.has_checked(rules):
             self._checked_purges = rules.purges
             self._check_again()
-        unchecked = self._unchecked
         droppable: list[ObsoleteRow] = []
-        may_have_excess = True
-        for _ in range(limit):
-            if may_have_excess and self._trim_protected(rules, unprotected):
-                continue
-            may_have_excess = False
-            if row := self._take_expired(rules, boundary, expired):
-                self._history_start = max(self._history_start, row.changed_at)
-                self.has_expired = True
-            elif unchecked and unchecked[0].revision <= boundary:
-                row = unchecked.popleft()
-                self._unchecked_bytes -= size_of(row.stamp)
-                # The rows that are checked again, after a load or a purge, were not counted.
-                self.unswept_memory_bytes = max(0, self.unswept_memory_bytes - _memory_of(row))
-                if not rules.hides(row.item.key, row.changed_at):
-                    may_have_excess = self._keep(row, rules)
-                    continue
-            else:
+        while limit > 0:
+            steps = (
+                self._trim_protected(rules, unprotected)
+                or self._expire_run(rules, boundary, expired, limit, droppable)
+                or self._check_run(rules, boundary, unprotected, min(limit, _RUN_ROWS), droppable)
+            )
+            if not steps:
                 return droppable, False
-            self._retained_bytes -= size_of(row.stamp)
-            droppable.append(row)
+            limit -= steps
         return droppable, True
+
+    def _check_run(
+        self,
+        rules: HistoryRules,
+        boundary: int,
+        unprotected: int,
+        limit: int,
+        droppable: list[ObsoleteRow],
+    ) -> int:
+        """Moves up to `limit` rows to the history or to `droppable`, and returns their number."""
+        unchecked = self._unchecked
+        run: list[ObsoleteRow] = []
+        while len(run) < limit and unchecked and unchecked[0].revision <= boundary:
+            row = unchecked.popleft()
+            run.append(row)
+            if rules.hides(row.item.key, row.changed_at):
+                self._retained_bytes -= size_of(row.stamp)
+                droppable.append(row)
+            elif self._keep(row, rules) and self._trim_protected(rules, unprotected):
+                break  # The protected rows must be within their limits before the next one.
+        self._unchecked_bytes -= total_size(map(_stamp_of, run))
+        # The rows that are checked again, after a load or a purge, were not counted.
+        self.unswept_memory_bytes = max(0, self.unswept_memory_bytes - _memory_of(run))
+        return len(run)
 
     def _trim_protected(self, rules: HistoryRules, unprotected: int) -> bool:
         """Takes a step of making excess deleted keys ordinary history, or returns False."""
@@ -321,20 +338,41 @@ class ObsoleteRows:
             heappush(self._deleted, row.as_deleted())
         return False
 
-    def _take_expired(self, rules: HistoryRules, boundary: int, expired: int) -> ObsoleteRow | None:
-        """Removes the oldest unprotected row, if that is beyond a limit of the history."""
+    def _expire_run(
+        self,
+        rules: HistoryRules,
+        boundary: int,
+        expired: int,
+        limit: int,
+        droppable: list[ObsoleteRow],
+    ) -> int:
+        """Moves the oldest unprotected rows to `droppable` while the history is beyond a limit.
+
+        Returns their number, which is at most `limit`.
+        """
         deleted = self._deleted
         overwritten = self._overwritten
-        is_deleted = deleted and (not overwritten or deleted[0].revision <= overwritten[0].revision)
-        rows = deleted if is_deleted else overwritten
-        if not rows or (revision := rows[0].revision) > boundary:
-            return None
-        # An unchecked row may be dropped anyway, so it must not push another one out.
         count = len(deleted) + len(overwritten)
-        size = self._retained_bytes - self._protected.row_bytes - self._unchecked_bytes
-        if revision > expired and rules.holds(size + count * ROW_OVERHEAD_BYTES, count):
-            return None
-        if not is_deleted:
-            return overwritten.popleft()
-        self.deletion_gaps.add(deleted[0].key, deleted[0].deleted_at)
-        return _as_obsolete(heappop(deleted))
+        # An unchecked row may be dropped anyway, so it must not push another one out.
+        uncounted = self._protected.row_bytes + self._unchecked_bytes
+        moved = 0
+        while count and moved < limit:
+            is_deleted = deleted and (
+                not overwritten or deleted[0].revision <= overwritten[0].revision
+            )
+            revision = (deleted if is_deleted else overwritten)[0].revision
+            size = self._retained_bytes - uncounted + count * ROW_OVERHEAD_BYTES
+            if revision > boundary or (revision > expired and rules.holds(size, count)):
+                break
+            if is_deleted:
+                self.deletion_gaps.add(deleted[0].key, deleted[0].deleted_at)
+                row = _as_obsolete(heappop(deleted))
+            else:
+                row = overwritten.popleft()
+            self._history_start = max(self._history_start, row.changed_at)
+            self.has_expired = True
+            self._retained_bytes -= size_of(row.stamp)
+            droppable.append(row)
+            count -= 1
+            moved += 1
+        return moved
