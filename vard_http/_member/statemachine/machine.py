@@ -308,17 +308,21 @@ class ServerMachine:
         """Returns a snapshot of the state of version 0.1: the v2 store and vard's sessions."""
         return msgspec.structs.replace(self.store.freeze(), clients=self.clients.entries())
 
-    def freeze_persistent(self, *, with_v3_history: bool = True) -> Iterator[bytes]:
-        return self._freeze(persistent=True, with_v3_history=with_v3_history)
+    def freeze_persistent(
+        self, *, with_v3_history: bool = True, as_stored: bool = False
+    ) -> Iterator[bytes]:
+        return self._freeze(persistent=True, with_v3_history=with_v3_history, as_stored=as_stored)
 
     def freeze_appliers(self) -> Iterator[bytes]:
         """Returns the snapshot chunks of all appliers, as of this call."""
         return chain(self._freeze(persistent=False), self._freeze(persistent=True))
 
-    def _freeze(self, *, persistent: bool, with_v3_history: bool = True) -> Iterator[bytes]:
+    def _freeze(
+        self, *, persistent: bool, with_v3_history: bool = True, as_stored: bool = False
+    ) -> Iterator[bytes]:
         def freeze(applier: Applier) -> Iterator[bytes]:
             if isinstance(applier, V3Applier):
-                return applier.freeze(with_history=with_v3_history)
+                return applier.freeze(with_history=with_v3_history, as_stored=as_stored)
             return applier.freeze()
 
         selected = [applier for applier in self.appliers if applier.is_persistent is persistent]

@@ -35,17 +35,23 @@ from zlib import crc32
 from msgspec.structs import astuple
 
 from vard_http._base.util import clocks, threads
-from vard_http._member.statemachine.mvcc.keys.rows import MetadataValue, Row, Segment
+from vard_http._member.statemachine.mvcc.keys.rows import (
+    MetadataValue,
+    Row,
+    Segment,
+    StoredRow,
+    StoredRows,
+)
 from vard_http._member.statemachine.mvcc.keys.stamps import count_fitting
 from vard_http._member.storage.database import Database
 from vard_http._member.storage.errors import StorageFull, damaged
 from vard_http._member.storage.generations import ROW_NUMBERS, Generation, Generations
 from vard_http._member.storage.key_history import SqliteKeyHistory
-from vard_http._member.storage.row_table import RowTable, StoredRow
+from vard_http._member.storage.row_table import RowTable
 from vard_http._member.storage.sql import delete_rows, insert_rows
 from vard_http._member.storage.stored_index import segments_of
 from vard_http._member.storage.value_cache import ValueCache
-from vard_http._member.storage.values import LargeValues
+from vard_http._member.storage.values import LargeValues, NewValue
 
 # Pending rows are written with the next log append once they reach this count or size.
 FLUSH_THRESHOLD_ROWS: Final = 512
@@ -146,6 +152,10 @@ class SqliteRevisions:
 
         The list grows in place, but is replaced to remove rows, so a reader can hold on to it.
         """
+        self._copied_rows: list[StoredRow] = []
+        """The next `write` takes all of these, which have come from `add_stored`."""
+        self._copied_values: list[NewValue] = []
+        self._copied_bytes = 0
         self._released_rows = 0
         """This many of the pending rows may be written."""
         self._released_bytes = 0
@@ -210,6 +220,14 @@ class SqliteRevisions:
             number = page[-1].number + 1
             batch_count = min(_PAGE_BATCHES, batch_count * 2)
 
+    def read_stored(self, max_bytes: int) -> Iterator[StoredRows]:
+        end = self._end()
+        number = 0
+        while page := self._page(number, end, _PAGE_BATCHES, caches=False):
+            del page[count_fitting([row.size + len(row.by) for row in page], max_bytes) :]
+            number = page[-1].number + 1
+            yield StoredRows(page, self._table.values_of(page))
+
     def summaries(self, number: int) -> Iterator[StoredRow]:
         end = self._end()
         batch_count = 1
@@ -233,7 +251,9 @@ class SqliteRevisions:
         pending = self._pending
         return pending[-1].number + 1 if pending else min(self._truncating_from, self._table.end())
 
-    def _page(self, number: int, end: int, batch_count: int) -> list[StoredRow]:
+    def _page(
+        self, number: int, end: int, batch_count: int, *, caches: bool = True
+    ) -> list[StoredRow]:
         """Returns the next rows from `number` to before `end` that are not dropped."""
         while True:
             # Both are taken before the query. The storage thread may commit in between, after which
@@ -242,7 +262,7 @@ class SqliteRevisions:
             dropped = self._dropped.copy()
             first_pending = pending[0].number if pending else _NO_END
             disk_end = min(first_pending, self._truncating_from)
-            rows = self._table.page(number, batch_count) if number < disk_end else []
+            rows = self._table.page(number, batch_count, caches=caches) if number < disk_end else []
             del rows[bisect_left(rows, disk_end, key=_number_of) :]
             if not rows:
                 start = bisect_left(pending, number, key=_number_of)
@@ -261,6 +281,11 @@ class SqliteRevisions:
             self._pending += rows
         if not self._holds_changes:
             self._release_rows()
+
+    def add_stored(self, stored: StoredRows) -> None:
+        self._copied_values += self._table.adopt(stored)
+        self._copied_rows += stored.rows
+        self._copied_bytes += sum([row.size for row in stored.rows])
 
     def release(self) -> None:
         """Lets the changes so far be written, and holds all later ones until the next call.
@@ -357,13 +382,14 @@ class SqliteRevisions:
 
     def flush_bulk(self) -> None:
         """Works like `flush_due` in larger transactions, for rows that nobody reads yet."""
-        pending_count = self._released_rows + len(self._pending_metadata)
-        if 2 * pending_count >= SLICE_ROWS or 2 * self._released_bytes >= SLICE_BYTES:
+        count = self._released_rows + len(self._copied_rows) + len(self._pending_metadata)
+        size = self._released_bytes + self._copied_bytes
+        if 2 * max(count / SLICE_ROWS, size / SLICE_BYTES) >= self._slice_factor:
             self.flush_due()
 
     def flush_due(self) -> None:
         """Writes until a single `write` can take all that is still pending."""
-        while self.due or self._exceeds_slice() or self._is_truncating():
+        while self._copied_rows or self.due or self._exceeds_slice() or self._is_truncating():
             self.write_slice()
             self._checkpoint_if_due()
 
@@ -423,6 +449,8 @@ class SqliteRevisions:
         self._slice = (
             list(self._next_slice()) if self._exceeds_slice() else self._pending[:released]
         )
+        if self._copied_rows:
+            self._table.insert_adopted(connection, self._copied_rows, self._copied_values)
         self._table.insert(connection, self._slice)
         self._history.write(connection)
         if len(self._slice) < released:
@@ -462,6 +490,11 @@ class SqliteRevisions:
         if self.generation == self.generations.current:
             self._cache.add([(row.number, row.kv) for row in written])
             self._table.committed()
+        if self._copied_rows:
+            self._written_end = self._copied_rows[-1].number + 1
+            self._copied_rows = []
+            self._copied_values = []
+            self._copied_bytes = 0
         if written:
             self._written_end = written[-1].number + 1
         with self._pending_lock:

@@ -20,14 +20,14 @@ from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from operator import attrgetter
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 from google_crc32c import value as crc32c
 from msgspec.structs import astuple
 
 from vard_http._member.statemachine.mvcc.keys.keyvalue import locate_value, with_value
-from vard_http._member.statemachine.mvcc.keys.rows import Row
+from vard_http._member.statemachine.mvcc.keys.rows import Row, StoredRow, StoredRows
 from vard_http._member.statemachine.mvcc.keys.stamps import count_fitting
 from vard_http._member.storage import codec, values
 from vard_http._member.storage.blobs import BlobTable, id_list
@@ -80,32 +80,8 @@ _IDS_FROM: Final = "SELECT id FROM row_batch WHERE id >= ?1 + ?3 AND id < ?2 ORD
 _FIRST_BATCHES: Final = f"id IN ({_IDS_FROM} LIMIT ?4)"
 _LAST_BATCHES: Final = f"id IN ({_IDS_FROM} DESC LIMIT ?4)"
 
-
-class StoredRow(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
-    """Holds the fields of a Row, and the reference to its value if that is stored separately.
-
-    In that case `kv` lacks the value field, which belongs at `value_offset` and has
-    `omitted_bytes`.
-    """
-
-    number: int
-    revision: int
-    position: int
-    deleted: bool
-    kv: bytes
-    at: int
-    by: str
-    value_id: int = 0
-    value_offset: int = 0
-    omitted_bytes: int = 0
-
-    @property
-    def size(self) -> int:
-        """Returns the size of the whole KeyValue."""
-        return len(self.kv) + self.omitted_bytes
-
-
-_KV_FIELD: Final = StoredRow.__struct_fields__.index("kv")
+_WITHOUT_REFERENCE: Final = slice(len(Row.__struct_fields__))
+"""A row that contains its value is stored with only these fields of a StoredRow."""
 
 _decode: Final = msgspec.msgpack.Decoder(list[StoredRow]).decode
 _number_of: Final = attrgetter("number")
@@ -131,11 +107,12 @@ class RowTable:
 
     # Reading. Each method raises StorageError for damaged or missing data.
 
-    def page(self, number: int, batch_count: int) -> list[StoredRow]:
+    def page(self, number: int, batch_count: int, *, caches: bool = True) -> list[StoredRow]:
         """Returns rows from `number` on, from about `batch_count` batches, or none at the end."""
         cache = self._references
         rows = self._page(number, batch_count)
-        cache.add(_references_of(rows))
+        if caches:
+            cache.add(_references_of(rows))
         return rows
 
     def scan(self, number: int, end: int) -> Iterator[StoredRow]:
@@ -245,9 +222,13 @@ class RowTable:
             kvs[number] = with_value(reference[start:], offset, large[value_id])
         return kvs
 
+    def values_of(self, rows: Sequence[StoredRow]) -> dict[int, bytes]:
+        """Returns the large values of rows, by ID."""
+        return self._values.get(self._database.read, _value_ids(rows))
+
     def whole_rows(self, rows: Sequence[StoredRow]) -> list[Row]:
         """Returns rows with their large values."""
-        large = self._values.get(self._database.read, _value_ids(rows))
+        large = self.values_of(rows)
         whole = []
         for row in rows:
             kv = row.kv
@@ -277,26 +258,52 @@ class RowTable:
 
     def insert(self, connection: sqlite3.Connection, rows: Sequence[Row]) -> None:
         """Writes rows that are in order, and between which no stored row belongs."""
-        self._inserted = []
+        self._inserted = _references_of(self._insert_rows(connection, rows))
+
+    def adopt(self, copied: StoredRows) -> list[NewValue]:
+        """Gives the values of another member's rows IDs of this database, and returns them."""
+        new_values = []
+        for row in copied.rows:
+            if row.value_id:
+                value = self._values.create(copied.values[row.value_id])
+                row.value_id, _, _ = value
+                new_values.append(value)
+        return new_values
+
+    def insert_adopted(
+        self, connection: sqlite3.Connection, rows: Sequence[StoredRow], large: Sequence[NewValue]
+    ) -> None:
+        """Works like `insert` for rows and values that have passed through `adopt`."""
+        self._values.insert(connection, large)
+        self._insert_rows(connection, rows)
+
+    def _insert_rows(
+        self, connection: sqlite3.Connection, rows: Sequence[Row | StoredRow]
+    ) -> list[StoredRow]:
+        """Writes rows in batches, and returns those whose values are stored separately."""
         new_values: list[NewValue] = []
         claimed: list[int] = []
+        separated: list[StoredRow] = []
         batches: list[tuple[int, int, bytes]] = []
-        batch: list[tuple[object, ...]] = []
+        batch: list[object] = []
         batch_bytes = 0
         previous = 0
         large_bytes = values.LARGE_VALUE_BYTES
         for row in rows:
-            fields = astuple(row)
-            size = len(row.kv)
-            if size >= large_bytes and not row.deleted:
-                fields = self._separate_value(row, new_values, claimed)
-                size = len(fields[_KV_FIELD]) + _LARGE_VALUE_WEIGHT_BYTES
-            size += len(row.by) + _ROW_OVERHEAD_BYTES
+            if len(row.kv) >= large_bytes and not row.deleted:
+                row = self._separate_value(row, new_values, claimed)
+            size = len(row.kv) + len(row.by) + _ROW_OVERHEAD_BYTES
+            record: object = row
+            if type(row) is StoredRow and row.value_id:
+                separated.append(row)
+                size += _LARGE_VALUE_WEIGHT_BYTES
+            else:
+                record = astuple(row)[_WITHOUT_REFERENCE]
             if batch and batch_bytes + size > MAX_BATCH_BYTES:
                 batches.append(_blob_of(previous, batch))
                 batch = []
                 batch_bytes = 0
-            batch.append(fields)
+            batch.append(record)
             batch_bytes += size
             previous = row.number
         if batch:
@@ -304,22 +311,23 @@ class RowTable:
         self._values.insert(connection, new_values)
         self._values.share(connection, claimed)
         self._insert_batches(connection, batches)
+        return separated
 
     def committed(self) -> None:
         """Caches the references of the last `insert`, whose transaction has been committed."""
         self._references.add(self._inserted)
 
     def _separate_value(
-        self, row: Row, new_values: list[NewValue], claimed: list[int]
-    ) -> tuple[Any, ...]:
-        """Returns the fields of a row's StoredRow.
+        self, row: Row | StoredRow, new_values: list[NewValue], claimed: list[int]
+    ) -> Row | StoredRow:
+        """Returns a row with a reference in place of its value, if that is large.
 
         A large value is added to `claimed` if the log has stored it, and else to `new_values`.
         """
         kv = row.kv
         field_start, start, end = locate_value(kv)
         if end - start < values.LARGE_VALUE_BYTES:
-            return astuple(row)  # It is the key that is large.
+            return row  # It is the key that is large.
         value_id = self._values.claim(kv, start, end)
         if value_id is None:
             new_values.append(self._values.create(kv[start:end]))
@@ -327,9 +335,10 @@ class RowTable:
         else:
             claimed.append(value_id)
         rest = kv[:field_start] + kv[end:]
-        self._inserted.append((row.number, _REFERENCE.pack(value_id, field_start) + rest))
         reference = (value_id, field_start, end - field_start)
-        return row.number, row.revision, row.position, False, rest, row.at, row.by, *reference
+        return StoredRow(
+            row.number, row.revision, row.position, False, rest, row.at, row.by, *reference
+        )
 
     def _insert_batches(
         self, connection: sqlite3.Connection, batches: Sequence[tuple[int, int, bytes]]

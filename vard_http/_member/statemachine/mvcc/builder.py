@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from vard_http._member.statemachine.mvcc.keys.obsolete import ObsoleteRows
-from vard_http._member.statemachine.mvcc.keys.rows import Row, Rows
+from vard_http._member.statemachine.mvcc.keys.rows import Row, Rows, StoredRows
 from vard_http._member.statemachine.mvcc.store import MvccStore
 
 # One slice frees this many pieces of the index, or this many obsolete rows or leases.
@@ -36,7 +36,7 @@ class StoreBuilder:
             else:
                 self._rows.set_metadata(name, value)
 
-    def add_rows(self, rows: Sequence[Row]) -> None:
+    def add_rows(self, rows: Sequence[Row] | StoredRows) -> None:
         if not self._has_rows:
             self._has_rows = True
             self.store.load_state(self._state)

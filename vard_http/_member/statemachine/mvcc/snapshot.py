@@ -5,6 +5,9 @@
 | the header | the applied index, and a map with the metadata, or with its beginning |
 | further maps, since 0.8.0 | more metadata; a name that occurs again continues its value |
 | arrays | the rows, in order |
+
+To a member of 0.11.0 or later, a leader sends StoredRows in place of the arrays, each behind a
+marker. They never reach a file in this form: backups and stored snapshots have the arrays.
 """
 
 from collections.abc import Iterable, Iterator
@@ -14,7 +17,7 @@ import msgspec
 
 from vard_http._member.statemachine.mvcc.alarms import without_hand_back_fence
 from vard_http._member.statemachine.mvcc.builder import StoreBuilder
-from vard_http._member.statemachine.mvcc.keys.rows import Row, Rows
+from vard_http._member.statemachine.mvcc.keys.rows import Row, Rows, StoredRows
 from vard_http._member.statemachine.mvcc.store import (
     compacted_at,
     empty_metadata,
@@ -28,6 +31,9 @@ METADATA_CHUNK_BYTES: Final = 2 << 20
 ROW_FRAMING_BYTES: Final = 75
 """In a chunk, a row takes about this much in addition to its KeyValue."""
 
+_STORED_ROWS_MARKER: Final = b"\xc1"
+"""No MessagePack value starts with the byte 0xC1."""
+
 
 class _SnapshotHeader(msgspec.Struct, array_like=True):
     applied: int
@@ -37,6 +43,7 @@ class _SnapshotHeader(msgspec.Struct, array_like=True):
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_header: Final = msgspec.msgpack.Decoder(_SnapshotHeader).decode
 _decode_chunk: Final = msgspec.msgpack.Decoder(list[Row] | dict[str, bytes]).decode
+_decode_stored_rows: Final = msgspec.msgpack.Decoder(StoredRows).decode
 
 
 def encode_metadata(
@@ -67,6 +74,10 @@ def encode_rows(rows: list[Row]) -> bytes:
     return _encode(rows)
 
 
+def encode_stored_rows(stored: StoredRows) -> bytes:
+    return _STORED_ROWS_MARKER + _encode(stored)
+
+
 def load_section(first_chunk: bytes, other_chunks: Iterable[bytes], rows: Rows) -> None:
     """Replaces the content of `rows`. The metadata goes last, because it makes the rows count."""
     metadata = _decode_header(first_chunk).metadata
@@ -90,8 +101,9 @@ def begin_section(first_chunk: bytes, rows: Rows) -> StoreBuilder:
 
 
 def continue_section(chunk: bytes, builder: StoreBuilder) -> None:
-    content = _decode_chunk(chunk)
-    if isinstance(content, dict):
+    if chunk.startswith(_STORED_ROWS_MARKER):
+        builder.add_rows(_decode_stored_rows(memoryview(chunk)[len(_STORED_ROWS_MARKER) :]))
+    elif isinstance(content := _decode_chunk(chunk), dict):
         builder.add_metadata(content)
     else:
         builder.add_rows(content)

@@ -25,11 +25,12 @@ from vard_http._member.statemachine.mvcc.keys.key_index import Item, KeyIndex, K
 from vard_http._member.statemachine.mvcc.keys.keyvalue import (
     encode_deletion,
     encode_kv,
+    key_of,
     parse_index_fields,
 )
 from vard_http._member.statemachine.mvcc.keys.obsolete import ObsoleteRows
 from vard_http._member.statemachine.mvcc.keys.readers import Readers
-from vard_http._member.statemachine.mvcc.keys.rows import Row, Rows, RowSummary
+from vard_http._member.statemachine.mvcc.keys.rows import Row, Rows, RowSummary, StoredRows
 from vard_http._member.statemachine.mvcc.keys.stamps import (
     ABSENT,
     DELETION,
@@ -173,14 +174,19 @@ class Revisions:
         self.release_compacted(self.next_number)
         self.obsolete.unswept_memory_bytes = 0
 
-    def add_copies(self, rows: Sequence[Row], move_lease: LeaseMove) -> None:
+    def add_copies(self, rows: Sequence[Row] | StoredRows, move_lease: LeaseMove) -> None:
         """Stores and indexes the next rows of another store. `end_copies` must follow the last.
 
         It is slower than `load`, but leaves no work for the end.
         """
         number = attrgetter("number")
-        self._index_rows(rows[: bisect_left(rows, self.next_number, key=number)], move_lease)
-        self.rows.add(rows[: bisect_left(rows, self.next_number + self.staged, key=number)])
+        listed: Sequence[RowSummary] = rows.rows if isinstance(rows, StoredRows) else rows
+        self._index_rows(listed[: bisect_left(listed, self.next_number, key=number)], move_lease)
+        count = bisect_left(listed, self.next_number + self.staged, key=number)
+        if isinstance(rows, StoredRows):
+            self.rows.add_stored(rows.only(rows.rows[:count]))
+        else:
+            self.rows.add(rows[:count])
         self.release_compacted(self.next_number)
 
     def _index_rows(self, rows: Iterable[RowSummary], move_lease: LeaseMove) -> None:
@@ -526,13 +532,13 @@ class Revisions:
             self._unprotected = self.revision_at(now - rules.deletion_age_ns)
         self._expiry = (now, self.revision_at(now - rules.max_age_ns))
 
-    def is_hidden(self, row: Row, compacted: int, rules: HistoryRules) -> bool:
+    def is_hidden(self, row: RowSummary, compacted: int, rules: HistoryRules) -> bool:
         """Returns whether a row is freed by a compaction and has excluded or purged history."""
-        key = row.key
-        if row.revision >= compacted or not rules.hides(key, row.revision):
+        if row.revision >= compacted or not rules.hides(key := key_of(row.kv), row.revision):
             return False
         item = self._index.get(key)
-        successor = None if item is None else item.after(row.stamp)
+        stamp = stamp_of(row.revision, row.number, row.size, row.deleted)
+        successor = None if item is None else item.after(stamp)
         if row.deleted or item is None:
             return True
         if successor is None:

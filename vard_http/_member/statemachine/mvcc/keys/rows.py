@@ -46,6 +46,47 @@ class Row(msgspec.Struct, frozen=True, gc=False):
         return stamp_of(self.revision, self.number, len(self.kv), self.deleted)
 
 
+class StoredRow(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
+    """Holds the fields of a Row, and the reference to its value if that is stored separately.
+
+    In that case `kv` lacks the value field, which belongs at `value_offset` and has
+    `omitted_bytes`.
+    """
+
+    number: int
+    revision: int
+    position: int
+    deleted: bool
+    kv: bytes
+    at: int
+    by: str
+    value_id: int = 0
+    value_offset: int = 0
+    omitted_bytes: int = 0
+
+    @property
+    def size(self) -> int:
+        """Returns the size of the whole KeyValue."""
+        return len(self.kv) + self.omitted_bytes
+
+
+class StoredRows(msgspec.Struct, array_like=True, gc=False):
+    """Holds consecutive rows as they are stored, and their separate values by `value_id`.
+
+    A leader sends its rows in this form, so that neither side has to join or split them.
+    """
+
+    rows: list[StoredRow]
+    values: dict[int, bytes]
+
+    def only(self, rows: list[StoredRow]) -> "StoredRows":
+        """Returns a subset of the rows, without the values of the others."""
+        if len(rows) == len(self.rows):
+            return self
+        ids = [row.value_id for row in rows if row.value_id]
+        return StoredRows(rows, {id: self.values[id] for id in ids})
+
+
 class RowSummary(Protocol):
     """Describes a row without its value, which `kv` may lack. `size` is that of the whole `kv`."""
 
@@ -116,6 +157,12 @@ class Rows(Protocol):
     def add(self, rows: Sequence[Row]) -> None:
         """Stores rows, whose numbers must be higher than all earlier ones."""
 
+    def add_stored(self, stored: StoredRows) -> None:
+        """Works like `add` for a result of another store's `read_stored`, which it takes over.
+
+        The rows cannot be read before they are written, so the store must not be in service yet.
+        """
+
     def cached(self, number: int) -> bytes | None:
         """Returns the encoded KeyValue of a row if it is in memory, or else None."""
 
@@ -136,6 +183,9 @@ class Rows(Protocol):
 
     def read(self, number: int) -> Iterator[Row]:
         """Yields the rows from `number` on, in order, excluding those that are added meanwhile."""
+
+    def read_stored(self, max_bytes: int) -> Iterator[StoredRows]:
+        """Works like `read` from the first row, in parts of up to `max_bytes` or of one row."""
 
     def summaries(self, number: int) -> Iterator[RowSummary]:
         """Works like `read`, but does not read large values."""

@@ -23,7 +23,7 @@ from vard_http._member.statemachine.mvcc.builder import free_in_slices
 from vard_http._member.statemachine.mvcc.errors import TIMED_OUT
 from vard_http._member.statemachine.mvcc.keys.key_history import HistoryRules, KeyHistory
 from vard_http._member.statemachine.mvcc.keys.revisions import NO_HISTORY, WriteInProgress
-from vard_http._member.statemachine.mvcc.keys.rows import Row, Rows
+from vard_http._member.statemachine.mvcc.keys.rows import Row, Rows, RowSummary
 from vard_http._member.statemachine.mvcc.lease.checkpoints import (
     KIND_CHECKPOINTS,
     decode_checkpoints,
@@ -56,6 +56,7 @@ from vard_http._member.statemachine.mvcc.slice_budget import Sliced
 from vard_http._member.statemachine.mvcc.snapshot import (
     encode_metadata,
     encode_rows,
+    encode_stored_rows,
     load_section,
     snapshot_applied_index,
 )
@@ -313,8 +314,11 @@ class V3Applier:
             raise WriteInProgress
         return self.hub.catch_up()
 
-    def freeze(self, *, with_history: bool = True) -> Iterator[bytes]:
-        """Returns the snapshot chunks of the current state. They may be consumed later."""
+    def freeze(self, *, with_history: bool = True, as_stored: bool = False) -> Iterator[bytes]:
+        """Returns the snapshot chunks of the current state. They may be consumed later.
+
+        Only `snapshot.continue_section` can read rows that are sent `as_stored`.
+        """
         if not self.store.applied:
             return iter(())
         metadata = encode_metadata(
@@ -325,7 +329,7 @@ class V3Applier:
         _, _, next_number = self.store.revisions.state()
         # The empty prefix excludes the history of every key.
         rules = self.history_rules if with_history else HistoryRules(excluded=(b"",))
-        chunks = self._chunks(next_number + self.store.revisions.staged, rules)
+        chunks = self._chunks(next_number + self.store.revisions.staged, rules, as_stored)
         # Start the generator, so that sweeping pauses now and not when the first row is read.
         next(chunks)
         return chain(metadata, chunks)
@@ -339,24 +343,18 @@ class V3Applier:
         finally:
             self._sweep_holds -= 1
 
-    def _chunks(self, end: int, rules: HistoryRules) -> Iterator[bytes]:
+    def _chunks(self, end: int, rules: HistoryRules, as_stored: bool) -> Iterator[bytes]:
         """Yields an empty chunk for `freeze` to consume, then the rows numbered below `end`."""
         with self.pause_sweeping() as store:
             revisions = store.revisions
             compacted = revisions.compacted
             yield b""
-            chunk: list[Row] = []
-            size = 0
-            for row in takewhile(lambda row: row.number < end, revisions.rows.read(0)):
+
+            def is_sent(row: RowSummary) -> bool:
                 # The sweep may not have reached a row that must not leave this member.
-                if not revisions.is_hidden(row, compacted, rules):
-                    chunk.append(row)
-                size += len(row.kv) + len(row.by)
-                if size >= SNAPSHOT_CHUNK_BYTES:
-                    yield encode_rows(chunk)
-                    chunk = []
-                    size = 0
-            yield encode_rows(chunk)
+                return row.number < end and not revisions.is_hidden(row, compacted, rules)
+
+            yield from (_stored_chunks if as_stored else _row_chunks)(revisions.rows, end, is_sent)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replaces the store with a snapshot section, unless the stored rows are as recent."""
@@ -397,3 +395,26 @@ class V3Applier:
         """Computes the store's fingerprint in slices; see MvccStore.digest."""
         with self.pause_sweeping() as store:
             yield from store.digest()
+
+
+def _row_chunks(rows: Rows, end: int, is_sent: Callable[[RowSummary], bool]) -> Iterator[bytes]:
+    """Yields chunks of whole rows, which every version can read, up to the number `end`."""
+    chunk: list[Row] = []
+    size = 0
+    for row in takewhile(lambda row: row.number < end, rows.read(0)):
+        if is_sent(row):
+            chunk.append(row)
+        size += len(row.kv) + len(row.by)
+        if size >= SNAPSHOT_CHUNK_BYTES:
+            yield encode_rows(chunk)
+            chunk = []
+            size = 0
+    yield encode_rows(chunk)
+
+
+def _stored_chunks(rows: Rows, end: int, is_sent: Callable[[RowSummary], bool]) -> Iterator[bytes]:
+    """Works like `_row_chunks` for stored rows, of which twice as many take the same time."""
+    for stored in rows.read_stored(2 * SNAPSHOT_CHUNK_BYTES):
+        if stored.rows[0].number >= end:
+            return
+        yield encode_stored_rows(stored.only([*filter(is_sent, stored.rows)]))
