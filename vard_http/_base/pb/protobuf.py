@@ -125,6 +125,9 @@ def fields(message: type[Message]) -> tuple[Field, ...]:
 
 # A varint stores seven bits per byte (mask 0x7F), least significant first. The high bit (0x80) is
 # set in every byte but the last.
+_CONTINUED_BYTES: Final = [(bits | 0x80).to_bytes() for bits in range(0x80)]
+
+_MAX_CACHED_PREFIXES: Final = 512
 
 
 @functools.lru_cache(maxsize=4096)
@@ -136,6 +139,33 @@ def varint(number: int) -> bytes:
     if number < 0x80:
         return number.to_bytes()
     return (number & 0x7F | 0x80).to_bytes() + varint(number >> 7)
+
+
+class FieldPrefixes(dict[int, bytes]):
+    """Maps an int64 or a uint64 to a tag followed by its varint, and caches the recent ones.
+
+    That is a whole numeric field, or what precedes the bytes of a length-delimited one.
+    """
+
+    __slots__ = ("_tag",)
+
+    def __init__(self, tag: bytes) -> None:
+        self._tag = tag
+
+    def __missing__(self, number: int) -> bytes:
+        if len(self) >= _MAX_CACHED_PREFIXES:
+            self.clear()
+        # The mask turns a negative number into its 64-bit two's complement.
+        if higher := (number & _MASK64) >> 7:
+            prefix = self._tag + _CONTINUED_BYTES[number & 0x7F] + varint(higher)
+        else:
+            prefix = self._tag + (number & 0x7F).to_bytes()
+        self[number] = prefix
+        return prefix
+
+
+prefixes_of: Final = functools.cache(FieldPrefixes)
+"""Returns the FieldPrefixes of an encoded tag, which all messages share."""
 
 
 def read_varint(data: bytes, position: int) -> tuple[int, int]:
@@ -175,13 +205,15 @@ class _Generated(dict[type[Message], Callable[..., Any]]):
     def __missing__(self, message: type[Message]) -> Callable[..., Any]:
         namespace: dict[str, Any] = {
             "Class": message,
-            "kinds": {field.name: field.kind for field in fields(message)},
             "functions": self,
             "varint": varint,
             "read_varint": read_varint,
             "as_number": _as_number,
             "DecodeError": DecodeError,
         }
+        for field in fields(message):
+            namespace[f"{field.name}_kind"] = field.kind
+            namespace[f"{field.name}_prefixes"] = prefixes_of(varint(field.tag))
         exec("\n".join(self._generate(message)), namespace)
         function: Callable[..., Any] = namespace["generated"]
         self[message] = function
@@ -198,7 +230,7 @@ def _encoder_source(message: type[Message]) -> list[str]:
     """Returns the source of a class's encoder. For a field `key` of type bytes it reads:
 
     if value := message.key:
-        out += (TAG, varint(len(value)), value)
+        out += (key_prefixes[len(value)], value)
     """
     lines = ["def generated(message):", "    out = []"]
     for field in fields(message):
@@ -215,10 +247,8 @@ def _encoder_source(message: type[Message]) -> list[str]:
 
 def _encoding_statements(field: Field) -> list[str]:
     """Returns the source lines that append the variable `value` of a field to the list `out`."""
-    tag = varint(field.tag)
-    # The mask turns a negative number into its 64-bit two's complement.
     if field.wire_type == _VARINT:
-        return [f"out += ({tag!r}, varint(value if value >= 0 else value & {_MASK64}))"]
+        return [f"out.append({field.name}_prefixes[value])"]
     statements = []
     if field.is_number:
         statements.append(f"value = b''.join([varint(item & {_MASK64}) for item in value])")
@@ -226,7 +256,7 @@ def _encoding_statements(field: Field) -> list[str]:
         statements.append("value = functions[type(value)](value)")
     elif field.kind is str:
         statements.append("value = value.encode('utf-8', 'surrogateescape')")
-    statements.append(f"out += ({tag!r}, varint(len(value)), value)")
+    statements.append(f"out += ({field.name}_prefixes[len(value)], value)")
     return statements
 
 
@@ -290,7 +320,13 @@ def _ordered_decoder_source(message: type[Message]) -> list[str]:
             # This is the value of a varint field, or the length of any other.
             "value = data[position + 1]",
             "position += 2",
-            "if value > 0x7F: value, position = read_varint(data, position - 1)",
+            "if value > 0x7F:",
+            # Two bytes hold the length of most values, and are read without a call.
+            "    if (byte := data[position]) <= 0x7F:",
+            "        value = value & 0x7F | byte << 7",
+            "        position += 1",
+            "    else:",
+            "        value, position = read_varint(data, position - 1)",
             *_conversion_statements(field),
             store,
             "if position == end: return message",
@@ -304,7 +340,7 @@ def _ordered_decoder_source(message: type[Message]) -> list[str]:
 
 def _conversion_statements(field: Field) -> list[str]:
     """Returns the source lines that turn the varint in `value` into the field's value."""
-    kind = f"kinds[{field.name!r}]"
+    kind = f"{field.name}_kind"
     if field.kind is bool:
         return ["value = value != 0"]
     if field.is_number:

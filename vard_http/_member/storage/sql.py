@@ -69,14 +69,15 @@ def insert_rows(
     """Inserts complete rows, many per statement.
 
     After every statement this thread has to win the GIL back from the event loop, so fewer
-    statements are faster.
+    statements are faster. An error ends the transaction, which saves SQLite a copy of each page
+    with which to undo the single statement.
     """
     for start in range(0, len(rows), _ROWS_PER_STATEMENT):
         batch = rows[start : start + _ROWS_PER_STATEMENT]
         row_placeholders = f"({', '.join('?' * len(batch[0]))})"
         placeholders = ", ".join([row_placeholders] * len(batch))
         parameters = [*chain.from_iterable(batch)]
-        connection.execute(f"INSERT INTO {table} VALUES {placeholders}", parameters)
+        connection.execute(f"INSERT OR ROLLBACK INTO {table} VALUES {placeholders}", parameters)
 
 
 def delete_rows(

@@ -31,7 +31,8 @@ LARGE_VALUE_BYTES = 1100
 
 # In a batch of writes (mvcc/log/batches.py), a put's value follows the MessagePack string "value"
 # (0xA5 and five letters). It is a "bin 16" (0xC5) or a "bin 32" (0xC6), with a big-endian length.
-_VALUE_HEADER: Final = re.compile(rb"\xa5value(?:\xc5..|\xc6....)", re.DOTALL)
+# A "bin 16" whose length starts with a byte below 0x04 has under 1 KiB, and is skipped.
+_VALUE_HEADER: Final = re.compile(rb"\xa5value(?:\xc5[\x04-\xff].|\xc6....)", re.DOTALL)
 _LENGTH_OFFSET: Final = len(b"\xa5value\xc5")
 
 # One slice of `verify` reads at most this many values and bytes.

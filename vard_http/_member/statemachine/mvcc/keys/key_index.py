@@ -129,6 +129,8 @@ class KeyIndex:
         self._chunks: list[_Chunk] = []
         self._firsts: list[bytes] = []
         """Holds the first key of each chunk. Chunks are never empty."""
+        self._last_found: Item | None = None
+        """The latest result of `get`. A Txn usually writes the key that it has just compared."""
         self.live_count = 0
         self.live_key_bytes = 0
 
@@ -160,7 +162,8 @@ class KeyIndex:
             keys = chunk.keys
             index = bisect_left(keys, key)
             if index < len(keys) and keys[index] == key:
-                return chunk.items[index]
+                item = self._last_found = chunk.items[index]
+                return item
         return None
 
     def get_for_put(self, key: bytes, revision: int) -> Item:
@@ -168,6 +171,9 @@ class KeyIndex:
 
         The key counts as live from now on, so the caller must set `created` if that is 0.
         """
+        item = self._last_found
+        if item is not None and item.key == key and item.created:  # A live key is never removed.
+            return item
         if not self._chunks:
             self._firsts.append(key)
             self._chunks.append(_Chunk([], [], 0, 0))

@@ -11,7 +11,7 @@ An empty value and a zero lease are omitted. A deletion has only the key. Every 
 import re
 from typing import Final, NamedTuple
 
-from vard_http._base.pb.protobuf import read_varint, varint
+from vard_http._base.pb.protobuf import prefixes_of, read_varint, varint
 from vard_http._base.pb.tags import (
     KV_CREATE_REVISION,
     KV_KEY,
@@ -21,8 +21,14 @@ from vard_http._base.pb.tags import (
     KV_VERSION,
 )
 
-_MASK64: Final = (1 << 64) - 1
 _INT64_MAX: Final = (1 << 63) - 1
+
+_KEY: Final = prefixes_of(KV_KEY)
+_CREATE_REVISION: Final = prefixes_of(KV_CREATE_REVISION)
+_MOD_REVISION: Final = prefixes_of(KV_MOD_REVISION)
+_VERSION: Final = prefixes_of(KV_VERSION)
+_VALUE: Final = prefixes_of(KV_VALUE)
+_LEASE: Final = prefixes_of(KV_LEASE)
 
 _VALUE_TAG: Final = ord(KV_VALUE)
 
@@ -37,23 +43,22 @@ def encode_kv(
     key: bytes, created: int, modified: int, version: int, value: bytes, lease: int
 ) -> bytes:
     """Encodes the KeyValue of a put. It copies the value only once."""
-    parts = [
-        KV_KEY, varint(len(key)), key,
-        KV_CREATE_REVISION, varint(created),
-        KV_MOD_REVISION, varint(modified),
-        KV_VERSION, varint(version),
-    ]  # fmt: skip
-    if value:
-        parts += (KV_VALUE, varint(len(value)), value)
-    if lease:
-        # A negative lease ID is encoded as its 64-bit two's complement.
-        parts += (KV_LEASE, varint(lease & _MASK64))
+    parts = (
+        _KEY[len(key)],
+        key,
+        _CREATE_REVISION[created],
+        _MOD_REVISION[modified],
+        _VERSION[version],
+        _VALUE[len(value)] if value else b"",
+        value,
+        _LEASE[lease] if lease else b"",
+    )
     return b"".join(parts)
 
 
 def encode_deletion(key: bytes) -> bytes:
     """Encodes the KeyValue of a deletion, which has only the key."""
-    return KV_KEY + varint(len(key)) + key
+    return _KEY[len(key)] + key
 
 
 def key_of(kv: bytes) -> bytes:

@@ -553,7 +553,7 @@ class Revisions:
         The stamp reads as a deletion if the key did not exist, or if `row` is a put that created
         the key, even after a deletion in the same write. It is ABSENT if that row has been swept.
         """
-        item = self._index.get(row.key)
+        item = self._index.get(key_of(row.kv))
         assert item is not None
         stamp = item.before(start_of(row.revision))
         if row.deleted:

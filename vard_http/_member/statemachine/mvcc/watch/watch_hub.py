@@ -24,6 +24,7 @@ from itertools import chain
 from operator import attrgetter
 from typing import Final
 
+from vard_http._member.statemachine.mvcc.keys.keyvalue import key_of
 from vard_http._member.statemachine.mvcc.keys.readers import Pause
 from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
 from vard_http._member.statemachine.mvcc.keys.rows import Row
@@ -134,7 +135,7 @@ class WatchHub:
         """Sends whole revisions, whose events may all be held in memory."""
         rows_by_group: dict[WatcherGroup, list[Row]] = {}
         for row in changes:
-            for group in self._groups.synced.watchers_of(row.key):
+            for group in self._groups.synced.watchers_of(key_of(row.kv)):
                 if group.subscription.passes_filters(row):
                     rows_by_group.setdefault(group, []).append(row)
         if not rows_by_group:
