@@ -43,6 +43,8 @@ SEEDS = int(os.environ.get("SEEDS", "6"))
 
 
 class Leader:
+    sends_stored_rows = False
+
     def __init__(self):
         self.v3 = V3Applier(MemoryRows())
         self.machine = ServerMachine((self.v3,))
@@ -58,7 +60,10 @@ class Leader:
 
     def chunks(self):
         meta = SnapshotMeta(len(self.log), 1, Configuration((1, 2)))
-        parts = [*self.machine.freeze(), *self.machine.freeze_persistent()]
+        parts = [
+            *self.machine.freeze(),
+            *self.machine.freeze_persistent(as_stored=self.sends_stored_rows),
+        ]
         return [Chunk(meta, n, data, n == len(parts) - 1) for n, data in enumerate(parts)]
 
 
@@ -102,8 +107,9 @@ class Follower:
             self.storage.build_index_slice()
 
 
-@pytest.fixture
-def follower(tmp_path, monkeypatch):
+@pytest.fixture(params=["whole rows", "stored rows"])
+def follower(tmp_path, monkeypatch, request):
+    monkeypatch.setattr(Leader, "sends_stored_rows", request.param == "stored rows")
     monkeypatch.setattr(stored_index, "SEGMENT_ROWS", 10)
     monkeypatch.setattr(stored_index, "RECENT_ROWS", 0)
     monkeypatch.setattr(stored_revisions, "SLICE_ROWS", 100)

@@ -4,7 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from vard_http._member.statemachine.mvcc.keys.rows import MetadataValue, Row, Segment
+from msgspec.structs import astuple
+
+from vard_http._member.statemachine.mvcc.keys.keyvalue import locate_value
+from vard_http._member.statemachine.mvcc.keys.rows import (
+    MetadataValue,
+    Row,
+    Segment,
+    StoredRow,
+    StoredRows,
+)
 
 
 class MemoryRows:
@@ -46,6 +55,25 @@ class MemoryRows:
 
     def read(self, number: int) -> Iterator[Row]:
         yield from [row for row in self._rows.values() if row.number >= number]
+
+    def read_stored(self, max_bytes: int) -> Iterator[StoredRows]:
+        """Separates the value of every second row, as if the others were not written yet."""
+        part = StoredRows([], {})
+        for row in self.read(0):
+            if part.rows and sum(each.size for each in (*part.rows, row)) > max_bytes:
+                yield part
+                part = StoredRows([], {})
+            stored = StoredRow(*astuple(row))
+            offset, start, end = (0, 0, 0) if row.deleted else locate_value(row.kv)
+            if row.number % 2 and start < end:
+                stored.kv = row.kv[:offset] + row.kv[end:]
+                stored.value_id = row.number
+                stored.value_offset = offset
+                stored.omitted_bytes = end - offset
+                part.values[row.number] = row.kv[start:end]
+            part.rows.append(stored)
+        if part.rows:
+            yield part
 
     def summaries(self, number: int) -> Iterator[Row]:
         return (row for row in list(self._rows.values()) if row.number >= number)

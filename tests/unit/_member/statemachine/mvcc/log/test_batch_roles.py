@@ -1,0 +1,71 @@
+"""A batch has the same effect on its proposer, which does not decode it, and on the others."""
+
+import random
+
+import pytest
+
+from tests.unit._member.statemachine.mvcc.log.test_batches import (
+    FakeWatchClient,
+    WatchedMember,
+    batch_of,
+    create_watch,
+    random_request,
+    visible,
+)
+from tests.unit._member.statemachine.mvcc.test_fast_paths import is_valid, random_txn
+from vard_http._base.pb import messages as pb
+from vard_http._base.pb.protobuf import decode, encode
+from vard_http._member.statemachine import REQUEST_NUMBER_BYTES, ApplierCommand
+from vard_http._member.statemachine.machine import ServerMachine
+from vard_http._member.statemachine.mvcc.log import batches
+from vard_http._member.statemachine.mvcc.watch.watch_hub import MAX_MERGED_BYTES
+from vard_http._member.statemachine.mvcc.watch.watch_stream import WatchStream
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_proposer_and_the_other_members_reach_the_same_state(seed):
+    rng = random.Random(seed)
+    members = [WatchedMember() for _ in range(3)]
+    reference, proposer, other = (ServerMachine([member.applier]) for member in members)
+    for index in range(1, 30):
+        requests = [random_request(rng) for _ in range(rng.randint(1, 4))]
+        requests += filter(is_valid, [random_txn(rng) for _ in range(6)])
+        rng.shuffle(requests)
+        received = [decode(type(request), encode(request)) for request in requests]
+        writes = [batches.write_of(each, "client", rng.choice(("", "user"))) for each in received]
+        body = batches.encode_batch([*map(batches.record_of, writes)], index)
+        command = ApplierCommand(batches.KIND_BATCH, body, batches.Batch(index, writes))
+        data = proposer.encode(command)
+        expected = [*map(visible, reference.apply(index, reference.decode(data)))]
+        assert [*map(visible, proposer.apply(index, command))] == expected
+        other.replay(index, bytes(REQUEST_NUMBER_BYTES) + data)
+    assert members[0].state() == members[1].state() == members[2].state()
+
+
+def revisions_by_response(client):
+    return [
+        [decode(pb.KeyValue, decode(pb.Event, event).kv).mod_revision for event in response.events]
+        for response in client.responses
+        if response.events
+    ]
+
+
+@pytest.mark.parametrize("start", range(2, 7))
+def test_a_watcher_gets_one_response_for_an_entry_from_its_start_revision_on(start):
+    member = WatchedMember()
+    client = FakeWatchClient()
+    stream = WatchStream(member.applier.hub, client, 1 << 20)
+    stream.receive(create_watch(b"k", start_revision=start))
+    member.apply_batch(batch_of(*[pb.PutRequest(b"k")] * 5))
+    while member.applier.catch_up():
+        pass
+    assert revisions_by_response(client) == [[*range(start, 7)]]
+    assert client.responses[-1].header.revision == 6
+
+
+def test_revisions_with_large_previous_values_do_not_share_a_response():
+    member = WatchedMember()
+    for key in (b"a", b"b"):
+        member.apply_batch(batch_of(pb.PutRequest(key, bytes(MAX_MERGED_BYTES // 2))))
+    member.apply_batch(batch_of(pb.PutRequest(b"a"), pb.DeleteRangeRequest(b"b")))
+    assert revisions_by_response(member.client) == [[2], [3], [4], [5]]
