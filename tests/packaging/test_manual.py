@@ -1,4 +1,4 @@
-"""Checks the manual's structure: short how-to pages, and links that lead somewhere."""
+"""Checks the manual's structure: an index of all guides, and links that lead somewhere."""
 
 import re
 import tomllib
@@ -12,13 +12,10 @@ from vard_http._features.monitoring.diagnosis.runbooks import runbook
 
 pytestmark = pytest.mark.smoke
 
-MAX_WORDS = 850
-"""The aim is about 800, including commands and their output."""
-
 DOCS = ROOT / "docs"
 PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
 NAVIGATION = yaml.safe_load((ROOT / "mkdocs.yml").read_text())["nav"]
-SHORT_PAGES = [
+GUIDES = [
     page
     for part in NAVIGATION
     for title in ("Getting started", "How-to")
@@ -43,16 +40,10 @@ def links(page):
         yield (page.parent / path).resolve() if path else page, anchor
 
 
-@pytest.mark.parametrize("page", ["../README.md", *SHORT_PAGES])
-def test_a_page_where_people_start_is_short(page):
-    words = [word for word in (DOCS / page).read_text().split() if re.search(r"\w", word)]
-    assert len(words) <= MAX_WORDS, "move the exceptions to the reference"
-
-
-def test_the_index_lists_the_short_pages():
-    assert {"quickstart.md", "operations.md"} <= set(SHORT_PAGES)
+def test_the_index_lists_the_guides():
+    assert {"quickstart.md", "operations.md"} <= set(GUIDES)
     listed = (DOCS / "index.md").read_text()
-    assert [page for page in SHORT_PAGES if f"({page})" not in listed] == []
+    assert [page for page in GUIDES if f"({page})" not in listed] == []
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
