@@ -106,6 +106,6 @@ def test_what_is_kept_alive_in_the_source_outlives_a_slow_copy(source, monkeypat
             commit(writer, batch)
 
         monkeypatch.setattr(BatchWriter, "_commit", slow_commit)
-        assert "1 were written" in import_keys(server, target).splitlines()[-1]
+        assert "1 was written" in import_keys(server, target).splitlines()[-1]
         assert observer.get("held").lease == lease
         assert value_of(target, "refreshed") == "1"

@@ -283,14 +283,14 @@ def test_conflicting_keys_in_the_target_are_only_replaced_with_overwrite(
     write(target, "differs", "newer")
     write(target, "own", "x")
     output = import_keys(server, target, status=1)
-    assert "1 nodes are different" in output
-    assert "were left unchanged: /differs;" in output
+    assert "1 node is different" in output
+    assert "and left unchanged: /differs;" in output
     assert value_of(target, "differs") == "newer"
     assert value_of(target, "new") == "from the source"
     output = import_keys(server, target, "--overwrite")
     assert value_of(target, "differs") == "from the source"
     assert value_of(target, "own") == "x"
-    assert "1 more nodes are only in" in output
+    assert "1 more node is only in" in output
 
 
 def test_changes_to_the_source_during_an_import_are_copied(server: Server, target: Server) -> None:

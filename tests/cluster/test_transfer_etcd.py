@@ -148,7 +148,7 @@ def test_a_running_etcd_is_imported_over_http() -> None:
         output = import_keys(etcd, target, "--hidden", "_hidden/")
         assert tree(target) == tree(etcd)
         assert get(target, "/v2/keys/_hidden/key").status == 200
-        assert "1 nodes have U+FFFD" in output
+        assert "1 node has U+FFFD" in output
 
 
 def test_imported_keys_are_exported_back_to_etcd_with_later_changes() -> None:
@@ -159,7 +159,7 @@ def test_imported_keys_are_exported_back_to_etcd_with_later_changes() -> None:
         write(vard, "app/changed", "2")
         write(vard, "app/new", "3", ttl=600)
         rejected = import_keys(vard, etcd, status=1)
-        assert "1 nodes are different" in rejected
+        assert "1 node is different" in rejected
         assert "/app/changed" in rejected
         import_keys(vard, etcd, "--overwrite")
         assert tree(etcd) == tree(vard)
@@ -184,7 +184,7 @@ def test_v3_keys_are_imported_with_their_leases_and_exported_back() -> None:
             to_base64("leased")
         ]
         put(vard, "k7", "changed")
-        assert "1 keys are different" in import_keys(etcd, vard, status=1)
+        assert "1 key is different" in import_keys(etcd, vard, status=1)
         put(vard, "new", "1")
         import_keys(vard, etcd, "--overwrite")
         assert get_v3(etcd, "k7") == "changed"
@@ -208,7 +208,7 @@ def test_data_of_an_api_that_one_side_lacks_is_skipped_with_status_1() -> None:
 def test_v3_keys_are_imported_from_an_etcd_with_an_empty_v2_store() -> None:
     with start_server("etcd") as etcd, start_server("vard") as vard:
         put(etcd, "only", "1")
-        assert "has all 1 keys that the v3 API of" in import_keys(etcd, vard)
+        assert "has the only key that the v3 API of" in import_keys(etcd, vard)
         assert get_v3(vard, "only") == "1"
 
 
@@ -263,7 +263,7 @@ def test_a_costly_password_hash_is_copied_or_the_import_fails(tmp_path: Path) ->
         assert "--bcrypt-cost" in import_keys(etcd, vard, status=1)
         assert "error" in post_v3(vard, "auth/user/get", name="u")
         with start_server("vard", ["--bcrypt-cost=15"]) as willing:
-            assert "has all 1 users" in import_keys(etcd, willing)
+            assert "has the only user" in import_keys(etcd, willing)
         etcd.terminate()
         content = read_data_directory(etcd.directory / "data", target=tmp_path / "new")
         assert b"$2a$15$" in b"".join(content.applier_chunks)

@@ -62,6 +62,11 @@ def pluralize(number: int, one: str, many: str) -> str:
     return f"{number} {one if number == 1 else many}"
 
 
+def pluralize_all(number: int, one: str, many: str) -> str:
+    """Counts a whole set, as in `all 3 keys` or `the only key`."""
+    return f"the only {one}" if number == 1 else f"all {number} {many}"
+
+
 def _three_digits(value: float) -> str:
     """Rounds to three significant digits, without trailing zeros or an exponent for 1000 and up."""
     return f"{value:.0f}" if value >= 99.95 else f"{value:.3g}"

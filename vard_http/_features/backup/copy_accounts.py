@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from vard_http._base.pb.administration import User
 from vard_http._base.pb.protobuf import DecodeError, decode
+from vard_http._base.util.formatting import pluralize_all
 from vard_http._base.util.randomness import secure_rng
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.etcd.bbolt import DatabaseReader
@@ -51,7 +52,8 @@ def copy_accounts(source: V3Server, target: V3Server, *, overwrite: bool = False
         )
     if not wanted:
         return
-    yield f"{target.url} has all {len(wanted)} users and roles of the v3 API of {source.url}"
+    accounts = pluralize_all(len(wanted), "user or role", "users and roles")
+    yield f"{target.url} has {accounts} of the v3 API of {source.url}"
     if not target.accepts_password_hashes:
         yield (
             "passwords were not copied: `etcdctl user passwd` sets them; then `etcdctl auth enable`"

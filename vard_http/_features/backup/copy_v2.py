@@ -14,7 +14,12 @@ from http import HTTPStatus
 from typing import Final
 
 from vard_http._base.util import clocks, threads
-from vard_http._base.util.formatting import printable_path, summarize_paths
+from vard_http._base.util.formatting import (
+    pluralize,
+    pluralize_all,
+    printable_path,
+    summarize_paths,
+)
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.execution import WORKER_THREADS, StepResult, execute_phases
 from vard_http._features.backup.plan import CopyState, Plan, make_plan
@@ -103,33 +108,35 @@ class V2Copier:
             if not any(plan.phases):
                 break
         else:
+            differences = pluralize(sum(map(len, plan.phases)), "difference is", "differences are")
             raise TransferError(
-                f"{source} changes faster than it can be copied: {sum(map(len, plan.phases))}"
-                " differences are left; stop its writers, then run this again"
+                f"{source} changes faster than it can be copied: {differences}"
+                " left; stop its writers, then run this again"
             )
         if plan.conflicts and not following:
             paths = [conflict.path for conflict in plan.conflicts]
             raise TransferError(
-                f"{len(paths)} nodes are different in {target}, and were left unchanged:"
-                f" {summarize_paths(paths)}; all others were copied. --overwrite gives keys the"
-                " source's values; a directory in place of a key, or a key in place of a"
+                f"{pluralize(len(paths), 'node is', 'nodes are')} different in {target}, and left"
+                f" unchanged: {summarize_paths(paths)}; all others were copied. --overwrite gives"
+                " keys the source's values; a directory in place of a key, or a key in place of a"
                 " directory, has to be removed first"
             )
         yield (
-            f"{target} has all {len(wanted)} nodes that {source} lists at index {index};"
-            f" {self.written} were written"
+            f"{target} has {pluralize_all(len(wanted), 'node', 'nodes')} that {source} lists at"
+            f" index {index}; {pluralize(self.written, 'was', 'were')} written"
         )
         if plan.extra:
-            yield f"{plan.extra} more nodes are only in {target}"
+            yield f"{pluralize(plan.extra, 'more node is', 'more nodes are')} only in {target}"
         if plan.conflicts:
             yield (
-                f"{len(plan.conflicts)} of them were changed or removed there,"
-                " and are left unchanged"
+                f"{pluralize(len(plan.conflicts), 'of them was', 'of them were')} changed or"
+                " removed there, and left unchanged"
             )
         if mangled := possibly_mangled_paths(wanted):
             yield (
-                f"{len(mangled)} nodes have U+FFFD in name or value: etcd returns it for bytes that"
-                " are not UTF-8; to preserve those bytes, import the data directory"
+                f"{pluralize(len(mangled), 'node has', 'nodes have')} U+FFFD in name or value:"
+                " etcd returns it for bytes that are not UTF-8; to preserve those bytes,"
+                " import the data directory"
             )
         yield (
             "v2's users, roles and hidden nodes not named by --hidden cannot be read, and were not"

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from vard_http._base.util.formatting import pluralize, summarize_paths
+from vard_http._base.util.formatting import pluralize, pluralize_all, summarize_paths
 from vard_http._features.backup.copy_leases import LeaseCopier
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.etcd.database import missing_leases_note
@@ -98,9 +98,9 @@ class V3Copier:
         problems = []
         if conflicts := comparison.conflicts:
             problems.append(
-                f"{len(conflicts)} keys are different in {target}, and were left unchanged:"
-                f" {summarize_paths(conflicts)}; all others were copied. --overwrite gives them the"
-                " source's values"
+                f"{pluralize(len(conflicts), 'key is', 'keys are')} different in {target}, and"
+                f" left unchanged: {summarize_paths(conflicts)}; all others were copied."
+                " --overwrite gives keys the source's values"
             )
         if too_large := comparison.too_large:
             problems.append(
@@ -114,12 +114,14 @@ class V3Copier:
     def _report(self, comparison: _Comparison) -> Sequence[str]:
         target = self._target.url
         summary = (
-            f"{target} has all {comparison.total} keys that the v3 API of {self._source.url} has at"
-            f" revision {comparison.revision}; {self._writer.written} were written"
+            f"{target} has {pluralize_all(comparison.total, 'key', 'keys')} that the v3 API of"
+            f" {self._source.url} has at revision {comparison.revision};"
+            f" {pluralize(self._writer.written, 'was', 'were')} written"
         )
         report = [summary]
         if comparison.extra:
-            report.append(f"{comparison.extra} more keys are only in {target}")
+            extra = pluralize(comparison.extra, "more key is", "more keys are")
+            report.append(f"{extra} only in {target}")
         if self._leases.orphans:
             report.append(missing_leases_note(self._leases.orphans))
         return report

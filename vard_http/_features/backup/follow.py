@@ -11,6 +11,7 @@ from queue import Empty
 from typing import Final, TypeVar
 
 from vard_http._base.util import clocks, threads
+from vard_http._base.util.formatting import pluralize
 from vard_http._features.backup.copy_v2 import V2Copier
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.status import print_status
@@ -103,7 +104,8 @@ def follow_changes(copier: V2Copier) -> list[str]:
                 pending = _retry_while_unavailable(copier.copy_paths, pending)
                 if not pending:
                     print_status(
-                        f"in sync up to index {changes.index}; {copier.written} nodes were written",
+                        f"in sync up to index {changes.index};"
+                        f" {pluralize(copier.written, 'node was', 'nodes were')} written",
                         transient=has_caught_up,
                     )
                     has_caught_up = True

@@ -6,6 +6,7 @@ It finds out which of the v2 and v3 APIs each server has, and runs copy_v2.py an
 from collections.abc import Sequence
 from contextlib import suppress
 
+from vard_http._base.util.formatting import pluralize
 from vard_http._features.backup.copy_accounts import copy_accounts
 from vard_http._features.backup.copy_leases import LeaseCopier
 from vard_http._features.backup.copy_v2 import BulkWriter, V2Copier, V2Missing
@@ -97,7 +98,7 @@ def import_v2(
     """Copies the v2 keys, and returns the copier. With `follow` it copies changes until Ctrl-C."""
 
     def show_progress(done: int, total: int) -> None:
-        print_status(f"{done} of {total} nodes", transient=True)
+        print_status(f"{done} of {pluralize(total, 'node', 'nodes')}", transient=True)
 
     hidden_paths = [path_of(key) for key in hidden]
     copier = V2Copier(

@@ -7,6 +7,7 @@ defaults, and are halved whenever one is rejected.
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from vard_http._base.util.formatting import pluralize
 from vard_http._features.backup.copy_leases import LeaseCopier
 from vard_http._features.backup.status import print_status
 from vard_http._features.backup.v3_server import V3Server
@@ -126,4 +127,4 @@ class BatchWriter:
     def _record(self, revision: int, count: int) -> None:
         self.revisions.add(revision)
         self.written += count
-        print_status(f"{self.written} v3 keys", transient=True)
+        print_status(pluralize(self.written, "v3 key", "v3 keys"), transient=True)

@@ -11,6 +11,7 @@ from typing import Final
 
 from vard_http._base.dial.grpc import CallFailed
 from vard_http._base.pb import messages as pb
+from vard_http._base.util.formatting import pluralize
 from vard_http._base.util.logger import Logger
 from vard_http._features.standby.errors import Postponed, Refused
 from vard_http._features.standby.local import LocalCopy
@@ -173,7 +174,9 @@ class Fence:
         theirs = await self._connection.count_keys()
         ours = self._local.revisions.count(ALL_KEYS, ALL_KEYS)
         if theirs != ours:
-            raise Refused(f"the source has {theirs} keys, but the standby has {ours}")
+            raise Refused(
+                f"the source has {pluralize(theirs, 'key', 'keys')}, but the standby has {ours}"
+            )
 
     async def _check(self, revision: int) -> None:
         connection = self._connection

@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.util.formatting import pluralize
 from vard_http._base.util.output import is_closed_output
 from vard_http._base.util.terminal import write
 from vard_http._features.backup.options import check_arguments, parse_path
@@ -92,7 +93,10 @@ def init(members: Sequence[str], out: Path, days: int) -> None:
     """
     parsed = [PlannedMember.parse(text) for text in members]
     create_site(out, parsed, days)
-    write(f"Wrote {out}. Its certificates expire in {days} days. Keep {out / 'ca'} secret.")
+    write(
+        f"Wrote {out}. Its certificates expire in {pluralize(days, 'day', 'days')}."
+        f" Keep {out / 'ca'} secret."
+    )
     _warn_of_long_validity(days)
     if len(parsed) % 2 == 0:
         write(f"Note: {len(parsed)} members tolerate no more failures than {len(parsed) - 1}.")
@@ -163,7 +167,7 @@ def renew(path: Path, days: int) -> None:
     _warn_of_long_validity(days)
     for name, is_renewed in renewed.items():
         if is_renewed:
-            write(f"Renewed {path / name} for {days} days.")
+            write(f"Renewed {path / name} for {pluralize(days, 'day', 'days')}.")
         else:
             remedy = "If it is in use, put it back, or create it empty for new keys, and repeat."
             write(f"Not renewed: {path / name} is missing. {remedy}", err=True)

@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
+from vard_http._base.util.formatting import pluralize
 from vard_http._base.util.terminal import Styled, write
 from vard_http._features.monitoring.diagnosis.metrics import RaftStatus
 from vard_http._programs.dev import view
@@ -139,7 +140,7 @@ class DevSession:
         `sockets` come from `plan.reserve`. Raises OSError if a process cannot be started.
         """
         on_signals(self.request_stop)
-        nodes = "1 node" if self._plan.nodes == 1 else f"{self._plan.nodes} nodes"
+        nodes = pluralize(self._plan.nodes, "node", "nodes")
         self._report(f"Starting {nodes}; data and logs: {self._data_dir}/")
         members = self._members.values()
         try:

@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from vard_http._base.util.formatting import pluralize
 from vard_http._features.standby.messages import PATH, Status
 from vard_http.client import AsyncClient, ClientError
 
@@ -41,6 +42,6 @@ class StandbyMonitor:
         status = self._status
         parts = [f"standby {self._url} is {status.state}"]
         if status.verified_revision:
-            parts.append(f"{status.lag_revisions} revisions behind")
+            parts.append(f"{pluralize(status.lag_revisions, 'revision', 'revisions')} behind")
             parts.append(f"verified at revision {status.verified_revision}")
         return ", ".join(filter(None, (*parts, status.problem)))

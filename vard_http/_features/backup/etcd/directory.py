@@ -13,6 +13,7 @@ from typing import BinaryIO, Final
 from vard_http._base.config.identity import format_id
 from vard_http._base.gocompat.encoding import KEYS_PREFIX
 from vard_http._base.util import system
+from vard_http._base.util.formatting import pluralize
 from vard_http._features.backup.archive import Content
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.etcd.apply_rules import Release
@@ -165,9 +166,10 @@ def _notes(store: Store, member: int, last: Position, commit: int) -> list[str]:
     ]
     members = len(read_cluster(store).members)
     if members > 1 and last.index > commit:
+        entries = pluralize(last.index - commit, "entry is", "entries are")
         notes.append(
-            f"the last {last.index - commit} entries are not known to be committed, and are kept;"
-            f" of the {members} members the one with the highest term, then index, has them all"
+            f"at the end of the log, {entries} kept although not known to be committed;"
+            f" of the {members} members the one with the highest term, then index, has every entry"
         )
     return notes
 

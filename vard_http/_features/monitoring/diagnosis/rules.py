@@ -16,6 +16,8 @@ from vard_http._base.util.formatting import (
     format_rate,
     format_seconds,
     format_size,
+    pluralize,
+    pluralize_all,
 )
 from vard_http._features.monitoring.diagnosis.clock import largest_skew
 from vard_http._features.monitoring.diagnosis.findings import (
@@ -128,7 +130,8 @@ def check_health(observation: Observation) -> Iterator[Finding]:
         elif health is None or not health.healthy:
             reason = health.reason if health else "no response from /health"
             problems.append(make_finding("health", "unhealthy", name, reason=reason))
-    yield from problems or [make_finding("health", "ok", count=len(snapshot.members))]
+    members_are = pluralize_all(len(snapshot.members), "member is", "members are")
+    yield from problems or [make_finding("health", "ok", members_are=members_are)]
 
 
 def _endpoint_problems(snapshot: ClusterSnapshot) -> Iterator[Finding]:
@@ -166,8 +169,13 @@ def check_quorum(observation: Observation) -> Iterator[Finding]:
         outcome = "no-margin" if active < len(voters) else "two-voters"
     else:
         outcome = "ok"
+    of_voters = f"of {pluralize(len(voters), 'voter', 'voters')}"
     yield make_finding(
-        "quorum", outcome, active=active, voters=len(voters), needed=needed, margin=margin
+        "quorum",
+        outcome,
+        active=pluralize(active, f"{of_voters} is active", f"{of_voters} are active"),
+        needed=pluralize(needed, "is needed", "are needed"),
+        margin=margin,
     )
 
 
@@ -232,7 +240,7 @@ def check_lag(observation: Observation) -> Iterator[Finding]:
         if unapplied > LAG_WARN_ENTRIES:
             yield make_finding("lag", "unapplied", name, unapplied=unapplied)
     if snapshot.samples() and max_lag <= LAG_WARN_ENTRIES:
-        yield make_finding("lag", "ok", entries=max_lag)
+        yield make_finding("lag", "ok", entries=pluralize(max_lag, "entry", "entries"))
 
 
 def check_peers(observation: Observation) -> Iterator[Finding]:
@@ -329,7 +337,8 @@ def check_member_lists(observation: Observation) -> Iterator[Finding]:
     for name, count in Counter(member.name for member in majority_members if member.name).items():
         if count > 1:
             problems.append(make_finding("members", "duplicate-name", count=count, name=name))
-    yield from problems or [make_finding("members", "ok", count=len(majority_members))]
+    outcome = "single" if len(majority_members) == 1 else "ok"
+    yield from problems or [make_finding("members", outcome, count=len(majority_members))]
 
 
 def check_urls(observation: Observation) -> Iterator[Finding]:
@@ -621,7 +630,8 @@ def check_standby(observation: Observation) -> Iterator[Finding]:
             continue
         if status.state != "promoted":
             outcome = _STANDBY_OUTCOMES.get(status.state, "failing" if status.problem else "ok")
-            yield make_finding("standby", outcome, **vars(status))
+            revisions = pluralize(status.lag_revisions, "revision", "revisions")
+            yield make_finding("standby", outcome, revisions=revisions, **vars(status))
             return
         if status.has_old_source:
             yield make_finding("standby", "old_source", problem=status.problem)

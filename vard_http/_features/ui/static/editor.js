@@ -6,7 +6,7 @@ import { Unreachable } from "./cluster.js";
 import { Directory } from "./directory.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { NUMBER, confirm, h, setText } from "./dom.js";
-import { bytes, duration, integer, remainingSeconds } from "./measure.js";
+import { bytes, duration, integer, plural, remainingSeconds } from "./measure.js";
 import { copyOrRename, exportFile, importFile } from "./transfer.js";
 import { KeyHistory } from "./history.js";
 import { USE_KUBECTL, isOwned } from "./kubernetes.js";
@@ -525,7 +525,7 @@ export class Editor {
       `Delete ${this.api.show(key)}?`,
       [
         dir
-          ? `The directory is deleted with its ${integer(count)} entries and everything below them.`
+          ? `The directory is deleted with its ${plural(count, "entry", "entries")} and everything below.`
           : `The key is deleted if it is still at ${this.api.counter} ${integer(modifiedIndex)}.`,
       ],
       dir ? "Delete everything" : "Delete",

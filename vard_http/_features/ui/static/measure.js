@@ -30,8 +30,8 @@ const grouped = new Intl.NumberFormat("en-GB");
 // `integer`, `rate`, `seconds` and `bytes` format a number for display.
 export const integer = (n) => (n === null || n === undefined ? "–" : grouped.format(Math.round(n)));
 
-// Formats a number with a noun that takes "s" in the plural.
-export const plural = (n, noun) => `${integer(n)} ${noun}${n === 1 ? "" : "s"}`;
+// Formats a number with a noun, whose plural ends in "s" unless `many` is given.
+export const plural = (n, noun, many = `${noun}s`) => `${integer(n)} ${n === 1 ? noun : many}`;
 
 export function rate(n) {
   if (n === null || n === undefined) return "–";

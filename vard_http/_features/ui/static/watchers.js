@@ -38,7 +38,7 @@ export class Watchers {
   draw({ watchers, total, lagging }) {
     this.table.update(watchers, "No client is watching.");
     const listed = watchers.reduce((sum, { count }) => sum + count, 0);
-    const omitted = listed < total ? `; ${integer(listed)} are listed` : "";
+    const omitted = listed < total ? `; ${plural(listed, "is", "are")} listed` : "";
     setText(this.count, `${plural(total, "watcher")}, ${integer(lagging)} lagging${omitted}`);
   }
 }

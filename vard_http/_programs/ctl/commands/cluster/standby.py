@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 import msgspec
 
+from vard_http._base.util.formatting import pluralize
 from vard_http._features.standby.messages import (
     DEFAULT_BUMP,
     NOT_UPGRADED,
@@ -70,9 +71,10 @@ def _describe(status: Status) -> list[tuple[str, object]]:
         verified = f"revision {status.verified_revision}" if status.verified_revision else "not yet"
         if status.verified_seconds_ago is not None:
             verified += f", {status.verified_seconds_ago:.0f} s ago"
+        revisions = pluralize(status.lag_revisions, "revision", "revisions")
         rows += [
             ("source", status.source),
-            ("lag", f"{status.lag_revisions} revisions, {status.lag_seconds:.1f} s"),
+            ("lag", f"{revisions}, {status.lag_seconds:.1f} s"),
             ("verified", verified),
             ("covers", status.verified_covers),
             ("v2 keys", "not followed"),
@@ -202,8 +204,9 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
             " unless its alarm was disarmed since"
         )
     echo(
-        f"Writes after revision {status.revision} are lost: at least {status.lag_revisions}"
-        f" revisions, from at most the last {status.lag_seconds + 1:.0f} s.\n"
+        f"Writes after revision {status.revision} are lost: at least"
+        f" {pluralize(status.lag_revisions, 'revision', 'revisions')},"
+        f" from at most the last {status.lag_seconds + 1:.0f} s.\n"
         "So are all v2 keys, and possibly the latest changes of leases, users and roles.\n"
         f"The revision is raised by {bump_revision} and marked compacted, so watchers read again.\n"
         "Holders of locks at the old site may still be running. Keep the source from starting."

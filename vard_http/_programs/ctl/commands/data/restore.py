@@ -192,7 +192,10 @@ def _apply(
                     problems[write.key] = _problem_of_one_key(error)
                 advance()
     except (ClientError, CommandError, KeyboardInterrupt):
-        echo_error(f"Stopped after {restored} of {total} keys. To continue, restore {argument}")
+        echo_error(
+            f"Stopped after {restored} of {pluralize(total, 'key', 'keys')}."
+            f" To continue, restore {argument}"
+        )
         raise
     finally:
         for key, problem in problems.items():

@@ -97,9 +97,11 @@ def _histogram(ordered: Sequence[float]) -> list[dict[str, float]]:
 def format_report(report: Mapping[str, Any]) -> str:
     """Formats the result of `build_report` as a table with a row for each kind of request."""
     members = pluralize(len(report["targets"]), "member", "members")
+    connections = pluralize(report["connections"], "connection", "connections")
+    keys = pluralize(report["keys"], "key", "keys")
+    value_size = pluralize(report["valueSize"], "byte", "bytes")
     lines = [
-        f"{report['seconds']:.1f} s, {report['connections']} connections to {members},"
-        f" {report['keys']} keys, values of {report['valueSize']} bytes",
+        f"{report['seconds']:.1f} s, {connections} to {members}, {keys}, values of {value_size}",
         "",
         *_table_lines(report),
     ]

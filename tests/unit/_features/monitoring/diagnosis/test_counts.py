@@ -1,0 +1,27 @@
+"""The findings use the singular for a count of one."""
+
+from tests.unit._features.monitoring.diagnosis.observations import observed
+from tests.unit._features.monitoring.diagnosis.snapshots import healthy_metrics
+from vard_http._features.monitoring.diagnosis import rules
+from vard_http._features.monitoring.diagnosis.snapshot import Observation
+
+
+def texts(observation: Observation) -> set[str]:
+    return {finding.text for rule in rules.RULES for finding in rule(observation)}
+
+
+def test_a_single_member_is_counted_in_the_singular() -> None:
+    assert texts(observed(healthy_metrics(1))) >= {
+        "the only member is healthy",
+        "1 of 1 voter is active, 1 is needed: 0 more can fail",
+        "the cluster has 1 member",
+    }
+
+
+def test_several_members_are_counted_in_the_plural() -> None:
+    assert texts(observed()) >= {"all 3 members are healthy", "at most 0 entries behind the leader"}
+
+
+def test_each_verb_follows_its_own_count() -> None:
+    found = texts(observed(healthy_metrics(1), "refused", "refused"))
+    assert "1 of 3 voters is active, 2 are needed: nothing can be written" in found
