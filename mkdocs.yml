@@ -80,6 +80,7 @@ nav:
       - Command-line tools: tools.md
       - Metrics: metrics.md
       - Benchmarks: benchmarks.md
+      - All benchmark results: benchmarks/report.md
       - Python classes: reference.md
       - Features in detail:
           - Members and recovery: members-reference.md

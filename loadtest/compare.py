@@ -276,7 +276,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     add("--no-reference", action="store_true", help="measure no etcd")
     add("--out", default="benchmarks.vard", type=Path, help="default: %(default)s")
-    add("--page", type=Path, help="the page to update instead of OUT/report.md")
+    add("--page", type=Path, help="a page that gets the main rows and the chart")
     add("--data", type=Path, help="the directory for the members' data; default: $TMPDIR")
     add("--resume", action="store_true", help="measure only what OUT/results.json lacks")
     add("--list", action="store_true", help="list the rows and exit")

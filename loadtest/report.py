@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import argparse
 import sys
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from operator import attrgetter
 from pathlib import Path
 from statistics import median
@@ -17,9 +19,11 @@ from loadtest.cases import rows_of
 from loadtest.results import Failure, Measurement, Results, median_ratio
 from loadtest.servers import VARD
 from loadtest.stats import number
+from vard_http._base.util.formatting import pluralize
 
 RESULTS_FILE = "results.json"
 
+_REPORT_FILE = "report.md"
 _CHART = Path("images/speed.svg")
 _TITLES: Mapping[Suite, str] = {
     "v3": "The v3 API",
@@ -34,39 +38,139 @@ _SLOW_DISK_TITLES: Mapping[Suite, str] = {
 }
 _MAX_MESSAGE_CHARACTERS = 200
 
+SUMMARY_ROWS: Mapping[Suite, Mapping[str, str]] = {
+    "v3": {
+        "k8s": "Kubernetes' mix of requests from 64 clients",
+        "get-1000": "Gets from 1,000 clients",
+        "put-1": "Puts from one client",
+        "put-1000": "Puts from 1,000 clients",
+        "txn": "Transactions of 9 operations",
+        "list": "Listed pages of 500 keys",
+        "fan-out": "Events for 1,000 watchers of one key",
+        "keepalive": "Lease keepalives",
+        "flood-puts": "A client's p90 latency while another keeps 4,000 puts in flight",
+        "idle": "Memory of an empty member",
+        "memory": "Peak memory of a member with 150 MB of data",
+        "large-restart": "Restart with 400,000 keys of 2 KB",
+        "large-join": "A new member catches up with 400,000 keys of 2 KB",
+    },
+    "v2": {
+        "v2-get-64": "v2 GETs on 64 connections",
+        "v2-put-64": "v2 PUTs on 64 connections",
+    },
+}
+"""Names the rows of the manual's page, each with a title that is clear without its group."""
+
+_INTRODUCTION = """\
+# All benchmark results
+
+<!-- `python -m loadtest report` generates this page from results.json. -->
+
+The manual's page `docs/benchmarks.md` describes the method and the workload of each row.
+
+- A value is the median of the rounds, with the lowest and the highest in parentheses.
+  In a pair such as `8 / 4`, the first value is vard_http's and the second is the other server's.
+- A ratio is vard_http's value divided by the other server's, as the median of the rounds.
+  More is better for `ops/s` and `nodes`, and less is better for all other units.
+  **A bold ratio means that the other server is better.**
+- "With syncs of 2 ms" means that this delay was added to every fsync of both servers.
+  The *fast disk* is the machine's own disk, without a delay.
+- *CPU µs/op* is the user and system time of all members, divided by the number of operations.
+- *Disk bytes/byte* is what one member writes to its disk for each byte of a value."""
+
 
 def write(results: Results, out: Path, manual_page: Path | None) -> Path:
-    """Writes the tables to the page, or else to report.md in `out`, and returns that file.
+    """Writes all tables to report.md in `out`, and returns that file.
 
-    The chart goes to images/ beside that file. Raises MarkersMissing or OSError.
+    The summary and the chart go into the manual's page. Without such a page, the report shows the
+    chart. Raises MarkersMissing or OSError.
     """
-    if manual_page is None:
-        target = out / "report.md"
-        target.write_text(f"# Benchmark results\n\n{page.BEGIN}\n{page.END}\n", "utf-8")
-    else:
-        target = manual_page
-    text = markdown(results)
-    if picture := draw_chart(results):
-        path = target.parent / _CHART
-        path.parent.mkdir(exist_ok=True)
-        path.write_text(picture, "utf-8")
-        text = f"![The v3 results of vard_http relative to etcd's]({_CHART})\n\n{text}"
-    page.insert(target, text)
+    target = out / _REPORT_FILE
+    chart_link = _save_chart(results, (manual_page or target).parent)
+    setup = describe_setup(results)
+    if manual_page:
+        page.insert(manual_page, _paragraphs(summary(results), setup, chart_link))
+    text = _paragraphs(_INTRODUCTION, setup, "" if manual_page else chart_link, markdown(results))
+    target.write_text(f"{text}\n", "utf-8")
     return target
 
 
+def _paragraphs(*parts: str) -> str:
+    return "\n\n".join(filter(None, parts))
+
+
+def _save_chart(results: Results, directory: Path) -> str:
+    """Saves the chart below a page's directory, and returns its Markdown, or "" without a chart."""
+    picture = draw_chart(results)
+    if picture is None:
+        return ""
+    path = directory / _CHART
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(picture, "utf-8")
+    return f"![The v3 results of vard_http relative to etcd's]({_CHART})"
+
+
+def summary(results: Results) -> str:
+    """Returns one table of the measured SUMMARY_ROWS, beside the newest etcd of each suite."""
+    lines = []
+    notes = []
+    for suite, titles in SUMMARY_ROWS.items():
+        by_name = {row.name: row for row in rows_of(suite)}
+        rows = [replace(by_name[name], title=title) for name, title in titles.items()]
+        sync_ms = _main_disk(results, rows)
+        on_disk = results.on_disk(sync_ms)
+        etcd = next((name for name in _references(on_disk, rows) if not _is_vard(name)), "")
+        if measured := [row for row in rows if on_disk.servers({row.name})]:
+            lines += [_summary_line(on_disk, row, etcd) for row in measured]
+            comparison = f", beside {etcd}" if etcd else ""
+            notes.append(f"The {suite} rows were measured {_disk(sync_ms)}{comparison}.")
+    return _paragraphs(_table(lines, text_columns=2), "\n".join(notes)) if lines else ""
+
+
+def _summary_line(results: Results, row: Row, etcd: str) -> dict[str, str]:
+    ours, theirs = _both(results, row, etcd, "value")
+    return {
+        "workload": f"{row.title} (`{row.name}`)",
+        "unit": row.unit,
+        VARD.name: _median_with_range(ours),
+        "etcd": _median_with_range(theirs),
+        "ratio": _ratio(results, row, etcd, "value"),
+    }
+
+
+def describe_setup(results: Results) -> str:
+    """Names each version and each machine that the measurements come from, once."""
+    cited = {measurement.run for measurement in results.measurements}
+    runs = [run for run in results.runs if run.number in cited]
+    if not runs:
+        return ""
+    versions = " and ".join(dict.fromkeys(run.version for run in runs))
+    # The disk's measured latency differs in every run, so a machine is shown with its latest.
+    machines = {str(run.machine | {"Disk": ""}): run.machine for run in runs}
+    descriptions = (
+        "- " + "; ".join(f"{name}: {value}" for name, value in machine.items())
+        for machine in machines.values()
+    )
+    withheld = max(measurement.steal_percent for measurement in results.measurements)
+    return _paragraphs(
+        f"The figures are from {VARD.name} {versions}, measured on:",
+        "\n".join(descriptions),
+        f"The hypervisor withheld at most {withheld:.0f}% of the CPU time during a group of rows.",
+    )
+
+
 def markdown(results: Results) -> str:
-    """Returns the tables of each suite and reference, then any problems, then the runs."""
+    """Returns the tables of each suite and reference, and then a table of any problems."""
     parts = []
     for suite, title in _TITLES.items():
         for heading, table in _suite_tables(results, rows_of(suite), title):
-            parts += [f"### {heading}", table]
+            parts += [f"## {heading}", table]
     for suite, title in _SLOW_DISK_TITLES.items():
         if table := _slow_disk_table(results, rows_of(suite)):
-            parts += [f"### {title}", table]
-    if problems := list(_problems(results)):
-        parts += ["### Errors during the run", "\n".join(problems)]
-    parts += ["### Runs", _runs_table(results)]
+            parts += [f"## {title}", table]
+    if problems := [*_failure_lines(results), *_error_lines(results)]:
+        header = ("row", "server", "problems, added up over the rounds")
+        parts += ["## Errors and elections", page.table(header, problems, text_columns=3)]
     return "\n\n".join(parts)
 
 
@@ -76,7 +180,7 @@ def draw_chart(results: Results) -> str | None:
     All bars are from one disk: the main one, if it has any of these rows.
     """
     rows = rows_of("v3")
-    sync_ms = MAIN_SYNC_MS if _references(results.on_disk(MAIN_SYNC_MS), rows) else 0
+    sync_ms = _main_disk(results, rows)
     results = results.on_disk(sync_ms)
     references = _references(results, rows)
     if not references:
@@ -86,10 +190,18 @@ def draw_chart(results: Results) -> str | None:
         metric = "p99_ms" if row.by_latency else "value"
         if ratio := median_ratio(*_both(results, row, references[0], metric)):
             label = f"{row.title} (p99)" if row.by_latency else row.title
-            label += f" [{_run_numbers(results, row)}]"
             bars.append(chart.Bar(label, ratio if _more_is_better(row, metric) else 1 / ratio))
-    subject = f"v3 {_disk(sync_ms)}; the run is in brackets"
+    subject = f"v3 {_disk(sync_ms)}"
     return chart.draw(references[0], subject, bars) if bars else None
+
+
+def _main_disk(results: Results, rows: Sequence[Row]) -> float:
+    """Returns MAIN_SYNC_MS if any of the rows was measured with that delay, and otherwise 0."""
+    return MAIN_SYNC_MS if results.on_disk(MAIN_SYNC_MS).servers({row.name for row in rows}) else 0
+
+
+def _is_vard(server: str) -> bool:
+    return server.startswith(VARD.name)
 
 
 def _disk(sync_ms: float) -> str:
@@ -100,7 +212,7 @@ def _references(results: Results, rows: Sequence[Row]) -> list[str]:
     """Returns the other servers that have any of these rows: etcd first, and the newest first."""
     servers = reversed(results.servers({row.name for row in rows}))
     others = (name for name in servers if name != VARD.name)
-    return sorted(others, key=lambda name: name.startswith(VARD.name))
+    return sorted(others, key=_is_vard)
 
 
 def _suite_tables(results: Results, rows: Sequence[Row], title: str) -> Iterator[tuple[str, str]]:
@@ -149,16 +261,14 @@ def _line(results: Results, row: Row, reference: str) -> dict[str, str]:
         "p99 ratio": _ratio(results, row, reference, "p99_ms"),
         "CPU µs/op": _pair(*_both(results, row, reference, "cpu_us")),
         "disk bytes/byte": _pair(*_both(results, row, reference, "write_amplification")),
-        "run": _run_numbers(results, row),
     }
 
 
 def _fast_cells(fast: Results, row: Row, reference: str) -> dict[str, str]:
     return {
         "fast disk": _pair(*_both(fast, row, reference, "value")),
-        "its ratio": _ratio(fast, row, reference, "value"),
-        "its p99 ratio": _ratio(fast, row, reference, "p99_ms"),
-        "its run": _run_numbers(fast, row),
+        "fast disk: ratio": _ratio(fast, row, reference, "value"),
+        "fast disk: p99 ratio": _ratio(fast, row, reference, "p99_ms"),
     }
 
 
@@ -180,15 +290,9 @@ def _slow_disk_table(results: Results, rows: Sequence[Row]) -> str:
                         "put p90 ms": _median_with_range(puts),
                         "get p90 ms": _median_with_range(gets),
                         "failed %": _median_with_range(failed),
-                        "run": _run_numbers(results, row),
                     }
                 )
     return _table(lines, text_columns=3) if lines else ""
-
-
-def _run_numbers(results: Results, row: Row) -> str:
-    numbers = {each.run for each in results.measurements if each.row == row.name}
-    return ", ".join(map(str, sorted(numbers)))
 
 
 def _both(
@@ -227,57 +331,53 @@ def _pair(*servers: Mapping[int, float]) -> str:
     return " / ".join(number(median(rounds.values()) if rounds else None) for rounds in servers)
 
 
-def _problems(results: Results) -> Iterator[str]:
-    for failure in results.failures:
-        yield f"- {_origin(failure)}: not measured: {_quoted(failure.reason)}"
-    for each in results.measurements:
-        if problem := describe_problems(each):
-            yield f"- {_origin(each)}: {problem}"
+def _failure_lines(results: Results) -> Iterator[tuple[str, str, str]]:
+    """Yields a line for each row, disk, server and reason that kept rounds from being measured."""
+    rounds = Counter((_origin(failure), failure.reason) for failure in results.failures)
+    for (origin, reason), count in rounds.items():
+        yield *origin, f"{pluralize(count, 'round', 'rounds')} not measured: {_quoted(reason)}"
 
 
-def _origin(result: Measurement | Failure) -> str:
-    row = f"`{result.row}` {_disk(result.sync_ms)}"
-    return f"{row}, run {result.run}, {result.server}, round {result.round}"
+def _error_lines(results: Results) -> Iterator[tuple[str, str, str]]:
+    """Yields a line for each row, disk and server whose measurements had problems."""
+    rounds: dict[tuple[str, str], list[Measurement]] = {}
+    for measurement in results.measurements:
+        rounds.setdefault(_origin(measurement), []).append(measurement)
+    for origin, measurements in sorted(rounds.items()):
+        if problems := describe_problems(*measurements):
+            yield *origin, problems
 
 
-def describe_problems(measurement: Measurement) -> str:
-    """Lists a measurement's errors, incorrect responses and elections. Returns "" without any."""
+def _origin(result: Measurement | Failure) -> tuple[str, str]:
+    return f"`{result.row}` {_disk(result.sync_ms)}", result.server
+
+
+def describe_problems(*measurements: Measurement) -> str:
+    """Adds up the errors, incorrect responses and elections. Returns "" without any."""
     counts = {
-        "errors": measurement.errors,
-        "incorrect responses": measurement.incorrect,
-        "elections": measurement.elections,
+        "errors": sum(measurement.errors for measurement in measurements),
+        "incorrect responses": sum(measurement.incorrect for measurement in measurements),
+        "elections": sum(measurement.elections for measurement in measurements),
     }
     parts = [f"{name}: {count}" for name, count in counts.items() if count]
-    if measurement.first_error:
-        parts.append(f"first error: {_quoted(measurement.first_error)}")
+    if errors := [
+        measurement.first_error for measurement in measurements if measurement.first_error
+    ]:
+        parts.append(f"first error: {_quoted(errors[0])}")
     return ", ".join(parts)
 
 
 def _quoted(message: str) -> str:
-    """Returns the start of a message as one line of inline code."""
-    line = " ".join(message.replace("`", "'").split())
+    """Returns the start of a message as inline code that fits into a table's cell."""
+    line = " ".join(message.replace("`", "'").replace("|", "/").split())
     return f"`{line[:_MAX_MESSAGE_CHARACTERS]}`"
-
-
-def _runs_table(results: Results) -> str:
-    """The last column is the most CPU time that a hypervisor withheld during any group."""
-    header = ("run", "started", VARD.name, "options of `compare`", "machine", "CPU withheld")
-    lines = []
-    for run in results.runs:
-        stolen = (each.steal_percent for each in results.measurements if each.run == run.number)
-        machine = "; ".join(f"{name}: {value}" for name, value in run.machine.items())
-        withheld = f"at most {max(stolen, default=0):.1f}%"
-        lines.append(
-            (str(run.number), run.started, run.version, f"`{run.flags}`", machine, withheld)
-        )
-    return page.table(header, lines, text_columns=5)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Regenerates the report and returns the exit status."""
     parser = argparse.ArgumentParser(prog="python -m loadtest report", description=__doc__)
     parser.add_argument("--out", required=True, type=Path, help="the directory of results.json")
-    parser.add_argument("--page", type=Path, help="the page to update instead of OUT/report.md")
+    parser.add_argument("--page", type=Path, help="a page that gets the main rows and the chart")
     options = parser.parse_args(arguments)
     try:
         write(Results.load(options.out / RESULTS_FILE), options.out, options.page)

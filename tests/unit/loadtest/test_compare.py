@@ -8,6 +8,7 @@ import pytest
 
 from loadtest import cases, compare, servers
 from loadtest.cases import GROUPS, UnknownRow, choose
+from loadtest.report import SUMMARY_ROWS
 from loadtest.results import Results
 from loadtest.servers import ROOT, Server
 
@@ -115,7 +116,7 @@ def test_incorrect_responses_are_reported_and_ours_fail_the_run(
     fakes.incorrect[server] = 7
 
     assert run("--rows=k8s") == status
-    assert f"{server}, round 1: incorrect responses: 7" in (tmp_path / "report.md").read_text()
+    assert f"{server} | incorrect responses: 7" in (tmp_path / "report.md").read_text()
 
 
 def test_an_interrupted_run_writes_its_report(tmp_path, fakes, run):
@@ -188,16 +189,17 @@ def test_a_release_is_measured_beside_the_etcd_of_each_api(fakes, run):
     assert [server for _, server, _ in fakes.measured] == ["a", *ours, "b", *ours]
 
 
-def test_a_whole_run_puts_every_row_on_the_manual_page(tmp_path, run):
+def test_a_whole_run_puts_every_row_in_the_report_and_the_main_rows_on_the_page(tmp_path, run):
     page = tmp_path / "benchmarks.md"
     shutil.copy(ROOT / "docs" / "benchmarks.md", page)
 
     assert run(f"--page={page}") == 0
 
-    text = page.read_text()
+    text = (tmp_path / "report.md").read_text()
     rows = [row for group in GROUPS for row in group.rows]
     assert [row.name for row in rows if f"| `{row.name}` | {row.title} |" not in text] == []
-    assert "## Method" in text
+    summary, _method = page.read_text().split("## Method")
+    assert summary.count("`) | ") == sum(map(len, SUMMARY_ROWS.values()))
     chart = ElementTree.parse(tmp_path / "images" / "speed.svg")
     assert any(text.startswith("Put of 1 MiB") for text in chart.getroot().itertext())
 

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from loadtest import page, report
-from loadtest.results import Failure, Measurement, Results
+from loadtest.results import Failure, Measurement, Results, Run
 
 
 def measured(row, server, *values, **fields):
@@ -91,24 +91,24 @@ def test_the_chart_shows_how_much_better_the_main_result_of_a_row_is(row, style,
 
 
 def two_disks():
-    """Has `k8s` on both disks from two runs, and `txn` only on the fast disk from the older."""
+    """Has `k8s` on both disks, and `txn` only on the fast disk."""
     return results_of(
-        measured("k8s", "vard_http", 6, sync_ms=2, run=2),
-        measured("k8s", "etcd", 3, sync_ms=2, run=2),
-        *(measured(row, "vard_http", 10, run=1) for row in ("k8s", "txn")),
-        *(measured(row, "etcd", 40, run=1) for row in ("k8s", "txn")),
+        measured("k8s", "vard_http", 6, sync_ms=2),
+        measured("k8s", "etcd", 3, sync_ms=2),
+        *(measured(row, "vard_http", 10) for row in ("k8s", "txn")),
+        *(measured(row, "etcd", 40) for row in ("k8s", "txn")),
     )
 
 
-def test_the_fast_disk_is_a_second_column_with_its_own_run():
+def test_the_fast_disk_is_a_second_column():
     line = table_line(two_disks(), "k8s")
 
-    assert (line["vard_http"], line["etcd"], line["ratio"], line["run"]) == ("6", "3", "2.00", "2")
-    assert (line["fast disk"], line["its ratio"], line["its run"]) == ("10 / 40", "**0.25**", "1")
+    assert (line["vard_http"], line["etcd"], line["ratio"]) == ("6", "3", "2.00")
+    assert (line["fast disk"], line["fast disk: ratio"]) == ("10 / 40", "**0.25**")
 
 
 def test_a_row_from_the_fast_disk_stays_out_of_the_main_table_and_the_chart():
-    names = re.findall(r"### The v3 API (.*),|\| `(\w+)`", report.markdown(two_disks()))
+    names = re.findall(r"## The v3 API (.*),|\| `(\w+)`", report.markdown(two_disks()))
     chart = report.draw_chart(two_disks())
 
     assert ["".join(each) for each in names] == [
@@ -118,27 +118,59 @@ def test_a_row_from_the_fast_disk_stays_out_of_the_main_table_and_the_chart():
         "txn",
     ]
     assert "with syncs of 2 ms" in chart
-    assert "Kubernetes mix, 64 clients [2]" in chart
+    assert "Kubernetes mix, 64 clients<" in chart
     assert re.findall(r">(\d\.\d\d)</text>", chart) == ["2.00"]
 
 
 def test_a_slow_disk_has_both_latencies_and_the_share_of_failures():
-    fields = {"sync_ms": 200, "run": 3, "get_p90_ms": 8, "failed_percent": 0}
+    fields = {"sync_ms": 200, "get_p90_ms": 8, "failed_percent": 0}
     results = results_of(measured("slow-v3-leader", "vard_http", 12, **fields))
 
-    assert list(table_line(results, "slow-v3-leader").values())[2:] == [
-        "vard_http",
-        "12",
-        "8",
-        "0",
-        "3",
-    ]
+    assert list(table_line(results, "slow-v3-leader").values())[2:] == ["vard_http", "12", "8", "0"]
 
 
 def test_the_reason_for_a_failure_stays_one_line_of_code():
-    results = Results(failures=[Failure(row="k8s", server="etcd", round=2, reason="`a`\n<b>")])
+    results = Results(failures=[Failure(row="k8s", server="etcd", round=2, reason="`a`\n<b>|")])
 
-    assert "etcd, round 2: not measured: `'a' <b>`\n" in report.markdown(results)
+    assert "| etcd | 1 round not measured: `'a' <b>/` |" in report.markdown(results)
+
+
+def test_the_problems_of_all_rounds_share_one_line():
+    results = results_of(measured("k8s", "etcd", 1, 1, 1, errors=2, first_error="late"))
+
+    assert report.markdown(results).endswith("| etcd | errors: 6, first error: `late` |")
+
+
+def test_the_summary_has_five_columns_and_only_the_main_disk():
+    header, _rule, line, _blank, note = report.summary(two_disks()).splitlines()
+
+    assert header == "| workload | unit | vard_http | etcd | ratio |"
+    assert line.endswith("(`k8s`) | ops/s | 6 | 3 | 2.00 |")
+    assert note == "The v3 rows were measured with syncs of 2 ms, beside etcd."
+
+
+def test_the_summary_does_not_show_an_earlier_release_as_etcd():
+    results = results_of(measured("k8s", "vard_http", 1), measured("k8s", "vard_http 0.9.0", 2))
+
+    assert report.summary(results).startswith("| workload | unit | vard_http |\n")
+
+
+def test_the_summary_is_empty_without_any_of_its_rows():
+    assert report.summary(results_of(measured("put-8k", "vard_http", 1))) == ""
+
+
+def test_the_setup_names_each_measured_version_and_machine_once():
+    results = results_of(*(measured("k8s", "vard_http", 1, run=run) for run in range(3)))
+    for number, (version, cpu) in enumerate([("1", "a"), ("1", "a"), ("2", "b"), ("3", "c")]):
+        machine = {"CPU": cpu, "Disk": f"{number} ms"}
+        results.runs.append(
+            Run(number=number, started="", version=version, flags="", machine=machine)
+        )
+
+    setup = report.describe_setup(results)
+
+    assert "vard_http 1 and 2, " in setup
+    assert re.findall(r"(?m)^- (.*)", setup) == ["CPU: a; Disk: 1 ms", "CPU: b; Disk: 2 ms"]
 
 
 def test_results_replace_only_the_text_between_the_markers(tmp_path):
