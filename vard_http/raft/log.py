@@ -86,6 +86,18 @@ class Log:
     latest CONFIGURATION entry, committed or not (thesis 4.1).
     """
 
+    __slots__ = (
+        "_configurations",
+        "_entries",
+        "_writing_to",
+        "configuration",
+        "last_index",
+        "offset",
+        "offset_term",
+        "unstable_bytes",
+        "unstable_from",
+    )
+
     def __init__(self, snapshot: SnapshotMeta, entries: Sequence[Entry] = ()) -> None:
         """Creates a log from durable `entries`, which may begin before the snapshot's end."""
         self.restore(snapshot)

@@ -25,6 +25,7 @@ A backup calls `spans` and `read` while the storage thread writes. A batch only 
 `history_packed` and on to `history`, so a reader that looks in this order always finds it.
 """
 
+import math
 import sqlite3
 from bisect import bisect_left
 from collections import deque
@@ -33,7 +34,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import filterfalse
 from operator import attrgetter
-from typing import Final
+from typing import Final, cast
 from zlib import crc32
 
 import msgspec
@@ -85,6 +86,7 @@ _ARRAY_LENGTH: Final = slice(1, 5)
 
 _CRC_SEED_MASK: Final = 0xFFFFFFFF
 
+_encode: Final = msgspec.msgpack.Encoder().encode
 _encode_into: Final = msgspec.msgpack.Encoder().encode_into
 _decode: Final = msgspec.msgpack.Decoder(list[Change]).decode
 
@@ -108,11 +110,18 @@ class Batch(msgspec.Struct, gc=False):
 
     def add(self, change: Change) -> bool:
         """Appends a change and returns whether the batch is now full."""
-        # Encoding is cheapest now, while the change is fresh. The offset -1 appends.
+        # The offset -1 appends.
         _encode_into(change, self.data, -1)
         self.at = change.at
         self.count += 1
         return self.count >= _BATCH_CHANGES or len(self.data) >= _BATCH_BYTES
+
+    def extend(self, changes: Sequence[Change]) -> None:
+        """Appends changes that do not fill the batch, with one call of the encoder."""
+        # The header of a MessagePack array has one byte for up to 15 items, and then three.
+        self.data += _encode(changes)[1 if len(changes) <= 15 else 3 :]
+        self.at = changes[-1].at
+        self.count += len(changes)
 
 
 def _encode_batches(changes: Iterable[Change]) -> Iterator[Batch]:
@@ -142,6 +151,8 @@ class SqliteKeyHistory:
         """Holds the latest changes, which follow those in `_pending`."""
         self._held: list[Change | Iterator[Change]] | None = None
         """The arguments of `add` and `add_all` since `release`, or None before its first call."""
+        self._held_bytes = 0.0
+        """About the size of those. It is infinite if one of them is an iterator."""
         self._uncommitted: dict[int, bytearray] = {}
         """The batches of the open transaction, by their last number."""
         self._has_leftover = False
@@ -270,6 +281,7 @@ class SqliteKeyHistory:
             return
         if self._held is not None:
             self._held.append(change)
+            self._held_bytes += len(change.key) + len(change.before or b"") + len(change.by)
         elif self._open_batch.add(change):
             self._close_batch()
 
@@ -278,11 +290,20 @@ class SqliteKeyHistory:
             self._buffer_all(changes)
         else:
             self._held.append(changes)
+            self._held_bytes = math.inf
 
     def release(self) -> None:
         """Lets the changes so far be written, and holds all later ones until the next call."""
-        held = self._held or ()
+        held = self._held
         self._held = []
+        if not held:
+            return
+        batch = self._open_batch
+        size = len(batch.data) + self._held_bytes + len(held) * _ROW_OVERHEAD_BYTES
+        self._held_bytes = 0
+        if size < _BATCH_BYTES and batch.count + len(held) < _BATCH_CHANGES:
+            batch.extend(cast("list[Change]", held))
+            return
         for each in held:
             if not isinstance(each, Change):
                 self._buffer_all(each)

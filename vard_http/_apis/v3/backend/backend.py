@@ -128,7 +128,7 @@ class V3Backend:
     def is_learner(self) -> bool:
         """Returns whether clients see a learner, as they do in every member of a standby."""
         replica = self._replica
-        me = replica.machine.cluster.members.get(replica.me)
+        me = replica.cluster.members.get(replica.me)
         if me is not None and me.learner:
             return True
         may_be_standby = self._starts_as_standby or self.applier.store.is_standby
@@ -161,7 +161,7 @@ class V3Backend:
         replica = self._replica
         header.cluster_id = replica.cluster_id
         header.member_id = replica.me
-        header.raft_term = replica.raft.state.current_term
+        header.raft_term = replica.term
 
     def fill_header(self, response: Any) -> None:
         """Completes the header of a response from the store, if it has a header."""

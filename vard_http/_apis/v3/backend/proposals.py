@@ -138,7 +138,7 @@ class Proposer:
         return self._memory.under_pressure and not self._memory.spares(host_of(peer))
 
     def _supports_batches(self) -> bool:
-        cluster = self._replica.machine.cluster
+        cluster = self._replica.cluster
         # A Cluster is immutable, so the same object means the same members.
         if cluster is not self._checked_cluster:
             self._checked_cluster = cluster

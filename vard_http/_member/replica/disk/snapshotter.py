@@ -45,6 +45,9 @@ LOW_SPACE_LOG_BYTES: Final = 8 << 20
 DISK_CHECK_INTERVAL_BYTES: Final = 1 << 20
 """The free disk space is measured again whenever this much has been appended to the log."""
 
+_EXAMINE_INTERVAL_BYTES: Final = 64 << 10
+"""So much new log may have made a checkpoint due, which takes the longer the later it starts."""
+
 POSTPONE_SECONDS: Final = 5.0
 """Work that failed for lack of disk space is retried after this long."""
 
@@ -115,6 +118,8 @@ class Snapshotter:
         self._duplicates_rows = self._has_persistent_chunks()
         """A smaller snapshot replaces one that has the v3 rows too, as a restored one does."""
         self._disk_checked_at_bytes = 0
+        self._examined_bytes = 0
+        """The value that `Storage.appended_bytes` had at the last `begin_slice`."""
         self._paced_bytes = storage.appended_bytes
         """The value that `Storage.appended_bytes` had at the last `run_slice`."""
         self.requested_index = 0
@@ -207,8 +212,7 @@ class Snapshotter:
             bool(self._jobs or self._work or self._frozen)
             or self.requested_index > state.snapshot.index
             or state.last_delivered - state.snapshot.index >= self._snapshot_count
-            or self._storage.appended_bytes - self._disk_checked_at_bytes
-            >= DISK_CHECK_INTERVAL_BYTES
+            or self._storage.appended_bytes - self._examined_bytes >= _EXAMINE_INTERVAL_BYTES
         )
 
     def _has_slice(self) -> bool:
@@ -253,7 +257,7 @@ class Snapshotter:
         applied = self._get_applied()
         if applied + is_inside_command < self._raft.state.log.unstable_from:
             self.release_changes(applied)
-        appended = self._storage.appended_bytes
+        appended = self._examined_bytes = self._storage.appended_bytes
         if appended - self._disk_checked_at_bytes >= DISK_CHECK_INTERVAL_BYTES:
             self._disk_checked_at_bytes = appended
             self._quota.refresh()

@@ -277,10 +277,11 @@ class ObsoleteRows:
             self._check_again()
         droppable: list[ObsoleteRow] = []
         while limit > 0:
+            run = min(_RUN_ROWS, (limit + 1) // 2)  # Each row may push another one out.
             steps = (
                 self._trim_protected(rules, unprotected)
                 or self._expire_run(rules, boundary, expired, limit, droppable)
-                or self._check_run(rules, boundary, unprotected, min(limit, _RUN_ROWS), droppable)
+                or self._check_run(rules, boundary, unprotected, run, droppable)
             )
             if not steps:
                 return droppable, False

@@ -55,7 +55,7 @@ def test_a_watcher_gets_one_response_for_an_entry_from_its_start_revision_on(sta
     member = WatchedMember()
     client = FakeWatchClient()
     stream = WatchStream(member.applier.hub, client, 1 << 20)
-    stream.receive(create_watch(b"k", start_revision=start))
+    stream.receive(create_watch(b"k", start=start))
     member.apply_batch(batch_of(*[pb.PutRequest(b"k")] * 5))
     while member.applier.catch_up():
         pass
