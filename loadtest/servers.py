@@ -12,6 +12,7 @@ import tarfile
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 ROOT = Path(__file__).parents[1]
 
@@ -58,10 +59,17 @@ def release(version: str) -> Server:
     if not path.is_file():
         raise ServerMissing(f"the release {version} is not archived: there is no {path}")
     source = ROOT / "build" / "releases" / version
-    with tarfile.open(path) as archive:
+    source.parent.mkdir(parents=True, exist_ok=True)
+    # Another process may be running this source, so it appears whole and is never overwritten.
+    with tarfile.open(path) as archive, TemporaryDirectory(dir=source.parent) as draft:
         # Python 3.11.2 has no filters, and later versions warn without one.
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(source)
+        archive.extractall(Path(draft, version))
+        try:
+            Path(draft, version).rename(source)
+        except OSError:
+            if not source.is_dir():
+                raise
     return Server(f"{VARD.name} {version}", VARD.command, {"PYTHONPATH": str(source)})
 
 
