@@ -9,6 +9,7 @@ from functools import partial
 from itertools import groupby
 from operator import attrgetter
 
+import msgspec
 from msgspec.structs import astuple
 
 from vard_http._member.statemachine.mvcc.keys.stamps import count_fitting
@@ -147,12 +148,9 @@ class LogTable:
 
     def entries_within(self, size: int, up_to_index: int, limit: int) -> int:
         """Returns how many entries ending at `up_to_index` fit into `size` bytes, up to `limit`."""
-        rows = self._database.query(
-            f"SELECT first, {_SIZE} FROM log WHERE first <= ? ORDER BY last DESC LIMIT ?",
-            (up_to_index, limit),
-        )
+        where = "last > ?1 - ?2 AND first <= ?1"
         count = 0
-        for first, length in rows:
+        for first, length in reversed(self._pairs(f"first, {_SIZE}", where, (up_to_index, limit))):
             size -= length
             if size < 0:
                 break
@@ -165,25 +163,27 @@ class LogTable:
         It deletes at most `limit` entries and BATCH_BYTES, but at least one batch. A batch that
         straddles `up_to_index` stays.
         """
-        rows = self._database.query(
-            f"SELECT last, first, {_DELETION_COST} FROM log WHERE last <= ? ORDER BY last LIMIT ?",
-            (up_to_index, limit + 1),
-        )
-        count = 0
-        size = 0
-        end = None
-        for last, first, length in rows:
-            count += last - first + 1
-            size += length
-            if end is not None and (count > limit or size > BATCH_BYTES):
-                break
-            end = last
-        if end is None:
+        where = "last <= min(?1, max(?2, (SELECT min(last) FROM log)))"
+        bounds = (up_to_index, self.first_index + limit - 1)
+        rows = self._pairs(f"last, {_DELETION_COST}", where, bounds)
+        if not rows:
             return False
+        end, _ = rows[count_fitting([cost for _, cost in rows], BATCH_BYTES) - 1]
         with self._database.transaction() as connection:
             self._delete(connection, 0, end)
         self.find_first_index()
-        return bool(end != rows[-1][0])
+        sql = "SELECT 1 FROM log WHERE last <= ? LIMIT 1"
+        return bool(self._database.query(sql, (up_to_index,)))
+
+    def _pairs(self, columns: str, where: str, parameters: Sequence[int]) -> list[list[int]]:
+        """Returns two numbers of each matching batch, in ascending order.
+
+        They arrive as one result row. For each further one, this thread would have to win the GIL
+        back from a busy event loop, while writes wait.
+        """
+        sql = f"SELECT json_group_array(json_array({columns})) FROM log WHERE {where}"
+        ((pairs,),) = self._database.query(sql, parameters)
+        return sorted(msgspec.json.decode(pairs))
 
     def replace_by(
         self, connection: sqlite3.Connection, meta: SnapshotMeta, hard_state: HardState | None
