@@ -3,6 +3,7 @@
 Each row is a batch of entries, in the format of log_batches.py.
 """
 
+import io
 import sqlite3
 from collections.abc import Sequence
 from functools import partial
@@ -138,8 +139,8 @@ class LogTable:
     def _delete(self, connection: sqlite3.Connection, low: int, high: int) -> None:
         """Deletes the batches that end between these indexes, and releases their values."""
         where = "WHERE last BETWEEN ? AND ?"
-        rows = self._database.query(f"{_SELECT} {where} AND value_bytes", (low, high))
-        references = references_of(self._database.path, [*map(Batch._make, rows)])
+        batches = self._batches(f"{where} AND value_bytes", (low, high))
+        references = references_of(self._database.path, batches)
         if references:
             indexes = {reference.index for reference in references}
             self._values.withdraw(indexes.__contains__)
@@ -184,6 +185,20 @@ class LogTable:
         sql = f"SELECT json_group_array(json_array({columns})) FROM log WHERE {where}"
         ((pairs,),) = self._database.query(sql, parameters)
         return sorted(msgspec.json.decode(pairs))
+
+    def _batches(self, where: str, parameters: Sequence[int]) -> list[Batch]:
+        """Returns the matching batches. Like `_pairs`, it reads them as one result row."""
+        numbers = "last, first, length(entries), crc, value_bytes, length(value_references)"
+        ((layout, joined),) = self._database.query(
+            f"SELECT json_group_array(json_array({numbers})),"
+            f" CAST(group_concat(entries || value_references, '') AS BLOB) FROM log {where}",
+            parameters,
+        )
+        read = io.BytesIO(joined or b"").read
+        return [
+            Batch(last, first, read(size), crc, value_bytes, read(references_size))
+            for last, first, size, crc, value_bytes, references_size in msgspec.json.decode(layout)
+        ]
 
     def replace_by(
         self, connection: sqlite3.Connection, meta: SnapshotMeta, hard_state: HardState | None

@@ -2,15 +2,21 @@
 
 from contextlib import closing
 
+import msgspec
+import pytest
+
 from vard_http._member.storage import Identity, open_storage
 from vard_http.raft import NORMAL, Configuration, Entry, SnapshotMeta
 
 
-def test_no_query_of_a_compaction_returns_a_row_for_each_batch(tmp_path, monkeypatch):
+@pytest.mark.parametrize("size", [1, 2000])
+def test_no_query_of_a_compaction_returns_a_row_for_each_batch(tmp_path, monkeypatch, size):
     with closing(open_storage(tmp_path / "data", Identity(1, 2, "n"))) as storage:
         storage.recover()
         for index in range(1, 51):
-            storage.append([Entry(index, 1, NORMAL, b"x")], None)
+            storage.append(
+                [Entry(index, 1, NORMAL, msgspec.msgpack.encode({"value": bytes(size)}))], None
+            )
         snapshot = storage.begin_snapshot(SnapshotMeta(50, 1, Configuration((2,))))
         snapshot.write(b"state")
         snapshot.commit()
@@ -28,3 +34,4 @@ def test_no_query_of_a_compaction_returns_a_row_for_each_batch(tmp_path, monkeyp
         assert not storage.compact(40, limit=25)
         assert storage.first_index == 41
         assert max(map(len, results)) == 1
+        assert query("SELECT count(*) FROM value") == [(10 if size > 1 else 0,)]
