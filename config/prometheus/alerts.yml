@@ -19,7 +19,7 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook: docs/troubleshooting.md#no-leader-or-no-quorum
-          summary: "Only {{ $value }} members are up: no quorum, so no write succeeds."
+          summary: "Too few members are up ({{ $value }}): no quorum, so no write succeeds."
 
       - alert: VardNoLeader
         expr: etcd_server_has_leader{job="vard-http"} == 0

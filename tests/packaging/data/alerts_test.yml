@@ -34,7 +34,7 @@ tests:
           - exp_labels: {job: vard-http, severity: critical}
             exp_annotations:
               runbook: docs/troubleshooting.md#no-leader-or-no-quorum
-              summary: "Only 1 members are up: no quorum, so no write succeeds."
+              summary: "Too few members are up (1): no quorum, so no write succeeds."
       - alertname: VardNoLeader
         eval_time: 5m
         exp_alerts:
