@@ -15,6 +15,7 @@ from vard_http._member.statemachine import (
 )
 from vard_http._member.statemachine.appliers import encode_chunk
 from vard_http._member.statemachine.key_history import KeyHistoryApplier
+from vard_http._member.statemachine.mvcc.keys.rows import Row
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.storage import Identity, Storage, open_storage
 
@@ -26,9 +27,10 @@ class _ObservedApplier(V3Applier):
         super().__init__(storage.revisions, storage.history)
         self._on_revision = on_revision
 
-    def _publish(self) -> None:
-        super()._publish()
+    def _take_changes(self) -> Sequence[Row]:
+        changes = super()._take_changes()
         self._on_revision()
+        return changes
 
 
 class Replay:

@@ -213,8 +213,7 @@ class V3Applier:
         writes: list[Sequence[Row]] = []
 
         def collect_changes() -> None:
-            writes.append(store.changes)
-            store.changes = ()
+            writes.append(self._take_changes())
 
         # The first term grows by each new row, and the second by the row that it replaces.
         bytes_before = revisions.size + revisions.obsolete.readable_bytes
@@ -258,10 +257,18 @@ class V3Applier:
             self._unfinished = None
             return end.value
 
-    def _publish(self) -> None:
-        """Sends the rows of the last write to the watchers."""
+    def _take_changes(self) -> Sequence[Row]:
+        """Returns the rows of the last write, while the store is still at their revision.
+
+        Every revision must pass through here: a restore overrides it to stop within an entry.
+        """
         changes = self.store.changes
         self.store.changes = ()
+        return changes
+
+    def _publish(self) -> None:
+        """Sends the rows of the last write to the watchers."""
+        changes = self._take_changes()
         if self.hub.is_watched and self.hub.publish(changes):
             self._on_work()
 
