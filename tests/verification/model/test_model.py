@@ -120,7 +120,7 @@ def test_a_copy_shares_nothing_that_changes() -> None:
     ("kind", "seen"),
     [
         (State, 30 + len(canonical.CLOCK | canonical.CONSTANT | canonical.TRANSIENT) + 1),
-        (Log, 6 + 2),
+        (Log, 6 + 3),
         (Progress, 19 + 3),
     ],
     ids=["State", "Log", "Progress"],
@@ -128,8 +128,8 @@ def test_a_copy_shares_nothing_that_changes() -> None:
 def test_the_canonical_form_covers_every_attribute(kind: type, seen: int) -> None:
     """A new attribute of the core must be added to the canonical form, or to its exclusions.
 
-    `State.is_leader`, `Log.last_index` and the size of the unstable entries are derived from other
-    attributes. No server of the model reports a status, or its room for a snapshot.
+    `State.is_leader`, `Log.last_index`, `Log.configuration` and `Log.unstable_bytes` are derived
+    from others. No server of the model reports a status, or its room for a snapshot.
     """
     script = Script(SCOPES["replication"])
     elect_first(script)

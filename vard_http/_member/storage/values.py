@@ -16,6 +16,7 @@ log *withdraws* the remaining offers before it deletes their entries.
 import re
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
 from typing import Final
 
 import msgspec
@@ -31,8 +32,7 @@ LARGE_VALUE_BYTES = 1100
 
 # In a batch of writes (mvcc/log/batches.py), a put's value follows the MessagePack string "value"
 # (0xA5 and five letters). It is a "bin 16" (0xC5) or a "bin 32" (0xC6), with a big-endian length.
-# A "bin 16" whose length starts with a byte below 0x04 has under 1 KiB, and is skipped.
-_VALUE_HEADER: Final = re.compile(rb"\xa5value(?:\xc5[\x04-\xff].|\xc6....)", re.DOTALL)
+_VALUE_HEADER: Final = rb"\xa5value(?:\xc5[\x%02x-\xff].|\xc6....)"
 _LENGTH_OFFSET: Final = len(b"\xa5value\xc5")
 
 # One slice of `verify` reads at most this many values and bytes.
@@ -70,6 +70,12 @@ def _sample(data: bytes, start: int, end: int) -> _Sample:
     return size, data[start : end : 1 + size // _SAMPLE_BYTES]
 
 
+@cache
+def _header_pattern(min_bytes: int) -> re.Pattern[bytes]:
+    """Returns a pattern that skips most smaller values, by the high byte of their length."""
+    return re.compile(_VALUE_HEADER % min(min_bytes >> 8, 0xFF), re.DOTALL)
+
+
 def find_large_values(data: bytes) -> Iterator[tuple[int, int]]:
     """Yields the start and the end of each large value in the data of a log entry.
 
@@ -77,7 +83,8 @@ def find_large_values(data: bytes) -> Iterator[tuple[int, int]]:
     stored separately and put back in the same place.
     """
     position = 0
-    while (header := _VALUE_HEADER.search(data, position)) is not None:
+    search = _header_pattern(LARGE_VALUE_BYTES).search
+    while (header := search(data, position)) is not None:
         position = header.end()
         size = int.from_bytes(data[header.start() + _LENGTH_OFFSET : position])
         if size >= LARGE_VALUE_BYTES and position + size <= len(data):

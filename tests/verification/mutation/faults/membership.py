@@ -81,11 +81,10 @@ def commit_with_the_old_configuration(patch: pytest.MonkeyPatch) -> None:
     original = replication.advance_commit_index
 
     def advance_commit_index(state: State) -> None:
-        saved = state.log._configurations
-        before = [pair for pair in saved if pair[0] <= state.commit_index]
-        state.log._configurations = before
+        saved = state.log.configuration
+        state.log.configuration = state.log.configuration_at(state.commit_index)
         original(state)
-        state.log._configurations = saved
+        state.log.configuration = saved
 
     patch.setattr(core, "advance_commit_index", advance_commit_index)
     patch.setattr(dispatch, "advance_commit_index", advance_commit_index)
