@@ -42,7 +42,11 @@ def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
     seeds = [seed for seed in range(rare_states.BATCH_SEEDS) if not Choices(NAME, seed).cases]
     runs = [play(NAME, seed, STEPS) for seed in seeds]
     # Few seeds choose all that puts a change of the members behind a sliced entry.
-    runs += [play(rare_states.SLICED_CHANGES, seed, SHORT_STEPS) for seed in range(3)]
+    # Half of these do, and any change of the server's timing changes which.
+    for seed in range(12):
+        runs.append(play(rare_states.SLICED_CHANGES, seed, SHORT_STEPS))
+        if not rare_states.unreached(runs, {"change behind a sliced entry"}):
+            break
     runs += [play(profile, 0, STEPS) for profile in (REJOINS, UPGRADES)]
     runs += [play(profile, seed, STEPS) for profile in NARROW_PROFILES for seed in range(2)]
     runs.append(play(ALL_FAULTS, 0, STEPS))  # Most seeds have few kinds.

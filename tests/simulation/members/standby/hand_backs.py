@@ -272,6 +272,8 @@ async def interrupt_disarm(drill):
 async def disarm_beside_silent_member(drill):
     """A poll that hangs for longer than the notice must not hide that."""
     old = new_etcd(drill.world, 3, subnet="127.0.6")
+    for host in old.hosts:
+        host.set_disk({})  # An earlier case may have left a fenced cluster there.
     await drill.start(old)
     command = _Command(drill, old)
     await command.begin()
