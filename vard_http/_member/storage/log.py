@@ -5,7 +5,7 @@ Each row is a batch of entries, in the format of log_batches.py.
 
 import io
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import groupby
 from operator import attrgetter
@@ -139,8 +139,9 @@ class LogTable:
     def _delete(self, connection: sqlite3.Connection, low: int, high: int) -> None:
         """Deletes the batches that end between these indexes, and releases their values."""
         where = "WHERE last BETWEEN ? AND ?"
-        batches = self._batches(f"{where} AND value_bytes", (low, high))
-        references = references_of(self._database.path, batches)
+        references = []
+        for batches in self._batches_with_values(low, high):
+            references += references_of(self._database.path, batches)
         if references:
             indexes = {reference.index for reference in references}
             self._values.withdraw(indexes.__contains__)
@@ -186,12 +187,28 @@ class LogTable:
         ((pairs,),) = self._database.query(sql, parameters)
         return sorted(msgspec.json.decode(pairs))
 
+    def _batches_with_values(self, low: int, high: int) -> Iterator[list[Batch]]:
+        """Yields the batches with large values that end between these indexes, in parts.
+
+        A part has about BATCH_BYTES, because a whole log can exceed SQLite's limit for one result.
+        """
+        where = "last BETWEEN ? AND ? AND value_bytes"
+        size = 0
+        for last, length in self._pairs("last, length(entries)", where, (low, high)):
+            size += length
+            if size >= BATCH_BYTES:
+                yield self._batches(where, (low, last))
+                low = last + 1
+                size = 0
+        if size:
+            yield self._batches(where, (low, high))
+
     def _batches(self, where: str, parameters: Sequence[int]) -> list[Batch]:
         """Returns the matching batches. Like `_pairs`, it reads them as one result row."""
         numbers = "last, first, length(entries), crc, value_bytes, length(value_references)"
         ((layout, joined),) = self._database.query(
             f"SELECT json_group_array(json_array({numbers})),"
-            f" CAST(group_concat(entries || value_references, '') AS BLOB) FROM log {where}",
+            f" CAST(group_concat(entries || value_references, '') AS BLOB) FROM log WHERE {where}",
             parameters,
         )
         read = io.BytesIO(joined or b"").read

@@ -4,8 +4,8 @@ A cycle steps the Raft core with all queued input, then processes the core's out
 that ready.py defines. Batching follows from this: the input of the next cycle accumulates while the
 current one runs.
 
-A lone write takes several cycles on each member, so a cycle does little besides that. What is due
-by the clock, and the search for new maintenance, happen only every CHECK_INTERVAL_SECONDS.
+A lone write takes several cycles on each member, so a cycle does little besides that. Timeouts,
+the leader's placement and new maintenance are checked only every CHECK_INTERVAL_SECONDS.
 
 | state | entered when | what happens in it |
 | --- | --- | --- |

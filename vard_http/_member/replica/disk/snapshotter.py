@@ -46,7 +46,7 @@ DISK_CHECK_INTERVAL_BYTES: Final = 1 << 20
 """The free disk space is measured again whenever this much has been appended to the log."""
 
 _EXAMINE_INTERVAL_BYTES: Final = 64 << 10
-"""So much new log may have made a checkpoint due, which takes the longer the later it starts."""
+"""Maintenance is examined after this much new log, so that checkpoints stay short."""
 
 POSTPONE_SECONDS: Final = 5.0
 """Work that failed for lack of disk space is retried after this long."""
