@@ -1,6 +1,6 @@
 """Checks that members serve while a fault lasts, and not only after it has passed.
 
-The members have the default election timeout. A longer one would hide some of these faults.
+Most tests keep the default election timeout. A longer one would hide faults of the leader's choice.
 """
 
 import time
@@ -121,8 +121,13 @@ def test_a_preferred_member_that_keeps_crashing_causes_few_elections_and_leases_
 
 
 def test_large_puts_at_the_leader_fail_no_small_put_at_a_follower(library):
+    """Checks that forwarded puts get their turn, and are not dropped while they wait for it.
+
+    How long they wait depends on the processor and the real disk, so the liveness mode judges that
+    in virtual time. Here the long election timeout gives each request 25 s.
+    """
     clients = 40
-    with proxied_cluster("vard", 3, library=library) as cluster:
+    with proxied_cluster("vard", 3, ["--election-timeout=10000"], library) as cluster:
         leader, follower, _ = leader_first(cluster)
         delay_syncs(cluster.servers, 300_000)
         with repeated_puts(leader, clients, value_bytes=1_000_000) as large:
