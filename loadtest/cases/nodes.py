@@ -13,7 +13,7 @@ from loadtest.workloads import CellResult, workloads
 KUBERNETES_LIMIT = 5000
 
 LARGER_SIZES = (7500, 10_000, 15_000, 20_000, 30_000)
-SMALLER_SIZES = (4000, 3000, 2000, 1000, 500)
+SMALLER_SIZES = (500, 1000, 2000, 3000, 4000)
 
 PERIOD_SECONDS = 60.0
 MAX_P99_MS = 100.0
@@ -48,7 +48,7 @@ def _growing_cluster(bench: Bench) -> Iterator[Callable[[int], CellResult]]:
 
 
 def _search(bench: Bench) -> Iterator[tuple[int, CellResult]]:
-    """Measures Kubernetes' limit, and then sizes above or below it until the outcome changes."""
+    """Measures Kubernetes' limit, and then grows the cluster or bisects the smaller sizes."""
     with _growing_cluster(bench) as measure:
         for nodes in (KUBERNETES_LIMIT, *LARGER_SIZES):
             result = measure(nodes)
@@ -57,12 +57,14 @@ def _search(bench: Bench) -> Iterator[tuple[int, CellResult]]:
                 break
     if nodes > KUBERNETES_LIMIT:
         return
-    for nodes in SMALLER_SIZES:
+    candidates = list(SMALLER_SIZES)
+    while candidates:
+        middle = len(candidates) // 2
+        nodes = candidates[middle]
         with _growing_cluster(bench) as measure:
             result = measure(nodes)
         yield nodes, result
-        if is_carried(result):
-            return
+        candidates = candidates[middle + 1 :] if is_carried(result) else candidates[:middle]
 
 
 def _leader_percent(result: CellResult) -> float:

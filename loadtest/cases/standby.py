@@ -30,7 +30,11 @@ DELETED_KEYS = 400_000
 SOURCE_BYTES = 10**9
 MISSED_PUTS = 40_000
 
-CUT_SECONDS = float(os.environ.get("STANDBY_CUT_SECONDS", "600"))
+CUT_SECONDS = float(os.environ.get("STANDBY_CUT_SECONDS", "60"))
+
+_LAG_LOAD = "k8s-standby"
+_CATCH_UP_LOAD = "k8s-steady"
+"""This is a third of the other load, which two cores cannot keep up beside a seeding standby."""
 
 _FLAGS = (f"--quota-backend-bytes={8 << 30}",)
 _VALUE_BYTES = 20_000
@@ -66,8 +70,8 @@ def _run_load(cell: str, source: Cluster, seconds: float, flags: Sequence[str] =
     result = workloads().run(cell, source, seconds, flags)
     if result.errors:
         raise WorkloadFailed(result.first_error)
-    if cell == "k8s-standby" and result.seconds > seconds * _MAX_OVERRUN:
-        raise WorkloadFailed("the source did not keep up with 1,000 writes a second")
+    if cell in (_LAG_LOAD, _CATCH_UP_LOAD) and result.seconds > seconds * _MAX_OVERRUN:
+        raise WorkloadFailed(f"the source did not keep up with the fixed rate of {cell}")
 
 
 @contextmanager
@@ -138,7 +142,7 @@ def _lag(bench: Bench) -> float:
         _standby(bench, link.url) as standby,
         ThreadPoolExecutor() as pool,
     ):
-        load = pool.submit(_run_load, "k8s-standby", source, max(bench.seconds, MIN_LAG_SECONDS))
+        load = pool.submit(_run_load, _LAG_LOAD, source, max(bench.seconds, MIN_LAG_SECONDS))
         waiting: list[tuple[float, int]] = []
         lags = []
         while waiting or not load.done():
@@ -163,7 +167,7 @@ def _catch_up(bench: Bench) -> float:
         _standby(bench, link.url) as standby,
     ):
         link.is_cut = True
-        _run_load("k8s-standby", source, CUT_SECONDS)
+        _run_load(_CATCH_UP_LOAD, source, CUT_SECONDS)
         missed = _revision(source.members[0])
         link.is_cut = False
         began = time.monotonic()
@@ -174,7 +178,7 @@ def _catch_up(bench: Bench) -> float:
 
         seconds = pool.submit(wait)
         while not seconds.done():
-            _run_load("k8s-standby", source, MIN_LAG_SECONDS)
+            _run_load(_CATCH_UP_LOAD, source, MIN_LAG_SECONDS)
         return missed / seconds.result()
 
 
@@ -238,7 +242,9 @@ _MEASUREMENTS: dict[Row, Callable[[Bench], float]] = {
         _pause, 0, leases=30_000
     ),
     _row("standby-lag", "A standby's lag at 1,000 writes a second: p99", "ms"): _lag,
-    _row("standby-catch-up", f"Catching up after {CUT_SECONDS:g} s of that"): _catch_up,
+    _row(
+        "standby-catch-up", f"Catching up after {CUT_SECONDS:g} s of 350 writes a second"
+    ): _catch_up,
     _row("standby-memory", "A standby's peak memory with 400,000 deletions", "MiB"): _memory,
 }
 

@@ -187,7 +187,7 @@ func floodPuts(inFlight, size int) {
 
 func floodTxns() {
 	f := newFlooder()
-	f.run(1000, func(ctx context.Context, worker int) error {
+	f.run(250, func(ctx context.Context, worker int) error {
 		var writes []clientv3.Op
 		for number := rand.Intn(floodKeys); len(writes) < 128; number++ {
 			writes = append(writes, clientv3.OpPut(floodKey(number), newValue(floodKey(number), 16)))
@@ -201,7 +201,7 @@ func floodCompares() {
 	f := newFlooder()
 	f.fill(10_000, 16)
 	allExist := clientv3.Compare(clientv3.Version("/flood/keys/").WithPrefix(), ">", 0)
-	f.run(100, func(ctx context.Context, worker int) error {
+	f.run(25, func(ctx context.Context, worker int) error {
 		write := clientv3.OpPut(anyFloodKey(), "")
 		_, err := f.clients.of(worker).Txn(ctx).If(allExist).Then(write).Commit()
 		return err

@@ -10,7 +10,7 @@ from tests.unit.loadtest.test_v3 import BENCH, RESULT
 
 
 @pytest.mark.parametrize("overload", [{"p99_ms": 100}, {"errors": 1}, {"seconds": 70}])
-@pytest.mark.parametrize("capacity", [0, 500, 4000, 5000, 10_000, 30_000])
+@pytest.mark.parametrize("capacity", [0, *nodes.SMALLER_SIZES, 5000, 10_000, 30_000])
 def test_the_search_finds_the_capacity_and_never_shrinks_a_cluster(capacity, overload, monkeypatch):
     @contextmanager
     def cluster(_):
