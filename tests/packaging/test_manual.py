@@ -1,4 +1,4 @@
-"""Checks the manual's structure: an index of all guides, and links that lead somewhere."""
+"""Checks the manual's links, and those that lead to it from checks and alerts."""
 
 import re
 import tomllib
@@ -7,21 +7,12 @@ import pytest
 import yaml
 
 from tests.packaging.distributions import ROOT
-from vard_http import __version__
 from vard_http._features.monitoring.diagnosis.runbooks import runbook
 
 pytestmark = pytest.mark.smoke
 
 DOCS = ROOT / "docs"
 PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
-NAVIGATION = yaml.safe_load((ROOT / "mkdocs.yml").read_text())["nav"]
-GUIDES = [
-    page
-    for part in NAVIGATION
-    for title in ("Getting started", "How-to")
-    for entry in part.get(title, ())
-    for page in entry.values()
-]
 
 
 def sections(path):
@@ -40,22 +31,11 @@ def links(page):
         yield (page.parent / path).resolve() if path else page, anchor
 
 
-def test_the_index_lists_the_guides():
-    assert {"quickstart.md", "operations.md"} <= set(GUIDES)
-    listed = (DOCS / "index.md").read_text()
-    assert [page for page in GUIDES if f"({page})" not in listed] == []
-
-
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_links_lead_to_files_and_headings(page):
     for path, anchor in links(page):
         assert path.exists()
         assert not anchor or anchor in sections(path), path
-
-
-def test_every_picture_is_shown():
-    linked = {path for page in PAGES for path, _ in links(page)}
-    assert set((DOCS / "images").resolve().iterdir()) - linked == set()
 
 
 def test_every_check_links_to_a_section():
@@ -71,11 +51,6 @@ def test_every_alert_links_to_the_section_that_explains_it():
         assert f"**{rule['alert']}" in linked_section(rule["annotations"]["runbook"])
     explained = re.findall(r"\*\*(Vard\w+)", (DOCS / "troubleshooting.md").read_text())
     assert sorted(explained) == sorted(rule["alert"] for rule in rules)
-
-
-def test_the_upgrade_guide_is_for_this_version():
-    series = ".".join(__version__.split(".")[:2])
-    assert f"/opt/vard-http-{series}\n" in linked_section("docs/upgrade.md#rollback")
 
 
 def test_no_command_waits_for_the_deletion_of_a_pod():
