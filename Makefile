@@ -157,8 +157,13 @@ test: lint etcd
 	@$(END_TO_END) --dist worksteal $(SKIPS) -m "not slow and e2e $(IF_ETCD)"
 	@command -v etcd >/dev/null || echo "etcd is missing: the tests that compare with it did not run."
 
-test-slow: etcd system-deps
+.PHONY: test-slow-in-process test-slow-e2e
+test-slow: test-slow-in-process test-slow-e2e
+
+test-slow-in-process: etcd system-deps
 	@$(IN_PROCESS) -m "slow and not e2e $(IF_ETCD)"
+
+test-slow-e2e: etcd system-deps
 	@$(END_TO_END) -m "slow and e2e $(IF_ETCD)"
 
 test-all: system-deps test test-slow

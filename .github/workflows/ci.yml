@@ -12,11 +12,13 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
         python: ["3.11", "3.14"]  # the oldest and the newest in pyproject.toml
+        # Together, these are `make test-all`. Without SKIPS=, `make test` may skip a test.
+        targets: [system-deps test SKIPS=, test-slow-in-process, test-slow-e2e]
     container:
       # The tests compare with Debian 12's etcd. They also mount file systems, create namespaces
       # and listen on ::1, and fail where they cannot.
@@ -31,8 +33,9 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: make lint
-      - run: make test-all
+      - run: make $TARGETS
+        env:
+          TARGETS: ${{ matrix.targets }}
 
   macos:
     runs-on: macos-latest
