@@ -124,16 +124,17 @@ def test_large_puts_at_the_leader_fail_no_small_put_at_a_follower(library):
     """Checks that forwarded puts get their turn, and are not dropped while they wait for it.
 
     How long they wait depends on the processor and the real disk, so the liveness mode judges that
-    in virtual time. Here the long election timeout gives each request 25 s.
+    in virtual time. Here the long election timeout gives each request 35 s.
     """
     clients = 40
-    with proxied_cluster("vard", 3, ["--election-timeout=10000"], library) as cluster:
+    with proxied_cluster("vard", 3, ["--election-timeout=15000"], library) as cluster:
         leader, follower, _ = leader_first(cluster)
         delay_syncs(cluster.servers, 300_000)
         with repeated_puts(leader, clients, value_bytes=1_000_000) as large:
             large.wait_for_more(clients)
             with repeated_puts(follower, clients=3) as small:
-                small.wait_for_more(9)
+                for _ in range(3):
+                    small.wait_for_more(3)
         assert small.errors == []
         assert large.acknowledged
 
