@@ -78,6 +78,7 @@ def _replace_threads(patch, release):
     patch.setattr(real_threads, "SimpleQueue", threads.SimpleQueue)
     patch.setattr(real_threads, "current_thread", greenlet.getcurrent)
     patch.setattr(real_threads, "run_blocking", threads.run_blocking)
+    patch.setattr(real_threads, "yield_gil", lambda: None)  # It sleeps in real time.
     # It samples the stack of a real thread.
     patch.setattr(release.module("server.stalls").StallMonitor, "watch", lambda _: asyncio.sleep(0))
 
