@@ -1,6 +1,7 @@
 name: New seeds
 
-# CI repeats fixed seeds. A failure here prints the command that reproduces it.
+# CI repeats fixed seeds, and a release runs the random checks only briefly. A failure here prints
+# the seed that reproduces it.
 on:
   schedule:
     - cron: "17 2 * * *"
@@ -34,3 +35,32 @@ jobs:
       - run: make simulate FLAGS="$SIMULATE --no-shrink"
         env:
           SIMULATE: ${{ matrix.flags }}
+
+  long-runs:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - target: faults
+            flags: --nodes 5 --seconds 600
+          - target: fuzz
+            flags: --seconds 180
+          - target: kubernetes
+            flags: --soak 60
+    container:
+      image: python:3.11-bookworm
+      options: --init --privileged --shm-size 1g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: .ci/install-packages
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: make "$TARGET" FLAGS="$OPTIONS"
+        env:
+          TARGET: ${{ matrix.target }}
+          OPTIONS: ${{ matrix.flags }}

@@ -1,6 +1,8 @@
 """Lists the checks of a release, in the order in which they run.
 
 Steps that change files come before those that read these files, so that one pass is enough.
+The whole list should fit into four hours on two cores. The nightly workflow runs the random checks
+for longer.
 """
 
 import os
@@ -9,19 +11,25 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from loadtest.case import MAIN_SYNC_MS
 from loadtest.cases import GROUPS
 from scripts.release.model import Part, Step
 from tests.fuzz.targets import TARGETS
 from tests.kubernetes import __main__ as kubernetes
 from tests.kubernetes import loopback, programs
 from tests.kubernetes.node import isolation
-from tests.simulation.members.rare_states import BATCH_SEEDS
-from tests.simulation.run import PROFILES
+from tests.kubernetes.soak import MINUTES_TO_JUDGE
+from tests.simulation.profiles import PROFILES as CORE_PROFILES
 from vard_http import __version__
 
-SEEDS: Final = 2000
-SEEDS_PER_PART: Final = 10 * BATCH_SEEDS
-"""A smaller batch would not be checked for the rare states."""
+CORE_SEEDS: Final = 500
+MEMBER_SEEDS: Final = 200
+"""A seed of the real member takes about a hundred times as long as one of the Raft core."""
+
+MAIN_ROWS: Final = "kubernetes,big,rows,apps,fan-out,flood-puts,large,v2-cluster"
+"""These groups and rows get three rounds, because the manual's table shows them."""
+
+FAST_DISK_ROWS: Final = "kubernetes,rows,apps,v2-cluster"
 
 PYTHONS: Final = ("3.13", "3.14")
 
@@ -75,6 +83,20 @@ def _make(target: str, flags: str) -> str:
     return f"make {target} FLAGS='{flags}'"
 
 
+def _benchmark_parts() -> list[Part]:
+    """Returns a part that discards outdated results, and parts that measure the missing ones."""
+    counts = "build/release/instructions.json"
+    count = _make("bench-cost", f"--save {counts}")
+    discard = f".venv/bin/python -m scripts.release.figures {counts} docs/benchmarks"
+    selections = [
+        *(f"--rows {group.name} --sync-ms {MAIN_SYNC_MS:g} --rounds 1" for group in GROUPS),
+        f"--rows {MAIN_ROWS} --sync-ms {MAIN_SYNC_MS:g} --rounds 3",
+        f"--rows {FAST_DISK_ROWS} --sync-ms 0 --rounds 1",
+    ]
+    measurements = [Part(_make("bench-compare", f"{flags} --resume")) for flags in selections]
+    return [Part(f"{count} && {discard}"), *measurements]
+
+
 STEPS: Final = (
     Step(
         "dependencies",
@@ -84,26 +106,28 @@ STEPS: Final = (
     Step(
         "simulation",
         [
-            Part(_make("simulate", f"--profile {profile} --seeds {first}:{first + SEEDS_PER_PART}"))
-            for first in range(0, SEEDS, SEEDS_PER_PART)
-            for profile in PROFILES
+            *(
+                Part(_make("simulate", f"--profile {profile} --seeds 0:{CORE_SEEDS}"))
+                for profile in CORE_PROFILES
+            ),
+            Part(_make("simulate", f"--profile members --seeds 0:{MEMBER_SEEDS}")),
         ],
         (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
     ),
     Step(
         "liveness",
-        [Part(_make("simulate", "--profile liveness --seconds 900"))],
+        [Part(_make("simulate", "--profile liveness --seconds 300"))],
         (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
     ),
     Step(
         "faults",
-        [Part(_make("faults", "--nodes 5 --seconds 600"))],
+        [Part(_make("faults", "--nodes 5 --seconds 120"))],
         (*MANUAL, CHART, *_tests_except("tests/faults"), "loadtest"),
     ),
     Step("upgrade", [Part("make check-upgrade")], (*MANUAL, CHART, *NOT_RUN, *HARNESSES)),
     Step(
         "fuzz",
-        [Part(_make("fuzz", f"--target {target}")) for target in TARGETS],
+        [Part(_make("fuzz", f"--target {target} --seconds 10")) for target in TARGETS],
         (*MANUAL, CHART, *_tests_except("tests/fuzz")),
     ),
     Step(
@@ -117,14 +141,15 @@ STEPS: Final = (
     ),
     Step(
         "soak",
-        [Part(_make("kubernetes", "--soak 30"), partial(_missing_for_kubernetes, "soak"))],
+        [
+            Part(
+                _make("kubernetes", f"--soak {MINUTES_TO_JUDGE}"),
+                partial(_missing_for_kubernetes, "soak"),
+            )
+        ],
         (*MANUAL, *_tests_except("tests/kubernetes")),
     ),
-    Step(
-        "benchmarks",
-        [Part(_make("bench-compare", f"--rows {group.name}")) for group in GROUPS],
-        (*MANUAL, CHART, *NOT_RUN, "tests"),
-    ),
+    Step("benchmarks", _benchmark_parts(), (*MANUAL, CHART, *NOT_RUN, *HARNESSES)),
     Step("changelog", [Part(f"make check-release TAG=v{__version__}")]),
     Step("tests", [Part("make test-all CI=1")]),
     Step(

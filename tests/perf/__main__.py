@@ -1,6 +1,7 @@
 """Prints what each operation costs, as a Markdown table. `make bench-cost` runs this."""
 
 import argparse
+import json
 import tempfile
 from pathlib import Path
 
@@ -21,6 +22,7 @@ def parse_arguments():
     )
     parser.add_argument("--members", type=int, choices=(1, 3), default=1, help="report their sum")
     parser.add_argument("--only", choices=("v2", "JSON", "gRPC"), help="measure one API")
+    parser.add_argument("--save", type=Path, help="also write the instructions to this JSON file")
     parser.add_argument("flags", nargs="*", help="after --, further flags for the members")
     return parser.parse_args()
 
@@ -47,6 +49,9 @@ def main():
     for row in native:
         cost = native[row] | emulated[row]
         print_row(row, *(f"{cost[unit]:,.{decimals}f}" for unit, decimals in DECIMALS.items()))
+    if options.save:
+        instructions = {row: round(cost["instructions"]) for row, cost in emulated.items()}
+        options.save.write_text(json.dumps(instructions))
 
 
 if __name__ == "__main__":

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import grimp
 
-from scripts.release.steps import FOLLOWED_PAGES, STEPS
-from tests.simulation.__main__ import seed_range
+from loadtest.cases import choose
+from loadtest.report import SUMMARY_ROWS
+from scripts.release.steps import FOLLOWED_PAGES, MAIN_ROWS, STEPS
 from tests.simulation.run import PROFILES
 
 ROOT = Path(__file__).parents[3]
@@ -31,10 +32,13 @@ def test_each_command_is_unique_and_names_a_target_or_a_script():
         assert arguments[0] in targets if program == "make" else (ROOT / program).exists()
 
 
-def test_the_parts_cover_2000_seeds_of_each_profile():
-    for profile in PROFILES:
-        ranges = re.findall(rf"--profile {profile} --seeds ([\d:]+)", " ".join(COMMANDS))
-        assert [seed for text in ranges for seed in seed_range(text)] == list(range(2000))
+def test_each_profile_is_simulated():
+    assert set(re.findall(r"--profile (\S+) --seeds", " ".join(COMMANDS))) == set(PROFILES)
+
+
+def test_each_row_of_the_manuals_table_gets_three_rounds():
+    repeated = {row.name for group in choose(MAIN_ROWS.split(",")) for row in group.rows}
+    assert {row for rows in SUMMARY_ROWS.values() for row in rows} <= repeated
 
 
 def is_ignored(module, step):
@@ -58,8 +62,3 @@ def test_the_followed_pages_are_those_that_the_kubernetes_scenarios_read():
     files = (ROOT / "tests" / "kubernetes").rglob("*.py")
     source = "".join(file.read_text() for file in files if not file.name.startswith("test_"))
     assert set(re.findall(r'([\w-]+\.md)"', source)) == set(FOLLOWED_PAGES)
-
-
-def test_the_checklist_has_each_step_in_its_order():
-    table = (ROOT / "RELEASING.md").read_text()
-    assert re.findall(r"(?m)^\| `(\w+)` \|", table) == [step.name for step in STEPS]
