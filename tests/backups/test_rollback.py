@@ -7,11 +7,11 @@ from tests.backups.support import keys, metric, state_in
 from tests.harness.processes import start_server
 from tests.harness.v3 import put
 from tests.harness.waiting import wait_until
-from tests.releases import VERSIONS, unpack
+from tests.releases import VERSIONS, source_of
 
 
 def test_each_release_restores_and_rotates_the_backups_of_the_other(place, tmp_path):
-    old_source = unpack(VERSIONS[-1], tmp_path / "old")
+    old_source = source_of(VERSIONS[-1])
 
     def await_rotation():
         """The second round replaces any backup that was being written at the call."""

@@ -14,7 +14,7 @@ from tests.harness.cluster import leader_name
 from tests.harness.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from tests.releases import VERSIONS, unpack
+from tests.releases import VERSIONS, source_of
 from vard_http import client as v2
 from vard_http._member.statemachine.mvcc.errors import NOT_FOUND, UNAVAILABLE
 from vard_http.client import v3
@@ -146,7 +146,7 @@ class OldCluster:
 
     def __init__(self, stack, directory, flags=()):
         self._stack = stack
-        self.release = unpack(VERSIONS[-1], directory)
+        self.release = source_of(VERSIONS[-1])
         self.authority = Authority(directory)
         self.members = start_members(stack, self.authority, self.release, flags)
         self.urls = list(self.members)

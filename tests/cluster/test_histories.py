@@ -20,7 +20,7 @@ from tests.cluster.repairs import (
 )
 from tests.cluster.transfers import run
 from tests.harness.cluster import Cluster
-from tests.releases import unpack
+from tests.releases import source_of
 
 
 def history_of(server):
@@ -63,11 +63,11 @@ def assert_exits_and_keeps_its_data(server, *histories):
     ("accidental_writes", "release", "flags"),
     [(60, None, [REJOIN]), (0, None, []), (60, "0.8.0", [REJOIN])],
 )
-def test_the_real_data_survives_a_boot_without_volumes(accidental_writes, release, flags, tmp_path):
+def test_the_real_data_survives_a_boot_without_volumes(accidental_writes, release, flags):
     with closing(Cluster("vard", 3, [STABLE_LEADER])) as cluster:
         first, *others = cluster.servers
         for server in cluster.servers:
-            server.source = release and unpack(release, tmp_path)
+            server.source = release and source_of(release)
         cluster.start()
         for number in range(30):
             write(first, f"real/{number}", "")
@@ -171,11 +171,11 @@ def test_the_members_that_were_forced_out_do_not_serve_again():
         assert_healthy([survivor, intact])
 
 
-def test_a_rolling_upgrade_gives_an_id_that_only_forcing_changes(tmp_path):
+def test_a_rolling_upgrade_gives_an_id_that_only_forcing_changes():
     with closing(Cluster("vard", 3, [STABLE_LEADER, "--snapshot-count=2"])) as cluster:
         first = cluster.servers[0]
         for server in cluster.servers:
-            server.source = unpack("0.8.0", tmp_path)
+            server.source = source_of("0.8.0")
         cluster.start()
         for server in cluster.servers:
             # With this flag, the first start of a cluster of 0.8.0 can hang.

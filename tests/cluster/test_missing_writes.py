@@ -11,7 +11,7 @@ from tests.cluster.transfers import cluster_created_by, only, run
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
-from tests.releases import unpack
+from tests.releases import source_of
 from vard_http._member.storage.commit_record import read_record
 
 MISSING = "its latest writes are missing"
@@ -90,9 +90,9 @@ def test_a_copy_over_the_copy_of_a_running_member_has_all_writes():
         assert numbers_of(server) == list(range(100))
 
 
-def test_a_release_that_ignores_the_record_can_run_in_between(tmp_path):
+def test_a_release_that_ignores_the_record_can_run_in_between():
     with start_server("vard") as server:
-        sources = [unpack("0.10.0", tmp_path / "source"), None] * 2
+        sources = [source_of("0.10.0"), None] * 2
         for number, source in enumerate(sources):
             write_with_retry(server, f"k{number}")
             if number < 2:

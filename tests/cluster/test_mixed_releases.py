@@ -22,7 +22,7 @@ from tests.cluster.repairs import (
 from tests.cluster.test_resize import FLAGS, resize, start_alone
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Endpoint, Server
-from tests.releases import VERSIONS, unpack
+from tests.releases import VERSIONS, source_of
 from vard_http._features.rejoin import detection
 
 IDLE_SECONDS = 2 * detection.SERVING_INTERVAL_SECONDS + 2
@@ -30,9 +30,9 @@ IDLE_SECONDS = 2 * detection.SERVING_INTERVAL_SECONDS + 2
 
 
 @pytest.fixture(params=["old leader", "old joiner"])
-def sources(request, tmp_path):
+def sources(request):
     """Returns the source of the members that stay, and that of those that join."""
-    old = unpack(VERSIONS[-1], tmp_path)
+    old = source_of(VERSIONS[-1])
     return (old, None) if request.param == "old leader" else (None, old)
 
 
@@ -70,12 +70,12 @@ def test_joining(sources):
         assert_stays_healthy([first, second])
 
 
-def test_a_leader_that_reports_no_first_run_proves_nothing(tmp_path):
-    test_joining((unpack("0.8.0", tmp_path), None))
+def test_a_leader_that_reports_no_first_run_proves_nothing():
+    test_joining((source_of("0.8.0"), None))
 
 
-def test_an_upgrade_lifts_the_verdict_that_0_9_0_has_drawn_from_that(tmp_path):
-    sources = [unpack(version, tmp_path / version) for version in ("0.8.0", "0.9.0")]
+def test_an_upgrade_lifts_the_verdict_that_0_9_0_has_drawn_from_that():
+    sources = [source_of(version) for version in ("0.8.0", "0.9.0")]
     with Server("vard", extra_flags=[STABLE_LEADER]) as first, add_second(first, sources) as second:
         assert "earlier copy" in failure_of(second)
         second.source = None

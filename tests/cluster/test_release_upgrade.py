@@ -30,7 +30,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from tests.harness.rpc import Rpc
 from tests.harness.waiting import wait_until
-from tests.releases import VERSIONS, has_v3, unpack
+from tests.releases import VERSIONS, has_v3, source_of
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb.messages import (
     Headed,
@@ -44,8 +44,8 @@ from vard_http._member.replica.disk.snapshotter import RETAINED_LOG_BYTES
 
 
 @pytest.fixture(scope="module")
-def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return unpack("0.5.0", tmp_path_factory.mktemp("release"))
+def release() -> Path:
+    return source_of("0.5.0")
 
 
 def kill_after_first_write(server: Server) -> None:
@@ -248,9 +248,9 @@ def test_the_history_of_0_5_is_found_under_a_prefix_without_an_end(release: Path
     assert v3.to_base64("first") in response.body.decode()
 
 
-def test_the_data_of_0_1_reads_the_same_after_an_interrupted_upgrade(tmp_path: Path) -> None:
+def test_the_data_of_0_1_reads_the_same_after_an_interrupted_upgrade() -> None:
     with Server("vard", extra_flags=["--snapshot-count=10"]) as server:
-        server.source = unpack("0.1.0", tmp_path)
+        server.source = source_of("0.1.0")
         server.start()
         for number in range(25):
             write(server, f"app/{number % 20}", "v" * 500 * number)
@@ -272,8 +272,8 @@ def outgrow_log(leader: Server) -> None:
 
 
 @pytest.mark.parametrize("version", list(filter(has_v3, VERSIONS)))
-def test_a_rolling_upgrade_with_snapshots_in_both_directions(version, tmp_path) -> None:
-    release = unpack(version, tmp_path)
+def test_a_rolling_upgrade_with_snapshots_in_both_directions(version) -> None:
+    release = source_of(version)
     rng = random.Random(1)
     times: list[int] = []
 
@@ -316,10 +316,10 @@ def test_a_rolling_upgrade_with_snapshots_in_both_directions(version, tmp_path) 
         assert [differences(first, other) for other in others] == [[], []]
 
 
-def test_a_directory_on_which_0_7_stops_at_every_start_is_served(tmp_path):
+def test_a_directory_on_which_0_7_stops_at_every_start_is_served():
     latin_1_name = "jürgen".encode("latin-1").decode(errors="surrogateescape")
     with Server("vard", extra_flags=["--bcrypt-cost=4"]) as server:
-        server.source = unpack("0.7.0", tmp_path)
+        server.source = source_of("0.7.0")
         server.start()
 
         def logged_in():

@@ -21,7 +21,7 @@ from tests.cluster.transfers import run
 from tests.harness import v3
 from tests.harness.processes import Server
 from tests.harness.waiting import wait_until
-from tests.releases import VERSIONS, unpack
+from tests.releases import VERSIONS, source_of
 
 
 def take_image(server):
@@ -77,7 +77,7 @@ def test_a_later_image_never_serves_beside_two_earlier_ones(
     """By the number of elections, its last term is below, equal to or above their new one."""
     with stable_cluster(*flags) as cluster:
         first, second, later = cluster.servers
-        diverge(cluster, elections, release and unpack(release, tmp_path))
+        diverge(cluster, elections, release and source_of(release))
         served = later.log().count("ready to serve")
         message = failure_of(later)
         assert "committed different entries" in message

@@ -12,7 +12,7 @@ from tests.ctl.in_process import run_with_environment
 from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
 from tests.monitoring.support import enable_v3_auth, report, v2_client, v3_client
-from tests.releases import unpack
+from tests.releases import source_of
 from vard_http._apis.httpapi import history_queries
 from vard_http._features.backup.background import room
 from vard_http._programs.ctl.apis.recent_writes import history_query
@@ -157,14 +157,14 @@ def test_after_a_queue_and_a_restart_only_the_queue_has_gaps(prefix, status):
         assert (result.status, state(server)) == (status, keys)
 
 
-def test_keys_that_the_release_before_has_dropped_are_reported_missing(tmp_path):
+def test_keys_that_the_release_before_has_dropped_are_reported_missing():
     flags = ["--history-bytes=20000"]
     with start_server("vard", [*flags, "--history-deleted-bytes=-1"]) as process:
         url = process.endpoint.client_url
         server = mock.Mock(endpoint=url, endpoints=[url])
         _, revision = fill_and_delete(server, ["/app/"])
         process.extra_flags = flags
-        for source in (unpack("0.9.0", tmp_path), None):
+        for source in (source_of("0.9.0"), None):
             churn_and_compact(server)
             process.terminate()
             process.source = source

@@ -4,9 +4,13 @@ Both are checked in under tests/data/releases/, because a shallow clone or an sd
 """
 
 import tarfile
+import tempfile
+import zlib
+from contextlib import suppress
 from pathlib import Path
 
 ARCHIVES = Path(__file__).parents[1] / "data" / "releases"
+_UNPACKED = Path(__file__).parents[2] / "build" / "releases"
 
 
 def version_key(version):
@@ -26,4 +30,20 @@ def unpack(version, directory, part="source"):
         # Python 3.11.2 has no filters, and later versions warn without one.
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(directory)
+    return directory
+
+
+def source_of(version):
+    """Returns a directory with that release's `vard_http/`, which the caller must not change.
+
+    All tests share it, because compiling a new copy takes seconds of processor time.
+    """
+    checksum = zlib.crc32((ARCHIVES / version / "source.tar.xz").read_bytes())
+    directory = _UNPACKED / f"{version}-{checksum:08x}"
+    if not directory.exists():
+        _UNPACKED.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=_UNPACKED) as scratch:
+            draft = unpack(version, Path(scratch) / "source")
+            with suppress(OSError):  # Another process has been faster.
+                draft.rename(directory)
     return directory

@@ -11,7 +11,7 @@ from tests.cluster.client import write
 from tests.cluster.transfers import run
 from tests.harness.fork_server import ROOT
 from tests.harness.processes import Server
-from tests.releases import ARCHIVES, VERSIONS, unpack
+from tests.releases import ARCHIVES, VERSIONS, source_of, unpack
 from tests.releases.content import FLAGS, summarize
 from vard_http import __version__
 
@@ -42,7 +42,7 @@ def test_a_backup_by_a_release_restores_the_content_and_hash_that_it_reported(ve
     expected = json.loads((ARCHIVES / version / "expected.json").read_text())["content"]
     backup = tmp_path / "old.backup"
     with Server("vard", extra_flags=FLAGS) as old:
-        old.source = unpack(version, tmp_path)
+        old.source = source_of(version)
         unpack(version, old.directory, "data")
         old.start()
         flags = [f"--endpoint={old.endpoint.client_url}", "--user=root:root"]

@@ -15,7 +15,7 @@ from tests.cluster.transfers import cluster_created_by, only, run
 from tests.ctl.in_process import run as vardctl
 from tests.harness.namespaces import needs_namespaces
 from tests.harness.processes import Server, start_server
-from tests.releases import ARCHIVES, VERSIONS, unpack
+from tests.releases import ARCHIVES, VERSIONS, source_of, unpack
 from tests.releases.content import FLAGS, summarize
 from vard_http._features.backup.command import COMMANDS
 
@@ -50,7 +50,7 @@ def test_no_byte_changes_and_the_release_still_starts(version, ending, tmp_path,
     monkeypatch.setattr("getpass.getpass", lambda _: "new")
     expected = json.loads((ARCHIVES / version / "expected.json").read_text())["content"]
     with Server("vard", extra_flags=FLAGS) as old:
-        old.source = unpack(version, tmp_path / "source")
+        old.source = source_of(version)
         data = unpack(version, old.directory, "data") / "data"
         if ending == "stopped":
             old.start()

@@ -19,7 +19,7 @@ from tests.harness.processes import Endpoint, Server, etcd_release, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, to_base64
 from tests.harness.waiting import wait_until
-from tests.releases import unpack
+from tests.releases import source_of
 from tests.standby.support import (
     SOURCE_FLAGS,
     client,
@@ -133,9 +133,9 @@ def test_etcd_gets_everything_and_clients_log_in_again(site):
     assert site.file.stat().st_mode & 0o777 == 0o600
 
 
-def test_the_release_before_keeps_the_fence_and_can_hand_back(site, tmp_path_factory):
+def test_the_release_before_keeps_the_fence_and_can_hand_back(site):
     fails(site.old, *site.command(site.stop, "false"), "--wait=1")
-    site.old.source = unpack("0.9.0", tmp_path_factory.mktemp("release"))
+    site.old.source = source_of("0.9.0")
     site.old.kill()
     site.old.spawn()
     assert "CORRUPT" in etcdctl(site.old, "alarm", "list")
@@ -287,9 +287,9 @@ def test_a_cancelled_disarm_can_be_completed(site, remedy):
     assert alarms_of(site.old) == []
 
 
-def test_vardctl_of_the_release_before_removes_a_fence(site, tmp_path_factory):
+def test_vardctl_of_the_release_before_removes_a_fence(site):
     program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
-    release = unpack("0.10.0", tmp_path_factory.mktemp("release"))
+    release = source_of("0.10.0")
     result = subprocess.run([*program, *site.command("false")], cwd=release, capture_output=True)
     assert b"undone" in result.stderr
     assert accepts_writes(site.old)

@@ -6,16 +6,16 @@ import pytest
 
 from tests.harness.cluster import Cluster
 from tests.harness.v3 import put
-from tests.releases import unpack
+from tests.releases import source_of
 from tests.standby.support import await_equal, await_status, fails, succeeds, url_of
 
 pytestmark = pytest.mark.etcd
 
 
-def test_the_dry_run_asks_for_the_upgrade(etcd, tmp_path):
+def test_the_dry_run_asks_for_the_upgrade(etcd):
     with closing(Cluster("vard", 1, [f"--standby-of={url_of(etcd)}"])) as cluster:
         (standby,) = cluster.servers
-        standby.source = unpack("0.8.0", tmp_path)
+        standby.source = source_of("0.8.0")
         cluster.start()
         await_status(standby, healthy=True)
         assert "older version" in fails(standby, "standby", "takeover", "--dry-run")
@@ -26,10 +26,10 @@ def test_the_dry_run_asks_for_the_upgrade(etcd, tmp_path):
         succeeds(standby, "standby", "takeover", "--dry-run")
 
 
-def test_a_takeover_that_the_old_version_began_can_be_finished(etcd, bystanders, tmp_path):
+def test_a_takeover_that_the_old_version_began_can_be_finished(etcd, bystanders):
     with closing(Cluster("vard", 1, [f"--standby-of={url_of(etcd)}"])) as cluster:
         (standby,) = cluster.servers
-        standby.source = unpack("0.8.0", tmp_path)
+        standby.source = source_of("0.8.0")
         cluster.start()
         await_status(standby, healthy=True)
         bystanders[etcd].expect_fence()

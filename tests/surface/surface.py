@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,7 +14,7 @@ from tests.harness.cluster import running_cluster
 from tests.harness.fork_server import ROOT
 from tests.harness.tables import tables
 from tests.harness.v3 import put
-from tests.releases import unpack
+from tests.releases import source_of
 from tests.surface.import_paths import can_import, import_lines
 
 RECORD = Path(__file__).with_name("surface.txt")
@@ -33,9 +32,8 @@ def current() -> set[str]:
 
 def released(version: str) -> set[str]:
     """Returns the Python names, import paths and commands of an archived release."""
-    with tempfile.TemporaryDirectory() as directory:
-        root = unpack(version, Path(directory))
-        return {*extracted(root), *import_lines(root, version)}
+    root = source_of(version)
+    return {*extracted(root), *import_lines(root, version)}
 
 
 def extracted(root: Path) -> list[str]:

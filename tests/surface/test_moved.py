@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 
 from tests.harness.fork_server import ROOT
-from tests.releases import unpack
+from tests.releases import source_of
 from tests.surface.import_paths import modules_in
 from tests.surface.surface import recorded
 from vard_http._compat.old_methods import OLD_METHODS
@@ -73,9 +73,9 @@ def test_a_star_import_provides_the_old_names_and_the_present_ones():
 
 
 @pytest.mark.parametrize("public", ["client", "client.v3", "embed", "raft"])
-def test_a_star_import_of_a_public_package_provides_all_that_it_did_in_0_10(public, tmp_path):
+def test_a_star_import_of_a_public_package_provides_all_that_it_did_in_0_10(public):
     command = [sys.executable, "-c", f"from vard_http.{public} import *; print(*vars())"]
-    old = subprocess.check_output(command, cwd=unpack("0.10.0", tmp_path)).split()
+    old = subprocess.check_output(command, cwd=source_of("0.10.0")).split()
     assert set(old) <= set(subprocess.check_output(command, cwd=ROOT).split())
 
 
@@ -91,8 +91,8 @@ def test_no_module_hides_an_old_path():
         assert present_path(old) == new
 
 
-def test_the_rules_agree_with_the_files_and_the_table_of_0_10(tmp_path):
-    root = unpack("0.10.0", tmp_path)
+def test_the_rules_agree_with_the_files_and_the_table_of_0_10():
+    root = source_of("0.10.0")
     for old, new in runpy.run_path(root / "vard_http/moved.py")["NEW_PATHS"].items():
         assert present_path(old) == present_path(new)
     modules = modules_in(root)

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.releases import VERSIONS, unpack, version_key
+from tests.releases import VERSIONS, source_of, version_key
 from tests.surface.extract import attributes
 from tests.surface.import_paths import ALL_PATHS_KEPT_SINCE, frozen_modules_in
 
@@ -168,10 +168,10 @@ def broken_names(module, source):
 @pytest.mark.parametrize(
     "version", [each for each in VERSIONS if version_key(each) >= ALL_PATHS_KEPT_SINCE]
 )
-def test_the_constants_exist_and_the_calls_are_accepted(version, tmp_path):
+def test_the_constants_exist_and_the_calls_are_accepted(version):
     broken = {
         f"{path.removeprefix('vard_http.')}:{name}"
-        for path, file in frozen_modules_in(unpack(version, tmp_path)).items()
+        for path, file in frozen_modules_in(source_of(version)).items()
         for name in broken_names(pkgutil.resolve_name(f"{path}:"), file.read_bytes())
     }
     if version == "0.7.0":
