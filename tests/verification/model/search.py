@@ -50,6 +50,8 @@ class _Search:
         self._script = Script(scope)
         self._space = self._script.space
         self._seen: set[bytes] = set()
+        self._reached_at_depth: set[World] = set()
+        """Independent steps reach the same world in any order. This saves hashing it again."""
         self._parents = array("q")
         self._taken: list[Choice | None] = []
         self._transitions = 0
@@ -65,6 +67,7 @@ class _Search:
         frontier = self._admit([], self._script.world, -1, None)
         while frontier:
             next_frontier: list[tuple[World, int]] = []
+            self._reached_at_depth.clear()
             for world, number in frontier:
                 for choice in choices(self._space, self._scope, world):
                     try:
@@ -101,6 +104,9 @@ class _Search:
         choice: Choice | None,
     ) -> list[tuple[World, int]]:
         """Appends `world` to the frontier unless it has been seen, and returns the frontier."""
+        if world in self._reached_at_depth:
+            return next_frontier
+        self._reached_at_depth.add(world)
         digest = self._space.digest(world)
         if digest not in self._seen:
             self._seen.add(digest)

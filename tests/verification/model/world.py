@@ -92,6 +92,7 @@ class StateSpace:
         self._outcomes: dict[tuple[int, Event], Outcome] = {}
         self._after: dict[tuple[int, Event], int] = {}
         self._signatures: list[bytes] = []
+        self._known_namings: dict[tuple[int, ...], tuple[Names, ...]] = {}
         self._forms: dict[bytes, int] = {}
         self._server_forms: dict[tuple[int, Names], int] = {}
         self._packet_forms: dict[tuple[int, Names], int] = {}
@@ -238,7 +239,9 @@ class StateSpace:
 
     def digest(self, world: World) -> bytes:
         """Returns a 128-bit hash that is equal for worlds that differ only in their server IDs."""
-        return min(self._form(world, names) for names in self._namings(world))
+        if (namings := self._known_namings.get(world.servers)) is None:
+            namings = self._known_namings[world.servers] = tuple(self._namings(world))
+        return min(self._form(world, names) for names in namings)
 
     def _namings(self, world: World) -> Iterator[Names]:
         """Yields the renamings that sort servers by signature, with every order of the ties."""
