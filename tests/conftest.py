@@ -31,6 +31,9 @@ IN_PROCESS_FOLDERS = {"fuzz", "simulation", "unit", "verification"}
 FAST_FOLDERS = {"harness", "surface", "unit"}
 """Tests in any other folder are marked `slow`, unless they are marked `smoke`."""
 
+YOUNG_OBJECTS_PER_COLLECTION = 20_000
+"""With Python's default of 700, collecting garbage takes 4% of the tests' processor time."""
+
 
 def pytest_configure():
     # By default Hypothesis fails an example that takes over 200 ms, as any can on a busy machine.
@@ -39,6 +42,7 @@ def pytest_configure():
     )
     settings.load_profile("untimed")
     apply_switch_interval()
+    gc.set_threshold(YOUNG_OBJECTS_PER_COLLECTION)
     # `make` puts etcd and promtool beside Python, and the virtual environment need not be active.
     os.environ["PATH"] += os.pathsep + str(Path(sys.executable).parent)
     # A shell starts background jobs with SIGINT ignored. Child processes would inherit that, and

@@ -1,4 +1,4 @@
-"""Starts `python -m vard_http` by forking a process that has already imported it.
+"""Starts `python -m MODULE` by forking a process that has already imported the server.
 
 Importing the server takes a second of CPU time, which is most of a member's start, and the tests
 start over a thousand members. A forked member is a real process with its own arguments,
@@ -32,11 +32,20 @@ from vard_http._programs.ctl.commands.coordination.pidfd import pidfd_open
 
 ROOT = Path(__file__).parents[2]
 
-COMMAND = [sys.executable, "-m", "vard_http"]
+COMMAND = [sys.executable, "-m"]
 """A fork server can run the command lines that begin with these words."""
 
 HASH_SEEDS = 3
 """This many fork servers are used in rotation, so three members have three hash seeds."""
+
+LAZY_IMPORTS = (
+    "aiohttp",
+    "encodings.idna",
+    "prometheus_client",
+    "vard_http._server.own_backups",
+    "vard_http.client.exports",
+)
+"""A member imports these on first use. Importing them in advance saves that time in every child."""
 
 SAVE_COVERAGE_SECONDS = 5
 
@@ -128,7 +137,7 @@ class ForkedProcess:
 
 
 def _serve(connection):
-    """Handles requests. It returns only in a forked child, with that child's arguments."""
+    """Handles requests. It returns only in a forked child, with its module and arguments."""
     server_pid = os.getpid()
     while True:
         try:
@@ -178,9 +187,8 @@ def _import_server():
     sys.argv[1:] = ["--version"]
     with contextlib.redirect_stdout(io.StringIO()), contextlib.suppress(SystemExit):
         runpy.run_module("vard_http", run_name="__main__")
-    # A member imports these on first use. Importing them here saves that time in every child.
-    for library in ("aiohttp", "prometheus_client", "vard_http.client.exports"):
-        importlib.import_module(library)
+    for module in LAZY_IMPORTS:
+        importlib.import_module(module)
     # Otherwise each child's first collection would copy every page that holds an object.
     gc.freeze()
 
@@ -189,8 +197,9 @@ def _main():
     connection = Connection(int(sys.argv[1]))
     signal.signal(signal.SIGINT, signal.default_int_handler)
     _import_server()
-    sys.argv[1:] = _serve(connection)
-    runpy.run_module("vard_http", run_name="__main__", alter_sys=True)
+    module, *arguments = _serve(connection)
+    sys.argv[1:] = arguments
+    runpy.run_module(module, run_name="__main__", alter_sys=True)
 
 
 if __name__ == "__main__":

@@ -29,6 +29,9 @@ Kind = Literal["etcd", "vard"]
 
 TOKEN = "etcd-cluster"
 
+READY_POLL_SECONDS = 0.03
+"""Each poll opens a connection, so a shorter interval takes processor time from other tests."""
+
 _LIVE: set[Server] = set()
 
 
@@ -209,7 +212,7 @@ class Server:
                 raise self._start_failure(f"ended with status {self._running().returncode}")
             if time.monotonic() > deadline:
                 raise self._start_failure(f"was not ready within {timeout:g} s")
-            time.sleep(0.01)
+            time.sleep(READY_POLL_SECONDS)
 
     def kill(self) -> None:
         """Sends SIGKILL and waits for the process to exit."""
