@@ -14,7 +14,7 @@ from threading import Event
 from scripts.release.model import Step
 from scripts.release.report import print_report
 from scripts.release.results import Checkout
-from scripts.release.running import run_step
+from scripts.release.running import run_steps
 
 
 def main(steps: Sequence[Step], root: Path, arguments: Sequence[str]) -> int:
@@ -28,8 +28,7 @@ def main(steps: Sequence[Step], root: Path, arguments: Sequence[str]) -> int:
     if not options.status:
         stop = _stop_on_signals()
         deadline = time.monotonic() + 60 * options.minutes
-        for step in selected:
-            run_step(checkout, step, stop, deadline=deadline, retry=options.retry)
+        run_steps(checkout, selected, stop, deadline=deadline, retry=options.retry)
     return 0 if print_report(checkout, selected) else 1
 
 

@@ -19,3 +19,5 @@ class Step:
     parts: Sequence[Part]
     unread: tuple[str, ...] = ()
     """Git pathspecs of files that cannot affect the step. Its results outlive a change to them."""
+    shares_machine: bool = False
+    """Consecutive steps that have this set run two at a time. They must not change any file."""

@@ -6,6 +6,10 @@ import re
 import signal
 import subprocess
 import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from itertools import groupby
 from pathlib import Path
 from threading import Event
 from typing import Final
@@ -18,14 +22,28 @@ CLEANUP_SECONDS: Final = 60.0
 
 POLL_INTERVAL_SECONDS: Final = 0.05
 
+CONCURRENT_STEPS: Final = 2
+
 MAKE_VARIABLES: Final = frozenset(
     ("FLAGS", "MAKEFLAGS", "MAKELEVEL", "MAKEOVERRIDES", "MFLAGS", "PYTHONS", "SEEDS", "STATEMENTS")
 )
 """Inherited from `make verify-release FLAGS=...`, these would change what a part checks."""
 
 
-def run_step(checkout: Checkout, step: Step, stop: Event, *, deadline: float, retry: bool) -> None:
-    """Starts no part after `deadline`, a monotonic time. `stop` also ends the running one."""
+def run_steps(
+    checkout: Checkout, steps: Sequence[Step], stop: Event, *, deadline: float, retry: bool
+) -> None:
+    """Runs the steps, and starts no part after `deadline`, which is a monotonic time.
+
+    Setting `stop` also ends the parts that are running.
+    """
+    run = partial(_run_step, checkout, stop=stop, deadline=deadline, retry=retry)
+    for shares_machine, group in groupby(steps, key=lambda step: step.shares_machine):
+        with ThreadPoolExecutor(CONCURRENT_STEPS if shares_machine else 1) as pool:
+            list(pool.map(run, group))  # Reading the results raises a step's exception.
+
+
+def _run_step(checkout: Checkout, step: Step, *, stop: Event, deadline: float, retry: bool) -> None:
     for part, results in checkout.valid_results(step).items():
         is_due = not results or (retry and not results[-1].passed)
         if not is_due or part.missing():
@@ -41,18 +59,23 @@ def _run_part(checkout: Checkout, step: Step, part: Part, commit: str, stop: Eve
     log = checkout.directory / commit[:8] / f"{name}.log"
     log.parent.mkdir(parents=True, exist_ok=True)
     shown_log = str(log.relative_to(checkout.root))
-    print(f"{step.name}: {part.command} >{shown_log}", flush=True)
+    _print_progress(step, f"{part.command} >{shown_log}")
     started = time.monotonic()
     passed = _execute(part.command, checkout.root, log, stop) == 0
     if stop.is_set():
-        print("    interrupted; the next run begins with this part", flush=True)
+        _print_progress(step, "interrupted; the next run begins with this part")
         return
     seconds = round(time.monotonic() - started, 1)
     if changed := checkout.changes_since(commit, step):
-        print(f"    not recorded, because files have changed: {', '.join(changed)}", flush=True)
+        _print_progress(step, f"not recorded, because files have changed: {', '.join(changed)}")
         return
     checkout.record(Result(part.command, commit, passed, seconds, shown_log))
-    print(f"    {'passed' if passed else 'FAILED'} after {seconds:.0f} s", flush=True)
+    _print_progress(step, f"{'passed' if passed else 'FAILED'} after {seconds:.0f} s")
+
+
+def _print_progress(step: Step, text: str) -> None:
+    """Prints a line with one write, so that concurrent steps do not mix their lines."""
+    print(f"{step.name}: {text}\n", end="", flush=True)
 
 
 def _execute(command: str, directory: Path, log: Path, stop: Event) -> int:

@@ -103,33 +103,7 @@ STEPS: Final = (
         [Part("make upgrade")],
         (*MANUAL, CHART, "vard_http", "tests", "loadtest", "scripts"),
     ),
-    Step(
-        "simulation",
-        [
-            *(
-                Part(_make("simulate", f"--profile {profile} --seeds 0:{CORE_SEEDS}"))
-                for profile in CORE_PROFILES
-            ),
-            Part(_make("simulate", f"--profile members --seeds 0:{MEMBER_SEEDS}")),
-        ],
-        (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
-    ),
-    Step(
-        "liveness",
-        [Part(_make("simulate", "--profile liveness --seconds 300"))],
-        (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
-    ),
-    Step(
-        "faults",
-        [Part(_make("faults", "--nodes 5 --seconds 120"))],
-        (*MANUAL, CHART, *_tests_except("tests/faults"), "loadtest"),
-    ),
-    Step("upgrade", [Part("make check-upgrade")], (*MANUAL, CHART, *NOT_RUN, *HARNESSES)),
-    Step(
-        "fuzz",
-        [Part(_make("fuzz", f"--target {target} --seconds 10")) for target in TARGETS],
-        (*MANUAL, CHART, *_tests_except("tests/fuzz")),
-    ),
+    # This step mostly waits for Kubernetes, so the next six run beside it.
     Step(
         "kubernetes",
         [
@@ -138,6 +112,7 @@ STEPS: Final = (
             for name in kubernetes.SCENARIOS
         ],
         (*OTHER_PAGES, *_tests_except("tests/kubernetes")),
+        shares_machine=True,
     ),
     Step(
         "soak",
@@ -148,6 +123,43 @@ STEPS: Final = (
             )
         ],
         (*MANUAL, *_tests_except("tests/kubernetes")),
+        shares_machine=True,
+    ),
+    Step(
+        "simulation",
+        [
+            *(
+                Part(_make("simulate", f"--profile {profile} --seeds 0:{CORE_SEEDS}"))
+                for profile in CORE_PROFILES
+            ),
+            Part(_make("simulate", f"--profile members --seeds 0:{MEMBER_SEEDS}")),
+        ],
+        (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
+        shares_machine=True,
+    ),
+    Step(
+        "liveness",
+        [Part(_make("simulate", "--profile liveness --seconds 300"))],
+        (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
+        shares_machine=True,
+    ),
+    Step(
+        "faults",
+        [Part(_make("faults", "--nodes 5 --seconds 120"))],
+        (*MANUAL, CHART, *_tests_except("tests/faults"), "loadtest"),
+        shares_machine=True,
+    ),
+    Step(
+        "upgrade",
+        [Part("make check-upgrade")],
+        (*MANUAL, CHART, *NOT_RUN, *HARNESSES),
+        shares_machine=True,
+    ),
+    Step(
+        "fuzz",
+        [Part(_make("fuzz", f"--target {target} --seconds 10")) for target in TARGETS],
+        (*MANUAL, CHART, *_tests_except("tests/fuzz")),
+        shares_machine=True,
     ),
     Step("benchmarks", _benchmark_parts(), (*MANUAL, CHART, *NOT_RUN, *HARNESSES)),
     Step("changelog", [Part(f"make check-release TAG=v{__version__}")]),

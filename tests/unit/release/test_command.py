@@ -137,3 +137,13 @@ def test_the_flags_of_the_calling_make_do_not_reach_a_part(project, monkeypatch)
     monkeypatch.setenv("FLAGS", "--retry")
     monkeypatch.setenv("MAKEFLAGS", " -- FLAGS=--retry")
     assert project.check([Step("make", [part("a", 'test -z "$FLAGS$MAKEFLAGS"')])]) == (0, "a")
+
+
+def test_steps_that_share_the_machine_overlap_and_end_before_the_next(project):
+    os.mkfifo(project.root / "build/pipe")  # Opening one end waits for the other.
+    steps = [
+        Step("writer", [part("a", "timeout 60 tee build/pipe"), part("b")], shares_machine=True),
+        Step("reader", [part("a", "timeout 60 cat build/pipe")], shares_machine=True),
+        Step("alone", [part("c")]),
+    ]
+    assert project.check(steps) == (0, "aabc")
