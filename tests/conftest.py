@@ -32,7 +32,7 @@ FAST_FOLDERS = {"harness", "surface", "unit"}
 """Tests in any other folder are marked `slow`, unless they are marked `smoke`."""
 
 YOUNG_OBJECTS_PER_COLLECTION = 20_000
-"""With Python's default of 700, collecting garbage takes 4% of the tests' processor time."""
+"""With Python's default of 700, collecting garbage takes up to 4% of the tests' CPU time."""
 
 
 def pytest_configure():
