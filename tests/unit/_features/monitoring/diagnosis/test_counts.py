@@ -3,6 +3,7 @@
 from tests.unit._features.monitoring.diagnosis.observations import observed
 from tests.unit._features.monitoring.diagnosis.snapshots import healthy_metrics
 from vard_http._features.monitoring.diagnosis import rules
+from vard_http._features.monitoring.diagnosis.metrics import ApiMetrics
 from vard_http._features.monitoring.diagnosis.snapshot import Observation
 
 
@@ -25,3 +26,9 @@ def test_several_members_are_counted_in_the_plural() -> None:
 def test_each_verb_follows_its_own_count() -> None:
     found = texts(observed(healthy_metrics(1), "refused", "refused"))
     assert "1 of 3 voters is active, 2 are needed: nothing can be written" in found
+
+
+def test_a_rate_of_one_is_not_followed_by_a_plural() -> None:
+    load = ApiMetrics(1, p99_seconds=0.01, data_bytes=0, quota_bytes=None, watchers=0)
+    found = texts(observed(healthy_metrics(1, apis={"v3": load})))
+    assert "v3: the request rate is 1 per second, with a p99 latency of 10ms" in found
