@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.harness.waiting import wait_until
 from tests.kubernetes.node import images
 from tests.kubernetes.process import Failure, step
 
@@ -88,4 +89,5 @@ def _child_cgroups():
     finally:
         for group in groups:
             for path, _, _ in os.walk(group, topdown=False):
-                Path(path).rmdir()
+                # After Ctrl-C, a cgroup is busy until its killed processes have exited.
+                wait_until(Path(path).rmdir, stops_raising=(OSError,))
