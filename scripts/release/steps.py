@@ -7,6 +7,7 @@ for longer.
 
 import os
 import shutil
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -83,6 +84,16 @@ def _make(target: str, flags: str) -> str:
     return f"make {target} FLAGS='{flags}'"
 
 
+def _kubernetes_step(name: str, scenarios: Sequence[str]) -> Step:
+    # Without --only, a scenario that cannot run would be skipped, and count as passed.
+    parts = [
+        Part(_make("kubernetes", f"--only {scenario}"), partial(_missing_for_kubernetes, scenario))
+        for scenario in scenarios
+    ]
+    unread = (*OTHER_PAGES, *_tests_except("tests/kubernetes"))
+    return Step(name, parts, unread, shares_machine=True)
+
+
 def _benchmark_parts() -> list[Part]:
     """Returns a part that discards outdated results, and parts that measure the missing ones."""
     counts = "build/release/instructions.json"
@@ -103,16 +114,10 @@ STEPS: Final = (
         [Part("make upgrade")],
         (*MANUAL, CHART, "vard_http", "tests", "loadtest", "scripts"),
     ),
-    # This step mostly waits for Kubernetes, so the next six run beside it.
-    Step(
-        "kubernetes",
-        [
-            # Without --only, a scenario that cannot run would be skipped, and count as passed.
-            Part(_make("kubernetes", f"--only {name}"), partial(_missing_for_kubernetes, name))
-            for name in kubernetes.SCENARIOS
-        ],
-        (*OTHER_PAGES, *_tests_except("tests/kubernetes")),
-        shares_machine=True,
+    # The steps that share the machine begin with the longest, so that they end together.
+    _kubernetes_step("pods", isolation.SCENARIOS),
+    _kubernetes_step(
+        "kubernetes", [name for name in kubernetes.SCENARIOS if name not in isolation.SCENARIOS]
     ),
     Step(
         "soak",
