@@ -43,7 +43,10 @@ async def _damage_files(world, rng):
     damage = rng.choice((_delete, _change, _rot))
     if world.choices.encrypted:
         damage = _delete  # A member has no key.
-    for path in rng.choice((files, files[-1:], rng.sample(files, min(1, len(files))))):
+    paths = rng.choice((files, files[-1:], rng.sample(files, min(1, len(files)))))
+    if damage is _change and world.bucket.publishing.intersection(paths):
+        damage = _rot  # The member has yet to see the file's time, so no change of it would show.
+    for path in paths:
         world.system.trace("nemesis", f"{damage.__name__} {path.name}")
         damage(path, rng)
     if damage is _rot:

@@ -14,13 +14,15 @@ class Bucket:
     def __init__(self, patch, directory, *, is_encrypted):
         self.directory = directory
         self.failure_rate = 0
+        self.publishing = set()
+        """These files may be visible already, but their member still awaits the response."""
         self.identity_file = directory.with_name("identity")
         self.identity_file.write_text(age.IDENTITY)
         self.identities = Identities([self.identity_file])
         if is_encrypted:
             age.install(patch)
         directory.mkdir()
-        patch.setattr(Draft, "publish", self._unreliable(Draft.publish))
+        patch.setattr(Draft, "publish", self._tracked(self._unreliable(Draft.publish)))
         for name in ("files", "open", "delete"):
             patch.setattr(LocalDirectory, name, self._unreliable(getattr(LocalDirectory, name)))
 
@@ -28,6 +30,17 @@ class Bucket:
     def files(self):
         """Leaves out unfinished uploads."""
         return sorted(each for each in self.directory.rglob("[!.]*") if each.is_file())
+
+    def _tracked(self, publish):
+        @functools.wraps(publish)
+        def request(draft):
+            self.publishing.add(draft._path)
+            try:
+                publish(draft)
+            finally:
+                self.publishing.discard(draft._path)
+
+        return request
 
     def _unreliable(self, method):
         """A request may also fail after it has taken effect."""
