@@ -118,6 +118,8 @@ def test_backups_self_repair_and_the_standby_survive_an_upgrade(first, tmp_path)
     identity = tmp_path / "backup.key"
     flags = ["--auto-rejoin", "--backup-continuous", f"--backup-dir={place}"]
     flags.append(f"--backup-recipient={new_key(identity)}")
+    (tmp_path / "source").mkdir()
+    (tmp_path / "standby").mkdir()
     with ExitStack() as stack:
         source = OldCluster(stack, tmp_path / "source", flags)
         workload = Workload(stack, source)
