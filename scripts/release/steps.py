@@ -45,7 +45,15 @@ OTHER_PAGES: Final = tuple(
     if path.name not in FOLLOWED_PAGES
 )
 
-HARNESSES: Final = ("tests/simulation", "tests/faults", "tests/fuzz", "tests/kubernetes")
+UPGRADE_CHECKS: Final = "tests/releases/check_*.py"
+
+HARNESSES: Final = (
+    "tests/simulation",
+    "tests/faults",
+    "tests/fuzz",
+    "tests/kubernetes",
+    UPGRADE_CHECKS,
+)
 """None of these imports another, so a fix in one keeps the results of the others."""
 
 NOT_RUN: Final = ("tests/*/test_*.py", "scripts/release/steps.py")
@@ -56,7 +64,7 @@ CHART: Final = "config/helm"
 
 
 def _tests_except(own_harness: str) -> tuple[str, ...]:
-    return (*NOT_RUN, *(folder for folder in HARNESSES if folder != own_harness))
+    return (*NOT_RUN, *(path for path in HARNESSES if path != own_harness))
 
 
 def _missing_for_python(version: str) -> str | None:
@@ -157,7 +165,7 @@ STEPS: Final = (
     Step(
         "upgrade",
         [Part("make check-upgrade")],
-        (*MANUAL, CHART, *NOT_RUN, *HARNESSES),
+        (*MANUAL, CHART, *_tests_except(UPGRADE_CHECKS)),
         shares_machine=True,
     ),
     Step(
