@@ -7,7 +7,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -40,7 +40,20 @@ def run_steps(
     run = partial(_run_step, checkout, stop=stop, deadline=deadline, retry=retry)
     for shares_machine, group in groupby(steps, key=lambda step: step.shares_machine):
         with ThreadPoolExecutor(CONCURRENT_STEPS if shares_machine else 1) as pool:
-            list(pool.map(run, group))  # Reading the results raises a step's exception.
+            futures = [pool.submit(run, step) for step in group]
+            _wait_interruptibly(futures)
+        for future in futures:
+            future.result()  # This raises a step's exception.
+
+
+def _wait_interruptibly(futures: Sequence[Future[None]]) -> None:
+    """Waits for all futures, and lets signal handlers run meanwhile.
+
+    Python runs handlers only in the main thread. A signal that the kernel delivers to another
+    thread does not wake it, so a wait without a timeout would postpone the handler until its end.
+    """
+    while wait(futures, POLL_INTERVAL_SECONDS).not_done:
+        pass
 
 
 def _run_step(checkout: Checkout, step: Step, *, stop: Event, deadline: float, retry: bool) -> None:

@@ -4,6 +4,7 @@ import os
 import re
 import signal
 import subprocess
+import threading
 
 import pytest
 
@@ -131,6 +132,19 @@ def test_an_interrupted_part_is_stopped_and_is_the_first_to_resume(project, name
     with pytest.raises(ProcessLookupError):
         os.killpg(int((project.root / "build/pid").read_text()), 0)
     assert project.check(steps) == (0, "bc")
+
+
+def test_a_signal_that_another_thread_receives_stops_the_part(project):
+    pipe = project.root / "build/pipe"
+    os.mkfifo(pipe)
+
+    def receive_signal():
+        pipe.read_text()  # This waits until the part runs.
+        signal.raise_signal(signal.SIGTERM)
+
+    threading.Thread(target=receive_signal, daemon=True).start()
+    steps = [Step("long", [part("a", "echo >build/pipe; exec sleep 6000"), part("b")])]
+    assert project.check(steps) == (1, "a")
 
 
 def test_the_flags_of_the_calling_make_do_not_reach_a_part(project, monkeypatch):
