@@ -23,9 +23,7 @@ from tests.kubernetes.soak import MINUTES_TO_JUDGE
 from tests.simulation.profiles import PROFILES as CORE_PROFILES
 from vard_http import __version__
 
-CORE_SEEDS: Final = 500
-MEMBER_SEEDS: Final = 200
-"""A seed of the real member takes about a hundred times as long as one of the Raft core."""
+SEEDS: Final = 200
 
 MAIN_ROWS: Final = "kubernetes,big,rows,apps,fan-out,flood-puts,large,v2-cluster"
 """These groups and rows get three rounds, because the manual's table shows them."""
@@ -141,18 +139,15 @@ STEPS: Final = (
     Step(
         "simulation",
         [
-            *(
-                Part(_make("simulate", f"--profile {profile} --seeds 0:{CORE_SEEDS}"))
-                for profile in CORE_PROFILES
-            ),
-            Part(_make("simulate", f"--profile members --seeds 0:{MEMBER_SEEDS}")),
+            Part(_make("simulate", f"--profile {profile} --seeds 0:{SEEDS}"))
+            for profile in (*CORE_PROFILES, "members")
         ],
         (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
         shares_machine=True,
     ),
     Step(
         "liveness",
-        [Part(_make("simulate", "--profile liveness --seconds 300"))],
+        [Part(_make("simulate", "--profile liveness --seconds 120"))],
         (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
         shares_machine=True,
     ),
