@@ -87,7 +87,7 @@ nav:
           - Checks, reports and probes: monitoring-reference.md
           - Backups: backups-reference.md
           - The standby: standby-reference.md
-          - Versions before 0.10: upgrade-reference.md
+          - Versions before 0.11: upgrade-reference.md
           - Imports: migration-reference.md
           - Kubernetes: kubernetes-reference.md
           - The Helm chart: helm-reference.md
