@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from html import escape
 from typing import NamedTuple
 
@@ -37,20 +37,25 @@ def draw(reference: str, subject: str, bars: Sequence[Bar]) -> str:
     rows_per_panel = math.ceil(len(bars) / _PANELS)
     width = _PANELS * _PANEL_WIDTH_PX
     height = _TOP_PX + rows_per_panel * _ROW_PX + 12
-    heading = escape(f"vard_http compared with {reference}: {subject}")
+    heading = f"vard_http compared with {reference}: {subject}"
     legend = "Right of the line, vard_http is better by this factor. Left of it, it is worse."
-    parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" role="img" viewBox="0 0 {width} {height}">',
-        f"<title>{heading}</title>",
-        _STYLE,
-        f'<rect class="paper" width="{width}" height="{height}" rx="8"/>',
-        f'<text class="heading" x="16" y="28">{heading}</text>',
-        f'<text x="16" y="48">{legend} The scale is logarithmic, and ends at 8.</text>',
-    ]
+    parts = [f'<text x="16" y="48">{legend} The scale is logarithmic, and ends at 8.</text>']
     for index, bar in enumerate(bars):
         panel, row = divmod(index, rows_per_panel)
         parts.extend(_bar(bar, panel * _PANEL_WIDTH_PX, _TOP_PX + row * _ROW_PX))
-    return "\n".join([*parts, "</svg>\n"])
+    return svg(heading, width, height, parts)
+
+
+def svg(heading: str, width: int, height: int, elements: Iterable[str]) -> str:
+    """Returns an SVG file with a heading and a background, for light and dark pages."""
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" role="img" viewBox="0 0 {width} {height}">',
+        f"<title>{escape(heading)}</title>",
+        _STYLE,
+        f'<rect class="paper" width="{width}" height="{height}" rx="8"/>',
+        f'<text class="heading" x="16" y="28">{escape(heading)}</text>',
+    ]
+    return "\n".join([*parts, *elements, "</svg>\n"])
 
 
 def _bar(bar: Bar, left: int, top: int) -> Iterator[str]:

@@ -19,6 +19,22 @@ def table(header: Sequence[str], rows: Iterable[Sequence[str]], text_columns: in
     return "\n".join(f"| {' | '.join(line)} |" for line in (header, rule, *rows))
 
 
+def aligned_table(
+    header: Sequence[str], rows: Iterable[Sequence[str]], text_columns: int = 1
+) -> str:
+    """Returns what `table` does, with cells that are padded so that it reads well in a terminal."""
+    lines = [header, *rows]
+    columns = []
+    for index, (title, *cells) in enumerate(zip(*lines, strict=True)):
+        width = max(len("---:"), *map(len, (title, *cells)))
+        if index < text_columns:
+            columns.append([cell.ljust(width) for cell in (title, "-" * width, *cells)])
+        else:
+            rule = "-" * (width - 1) + ":"
+            columns.append([cell.rjust(width) for cell in (title, rule, *cells)])
+    return "\n".join(f"| {' | '.join(line)} |" for line in zip(*columns, strict=True))
+
+
 def check_markers(page: Path) -> None:
     """Raises MarkersMissing or OSError unless `insert` can write to the page."""
     _split(page)

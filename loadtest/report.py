@@ -18,7 +18,7 @@ from loadtest.case import MAIN_SYNC_MS, NODES, RATE, Row, Suite
 from loadtest.cases import rows_of
 from loadtest.results import Failure, Measurement, Results, median_ratio
 from loadtest.servers import VARD
-from loadtest.stats import number
+from loadtest.stats import median_and_range, number
 from vard_http._base.util.formatting import pluralize
 
 RESULTS_FILE = "results.json"
@@ -132,8 +132,8 @@ def _summary_line(results: Results, row: Row, etcd: str) -> dict[str, str]:
     return {
         "workload": f"{row.title} (`{row.name}`)",
         "unit": row.unit,
-        VARD.name: _median_with_range(ours),
-        "etcd": _median_with_range(theirs),
+        VARD.name: median_and_range(ours),
+        "etcd": median_and_range(theirs),
         "ratio": _ratio(results, row, etcd, "value"),
     }
 
@@ -254,8 +254,8 @@ def _line(results: Results, row: Row, reference: str) -> dict[str, str]:
         "row": f"`{row.name}`",
         "workload": row.title,
         "unit": row.unit,
-        VARD.name: _median_with_range(ours),
-        reference: _median_with_range(theirs),
+        VARD.name: median_and_range(ours),
+        reference: median_and_range(theirs),
         "ratio": _ratio(results, row, reference, "value"),
         "p99 ms": _pair(*_both(results, row, reference, "p99_ms")),
         "p99 ratio": _ratio(results, row, reference, "p99_ms"),
@@ -287,9 +287,9 @@ def _slow_disk_table(results: Results, rows: Sequence[Row]) -> str:
                         "row": f"`{row.name}`",
                         "delay of syncs": row.title,
                         "server": server,
-                        "put p90 ms": _median_with_range(puts),
-                        "get p90 ms": _median_with_range(gets),
-                        "failed %": _median_with_range(failed),
+                        "put p90 ms": median_and_range(puts),
+                        "get p90 ms": median_and_range(gets),
+                        "failed %": median_and_range(failed),
                     }
                 )
     return _table(lines, text_columns=3) if lines else ""
@@ -316,13 +316,6 @@ def _ratio(results: Results, row: Row, reference: str, metric: str) -> str:
     ratio = round(ratio, 2)
     worse = ratio < 1 if _more_is_better(row, metric) else ratio > 1
     return f"**{ratio:.2f}**" if worse else f"{ratio:.2f}"
-
-
-def _median_with_range(rounds: Mapping[int, float]) -> str:
-    values = sorted(rounds.values())
-    if len(values) < 2:
-        return "".join(map(number, values))
-    return f"{number(median(values))} ({number(values[0])} to {number(values[-1])})"
 
 
 def _pair(*servers: Mapping[int, float]) -> str:
