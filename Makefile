@@ -59,7 +59,8 @@ help:
 	@echo "make bench-compare benchmark vard_http beside etcd; see docs/benchmarks.md"
 	@echo "make bench-cost    count instructions per request; FLAGS='--release 0.8.0'"
 	@echo "make bench-sizing  measure one member as it grows to 8 GiB; FLAGS='--scale 0.1'"
-	@echo "make bench-locust  run Locust against both HTTP servers and etcd; reports in build/locust/"
+	@echo "make bench-locust  compare both HTTP servers and etcd with Locust, in build/locust/index.html;"
+	@echo "                   FLAGS='--rounds 5 --duration 10'"
 	@echo "make bench-vard, make bench-etcd"
 	@echo "                   run vard's own benchmark; FLAGS='--threads 8 --requests 100'"
 	@echo

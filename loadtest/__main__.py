@@ -11,7 +11,7 @@ _USAGE = """usage: python -m loadtest COMMAND [--help] ...
   report    regenerate a comparison's tables and chart
   ordinary  compare ordinary loads with and without fairness
   sizing    measure one member as it grows to 8 GiB
-  locust    run Locust against both HTTP servers and etcd, with HTML reports
+  locust    compare both HTTP servers and etcd with Locust, on a page with a chart
   setup     write the keys of vard's own bench
   bench     run vard's own bench
 Locust's users: locust -f loadtest/locustfile.py --host http://127.0.0.1:2379"""

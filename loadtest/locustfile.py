@@ -9,6 +9,9 @@ With the web UI (http://localhost:8089):
 Without it:
 
     locust -f loadtest/locustfile.py --host http://127.0.0.1:2379 --headless -u 100 -r 50 -t 60s
+
+These users pause, so they show latency and not capacity. `--api v2` or `--api v3` selects those of
+one API. They are FastHttpUsers, because an HttpUser costs far more processor time.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ from typing import Any
 
 import gevent
 import requests
-from locust import HttpUser, between, constant, events, task
+from locust import FastHttpUser, between, constant, events, task
 from locust.stats import CSV_STATS_INTERVAL_SEC
 from urllib3.exceptions import ReadTimeoutError
 
@@ -49,6 +52,20 @@ def add_options(parser: Any) -> None:
         default=0,
         help="Quit this long after the first response. Unlike -t, it does not count the setup.",
     )
+    parser.add_argument(
+        "--warm-up-seconds",
+        type=int,
+        default=0,
+        include_in_web_ui=False,
+        help="With --measure-seconds: first run this long, and then reset the statistics.",
+    )
+    parser.add_argument(
+        "--api",
+        choices=("all", "v2", "v3"),
+        default="all",
+        include_in_web_ui=False,
+        help="Run only the users of this API.",
+    )
 
 
 @events.init.add_listener
@@ -64,9 +81,26 @@ def _quit_after(environment: Any, seconds: int) -> None:
     with gevent.Timeout(SETUP_TIMEOUT_SECONDS, False):
         while not environment.stats.total.num_requests:
             gevent.sleep(0.1)
+    options = environment.parsed_options
+    if options.warm_up_seconds:
+        gevent.sleep(options.warm_up_seconds)
+        environment.stats.reset_all()
+        environment.events.reset_stats.fire()
     # Locust writes its CSV files periodically, and not when it quits.
-    gevent.sleep(max(seconds, 2 * CSV_STATS_INTERVAL_SEC))
+    gevent.sleep(max(seconds, 2 * CSV_STATS_INTERVAL_SEC) if options.csv_prefix else seconds)
     environment.runner.quit()
+
+
+@events.init.add_listener
+def select_api(environment: Any, **_: Any) -> None:
+    if (api := environment.parsed_options.api) != "all":
+        environment.user_classes[:] = _users_of(api, environment)
+
+
+def _users_of(api: str, environment: Any) -> list[Any]:
+    """Returns the user classes of one API. The names of v3's begin with V3."""
+    is_v3 = api == "v3"
+    return [user for user in environment.user_classes if user.__name__.startswith("V3") == is_v3]
 
 
 @events.test_start.add_listener
@@ -78,7 +112,7 @@ def leave_out_v2_if_disabled(environment: Any, **_: Any) -> None:
         "The v2 API is off at %s, so only the v3 users can run. etcd 3.4 and 3.5 need --enable-v2.",
         environment.host,
     )
-    if v3_users := [user for user in environment.user_classes if user.__name__.startswith("V3")]:
+    if v3_users := _users_of("v3", environment):
         environment.user_classes[:] = v3_users
 
 
@@ -97,16 +131,16 @@ def _write_application(host: str, application: int) -> None:
     with requests.Session() as session:
         for setting in range(SETTINGS):
             session.put(
-                f"{host}{_setting(application, setting)}",
+                f"{host}{setting_path(application, setting)}",
                 data={"value": now},
                 timeout=SETUP_TIMEOUT_SECONDS,
             )
-        keys = (_v3_object(application, number) for number in range(SETTINGS))
-        puts = [{"request_put": {"key": key, "value": _base64(now)}} for key in keys]
+        keys = (object_key(application, number) for number in range(SETTINGS))
+        puts = [{"request_put": {"key": key, "value": to_base64(now)}} for key in keys]
         session.post(f"{host}/v3/kv/txn", json={"success": puts}, timeout=SETUP_TIMEOUT_SECONDS)
 
 
-class ConfigReader(HttpUser):
+class ConfigReader(FastHttpUser):
     """Reads single settings often, and all those of its application now and then."""
 
     weight = 10
@@ -117,7 +151,9 @@ class ConfigReader(HttpUser):
 
     @task(9)
     def read_one(self) -> None:
-        self.client.get(_setting(self.application, random.randrange(SETTINGS)), name="config: one")
+        self.client.get(
+            setting_path(self.application, random.randrange(SETTINGS)), name="config: one"
+        )
 
     @task
     def read_all(self) -> None:
@@ -125,7 +161,7 @@ class ConfigReader(HttpUser):
         self.client.get(path, name="config: all of one application")
 
 
-class ConfigWriter(HttpUser):
+class ConfigWriter(FastHttpUser):
     """Changes a setting to the current time, from which watchers compute their delay."""
 
     weight = 1
@@ -133,11 +169,11 @@ class ConfigWriter(HttpUser):
 
     @task
     def write(self) -> None:
-        path = _setting(random.randrange(APPLICATIONS), random.randrange(SETTINGS))
+        path = setting_path(random.randrange(APPLICATIONS), random.randrange(SETTINGS))
         self.client.put(path, data={"value": f"{time.time()}"}, name="config: change")
 
 
-class Service(HttpUser):
+class Service(FastHttpUser):
     """Registers itself with a TTL and refreshes it, and registers again if the key has expired."""
 
     weight = 5
@@ -167,7 +203,7 @@ class Service(HttpUser):
         self.register()
 
 
-class Locker(HttpUser):
+class Locker(FastHttpUser):
     """Acquires a lock if it is free, renews it by compare-and-swap, and releases it."""
 
     weight = 3
@@ -193,7 +229,7 @@ class Locker(HttpUser):
         self.client.delete(mine, name="lock: give back (CAD)")
 
 
-class Watcher(HttpUser):
+class Watcher(FastHttpUser):
     """Long-polls for changes of one application, resuming after the last event.
 
     The reported latency is the age of the change when it arrived, not the duration of the poll.
@@ -241,7 +277,7 @@ class Watcher(HttpUser):
         _record_watch(self, "config", _age_ms(node["value"]), None)
 
 
-class Dashboard(HttpUser):
+class Dashboard(FastHttpUser):
     """Lists all services in order, and checks the server's health."""
 
     weight = 1
@@ -259,7 +295,7 @@ class Dashboard(HttpUser):
         self.client.get("/health", name="dashboard: health")
 
 
-class V3Reader(HttpUser):
+class V3Reader(FastHttpUser):
     """Reads single objects often, and lists those of its application now and then."""
 
     weight = 8
@@ -270,7 +306,7 @@ class V3Reader(HttpUser):
 
     @task(9)
     def read_one(self) -> None:
-        body = {"key": _v3_object(self.application, random.randrange(SETTINGS))}
+        body = {"key": object_key(self.application, random.randrange(SETTINGS))}
         self.client.post("/v3/kv/range", json=body, name="v3 object: get")
 
     @task
@@ -278,7 +314,7 @@ class V3Reader(HttpUser):
         self.client.post("/v3/kv/range", json=_v3_objects(self.application), name="v3 object: list")
 
 
-class V3Controller(HttpUser):
+class V3Controller(FastHttpUser):
     """Updates an object to the current time unless it has changed, as a Kubernetes client does."""
 
     weight = 2
@@ -286,26 +322,26 @@ class V3Controller(HttpUser):
 
     @task
     def update(self) -> None:
-        key = _v3_object(random.randrange(APPLICATIONS), random.randrange(SETTINGS))
+        key = object_key(random.randrange(APPLICATIONS), random.randrange(SETTINGS))
         response = self.client.post("/v3/kv/range", json={"key": key}, name="v3 object: get")
         if response.status_code != 200:
             return
         revision = response.json().get("kvs", [{}])[0].get("mod_revision", "0")
         transaction = {
             "compare": [{"key": key, "target": "MOD", "mod_revision": revision}],
-            "success": [{"request_put": {"key": key, "value": _base64(time.time())}}],
+            "success": [{"request_put": {"key": key, "value": to_base64(time.time())}}],
         }
         self.client.post("/v3/kv/txn", json=transaction, name="v3 object: update (Txn)")
 
 
-class V3LeaseHolder(HttpUser):
+class V3LeaseHolder(FastHttpUser):
     """Attaches a key to a lease and keeps it alive, and starts anew if the lease has expired."""
 
     weight = 3
     wait_time = between(1, 3)
 
     def on_start(self) -> None:
-        self.key = _base64(f"{_V3_PREFIX}/nodes/node{next(_numbers)}")
+        self.key = to_base64(f"{_V3_PREFIX}/nodes/node{next(_numbers)}")
         self.lease: str | None = None
 
     def on_stop(self) -> None:
@@ -327,11 +363,11 @@ class V3LeaseHolder(HttpUser):
         response = self.client.post("/v3/lease/grant", json=body, name="v3 lease: grant")
         if response.status_code == 200:
             self.lease = response.json()["ID"]
-            put = {"key": self.key, "value": _base64("ready"), "lease": self.lease}
+            put = {"key": self.key, "value": to_base64("ready"), "lease": self.lease}
             self.client.post("/v3/kv/put", json=put, name="v3 lease: attach a key")
 
 
-class V3Watcher(HttpUser):
+class V3Watcher(FastHttpUser):
     """Streams the changes of one application's objects. The latency is the age of a change."""
 
     weight = 3
@@ -376,21 +412,22 @@ def _age_ms(value: str | bytes) -> float:
     return max(time.time() - float(value), 0.0) * 1000
 
 
-def _base64(value: object) -> str:
+def to_base64(value: object) -> str:
     return b64encode(str(value).encode()).decode()
 
 
-def _v3_object(application: int, number: int) -> str:
-    return _base64(f"{_V3_PREFIX}/objects/app{application}/object{number}")
+def object_key(application: int, number: int) -> str:
+    return to_base64(f"{_V3_PREFIX}/objects/app{application}/object{number}")
 
 
 def _v3_objects(application: int) -> dict[str, str]:
     """Returns the range of all objects of an application."""
     directory = f"{_V3_PREFIX}/objects/app{application}"
-    return {"key": _base64(f"{directory}/"), "range_end": _base64(f"{directory}0")}  # 0 follows /
+    # In ASCII, 0 follows /.
+    return {"key": to_base64(f"{directory}/"), "range_end": to_base64(f"{directory}0")}
 
 
-def _setting(application: int, setting: int) -> str:
+def setting_path(application: int, setting: int) -> str:
     return f"{_KEYS}/config/app{application}/setting{setting}"
 
 

@@ -20,6 +20,14 @@ def parse_cpu(stat: str) -> float:
     return (int(fields[11]) + int(fields[12])) / _TICKS
 
 
+def run_queue_seconds(pid: int) -> float:
+    """Returns how long the main thread has waited for a core, or 0 if the kernel does not say."""
+    try:
+        return int(Path(f"/proc/{pid}/schedstat").read_text().split()[1]) / 1e9
+    except FileNotFoundError:
+        return 0.0
+
+
 def stolen_seconds() -> float:
     """Returns the CPU time per core that the hypervisor has withheld from this machine so far."""
     return int(Path("/proc/stat").read_text().split()[8]) / _TICKS / (os.cpu_count() or 1)

@@ -30,6 +30,8 @@ class Measurement(msgspec.Struct, kw_only=True, omit_defaults=True):
     cpu_us: float | None = None
     busiest_cpu_us: float | None = None
     client_cpu_us: float | None = None
+    client_busy_percent: float | None = None
+    """The share of the time in which the load generator ran or waited for a core."""
     write_amplification: float | None = None
     errors: int = 0
     incorrect: int = 0

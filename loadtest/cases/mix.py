@@ -9,18 +9,18 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from loadtest.case import Bench, Group, Row
-from loadtest.cluster import V2_FLAGS
+from loadtest.cluster import V2_FLAGS, clean_environment, die_with
 from loadtest.results import Measurement
+from loadtest.servers import ROOT
 
 USERS = 100
 MIN_SECONDS = 10
 AIOHTTP_FLAGS = ("--http-server=aiohttp",)
-
-_LOCUSTFILE = Path(__file__).parents[1] / "locustfile.py"
+LOCUSTFILE = "loadtest/locustfile.py"
 
 
 class LocustMissing(RuntimeError):
@@ -60,25 +60,37 @@ def run_locust(port: int, users: int, seconds: int, prefix: Path) -> dict[str, s
     Raises LocustMissing.
     """
     options = {
-        "-f": str(_LOCUSTFILE),
-        "--host": f"http://127.0.0.1:{port}",
-        "-u": str(users),
-        "-r": str(users),
         "--measure-seconds": str(seconds),
-        "--csv": str(prefix),
-        "--html": f"{prefix}.html",
+        "--csv": str(prefix.absolute()),
+        "--html": f"{prefix.absolute()}.html",
     }
-    flags = ["--headless", "--only-summary", "--reset-stats", "--exit-code-on-error", "0"]
+    run_headless([LOCUSTFILE], port, users, options)
+    return aggregated(Path(f"{prefix}_stats.csv").read_text())
+
+
+def run_headless(files: Sequence[str], port: int, users: int, options: Mapping[str, str]) -> None:
+    """Runs Locust in the checkout's root, and starts all users at once. Raises LocustMissing."""
+    command = [
+        *(sys.executable, "-m", "locust"),
+        *("--headless", "--only-summary", "--reset-stats", "--exit-code-on-error=0"),
+        f"--locustfile={','.join(files)}",
+        f"--host=http://127.0.0.1:{port}",
+        f"--users={users}",
+        f"--spawn-rate={users}",
+        *(f"{name}={value}" for name, value in options.items()),
+    ]
     done = subprocess.run(
-        [sys.executable, "-m", "locust", *flags, *(p for pair in options.items() for p in pair)],
+        command,
+        stdin=subprocess.DEVNULL,  # Locust would add and remove users when keys are pressed.
         capture_output=True,
         text=True,
         check=False,
-        env={**os.environ, "PYTHONPATH": str(_LOCUSTFILE.parents[1])},
+        cwd=ROOT,
+        env={**clean_environment(), "PYTHONPATH": str(ROOT)},
+        preexec_fn=die_with(os.getpid()),
     )
     if done.returncode != 0:
         raise LocustMissing(done.stdout + done.stderr)
-    return aggregated(Path(f"{prefix}_stats.csv").read_text())
 
 
 _ROWS = (

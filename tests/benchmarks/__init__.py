@@ -1,0 +1,1 @@
+"""Tests that run the benchmarks' load generators briefly. They check no speed."""
