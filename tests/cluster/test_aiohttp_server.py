@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import socket
 import ssl
 import tempfile
 from pathlib import Path
@@ -17,7 +18,7 @@ from tests.harness.curl import curl, needs_curl
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import put
-from tests.harness.wire import FORM, open_watch
+from tests.harness.wire import FORM, open_watch, request_bytes
 from tests.unit._member.net.tls.support import CertificateFiles, revoke, serials
 from vard_http._base.pb.messages import (
     KeyValue,
@@ -151,7 +152,7 @@ def test_etcdctl_and_curl_share_a_tls_port_also_after_a_renewal(tmp_path: Path) 
         assert len(server.lines_with("certificate renewed")) == 1
 
 
-def test_a_unix_socket_and_the_one_that_earlier_releases_added_both_serve_grpc() -> None:
+def test_one_unix_socket_serves_http_and_grpc() -> None:
     # The path of a socket is limited to about 100 bytes, which pytest's directories can exceed.
     with tempfile.TemporaryDirectory() as directory:
         url = f"unix://{directory}/client"
@@ -159,6 +160,10 @@ def test_a_unix_socket_and_the_one_that_earlier_releases_added_both_serve_grpc()
             put(server, "k", "v")
             server.extra_flags += (f"--listen-client-urls={server.endpoint.client_url},{url}",)
             server.restart()
-            for target in (url, f"{url}-grpc"):
-                with grpc.insecure_channel(target) as channel:
-                    assert read_by_grpc(channel, b"k") == [b"v"]
+            assert [each.name for each in Path(directory).iterdir()] == ["client"]
+            with grpc.insecure_channel(url) as channel:
+                assert read_by_grpc(channel, b"k") == [b"v"]
+            with socket.socket(socket.AF_UNIX) as client:
+                client.connect(f"{directory}/client")
+                client.sendall(request_bytes("GET", "/version"))
+                assert b"aiohttp" in client.recv(4096)

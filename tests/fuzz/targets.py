@@ -13,6 +13,7 @@ from tests.fuzz import (
     decoders,
     etcd_files,
     http_connection,
+    http_handover,
     json_inputs,
     peers,
     raft_core,
@@ -24,6 +25,7 @@ TARGETS: Final[Mapping[str, Target]] = {
     target.name: target
     for target in (
         http_connection.TARGET,
+        http_handover.TARGET,
         *peers.TARGETS,
         raft_core.TARGET,
         *clients_v3.TARGETS,

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import pkgutil
 import sqlite3
 from contextlib import aclosing, closing
 from unittest import mock
@@ -233,3 +234,17 @@ async def test_the_old_methods_and_arguments_of_living_classes_work(member):
         assert member.replica.v3.is_sweep_blocked
     await PeerClient(member.replica, lambda: None).close()
     await PeerClient(replica=member.replica, make_context=lambda: None).close()
+
+
+async def test_the_middlewares_of_0_11_still_serve_the_application(aiohttp_client):
+    old = pkgutil.resolve_name("vard_http.httpapi.app:")
+    names = ("hide_errors", "check_host", "allow_origins", "check_route", "authorize")
+    async with Server(shared_loop=True) as server:
+        app = old.create_app(server.member)
+        app.middlewares[:] = [getattr(old, name) for name in names]
+        client = await aiohttp_client(app)
+        created = await client.put("/v2/keys/k", data={"value": "v"})
+        assert (await created.json())["node"]["value"] == "v"
+        assert created.headers["Access-Control-Allow-Origin"] == "*"
+        assert (await client.post("/v3/kv/put", json={"key": "YQ=="})).status == 200
+        assert (await client.patch("/v2/keys/k")).status == 405

@@ -8,6 +8,17 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "first_change": "_compat.legacy.gateway:first_change",
         "open_watch": "_compat.legacy.gateway:open_watch",
     },
+    "_apis.httpapi.aiohttp_io": {"ON_FRAME": "_compat.legacy.middlewares:ON_FRAME"},
+    "_apis.httpapi.aiohttp_server": {
+        "MAX_KEPT_HEAD_BYTES": "_member.net.http1_ordinary:MAX_HEAD_MEMORY_BYTES"
+    },
+    "_apis.httpapi.app": {
+        "hide_errors": "_compat.legacy.middlewares:hide_errors",
+        "check_host": "_compat.legacy.middlewares:check_host",
+        "allow_origins": "_compat.legacy.middlewares:allow_origins",
+        "check_route": "_compat.legacy.middlewares:check_route",
+        "authorize": "_compat.legacy.middlewares:authorize",
+    },
     "_apis.httpapi.history_queries": {
         "values_at": "_compat.legacy.past_values:values_on_member",
         "VALUE_PREVIEW_BYTES": "_apis.httpapi.history_changes:VALUE_PREVIEW_BYTES",
@@ -190,6 +201,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "WRITE_BATCH_BYTES": "_compat.legacy.constants:WRITE_BATCH_BYTES",
     },
     "_server.fairness": {"DEMAND": "_compat.legacy.demand:DEMAND"},
+    "_server.ports": {"grpc_only_urls": "_compat.legacy.services:grpc_only_urls"},
     "_server.process": {"raise_open_file_limit": "_base.util.system:raise_open_file_limit"},
     "_server.proxy.forwarding": {"WRITE_CHUNK_BYTES": "_compat.legacy.constants:WRITE_CHUNK_BYTES"},
     "_server.proxy.main": {"IDLE_TIMEOUT_SECONDS": "_base.dial.http.client:IDLE_TIMEOUT_SECONDS"},

@@ -61,8 +61,8 @@ from vard_http._server.http_service import make_service
 from vard_http._server.ports import VARD_CONNECTION_DIVISOR as VARD_CONNECTION_DIVISOR
 from vard_http._server.ports import (
     divide_connections,
-    grpc_only_urls,
     has_tls,
+    log_http_server,
     log_listeners,
     log_readiness,
 )
@@ -177,7 +177,7 @@ class Member:
         self._bind("peer", config.listen_peer_urls)
         self._bind("client", config.listen_client_urls)
         self._bind("client-http", config.listen_client_http_urls)
-        self._bind("grpc", grpc_only_urls(config))
+        self._bind("grpc", config.listen_grpc_urls)
         self._bind("metrics", config.listen_metrics_urls)
         self._bind("vard", config.listen_vard_urls)
 
@@ -273,6 +273,7 @@ class Member:
         await self._serve_vard()
         log_readiness(self.client_tls, self.peer_tls)
         log_listeners(self.sockets)
+        log_http_server(self.config)
         return True
 
     def successor(self, error: Exception) -> "Member | None":

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from vard_http._base.config import Config
-from vard_http._base.config.urls import UNIX_SCHEMES, address_of, scheme_of
+from vard_http._base.config.urls import address_of, scheme_of
 from vard_http._base.util.logger import Logger
 from vard_http._member.net import BoundSocket
 from vard_http._member.net.listeners import bound_urls
@@ -15,17 +15,6 @@ log = Logger("server")
 
 VARD_CONNECTION_DIVISOR: Final = 4
 """If vard's protocol is served, it gets this fraction (1/n) of all possible connections."""
-
-
-def grpc_only_urls(config: Config) -> Sequence[str]:
-    """Returns --listen-grpc-urls, or their default with --http-server=aiohttp.
-
-    Up to 0.9.0, that server's gRPC was only on a socket with the suffix "-grpc", which clients
-    may still name.
-    """
-    if config.listen_grpc_urls or config.listen_client_http_urls or config.http_server != "aiohttp":
-        return config.listen_grpc_urls
-    return [f"{url}-grpc" for url in config.listen_client_urls if scheme_of(url) in UNIX_SCHEMES]
 
 
 def has_tls(config: Config) -> bool:
@@ -81,3 +70,11 @@ def log_listeners(sockets: Mapping[str, Sequence[BoundSocket]]) -> None:
         log.info(f"serving gRPC requests on {url}")
     for url in bound_urls(sockets["vard"]):
         log.info(f"serving vard's clients on {address_of(url)}")
+
+
+def log_http_server(config: Config) -> None:
+    """Logs which server --http-server has chosen."""
+    if config.http_server == "aiohttp":
+        log.info("the aiohttp application serves HTTP/1, and the built-in listener HTTP/2 and gRPC")
+    else:
+        log.info("the built-in listener serves HTTP/1, HTTP/2 and gRPC")

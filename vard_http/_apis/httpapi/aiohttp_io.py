@@ -5,26 +5,41 @@ application.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
+from functools import lru_cache, partial
 from typing import Final, Literal, Self, cast
 
-from aiohttp import StreamReader, WSCloseCode, WSMsgType, web
+from aiohttp import HttpVersion11, StreamReader, WSCloseCode, WSMsgType, web
 from aiohttp.http import HttpProcessingError, StreamWriter
 from multidict import CIMultiDict
 
 from vard_http._apis.httpapi.routing import subprotocol_of
 from vard_http._apis.httpapi.service import Service
-from vard_http._apis.httpapi.streaming import chunks_of, is_streamed, send_timeout_seconds
-from vard_http._apis.web.request import Request
+from vard_http._apis.httpapi.streaming import (
+    chunks_of,
+    is_endless,
+    is_streamed,
+    send_body,
+    send_timeout_seconds,
+)
+from vard_http._apis.web.request import TEXT, Request
 from vard_http._apis.web.route_table import WebSocketHandler
 from vard_http._base.util.logger import Logger
 from vard_http._member.net.addresses import unmapped
 from vard_http._member.net.body import BrokenBodyError
+from vard_http._member.net.fairness.queues import Ticket
 from vard_http._member.net.handler import BODY_TIMEOUT_SECONDS, LARGE_WRITE_BYTES, WRITE_SLICE_BYTES
 from vard_http._member.net.http1 import FIELD_OVERHEAD_BYTES
+from vard_http._member.net.http1_handover import HandoverTransport
 from vard_http._member.net.render import frame_part
-from vard_http._member.net.responses import REASON_PHRASES, Response
+from vard_http._member.net.responses import (
+    REASON_PHRASES,
+    Headers,
+    Response,
+    SuccessResponse,
+    header_pairs,
+)
 
 log = Logger("api")
 
@@ -33,8 +48,18 @@ SERVICE: Final = web.AppKey("service", Service)
 CORS_HEADERS: Final = web.RequestKey("cors_headers", tuple)
 """Holds the CORS headers that the response gets, unless it opts out."""
 
-ON_FRAME: Final[web.RequestKey[Callable[[], None]]] = web.RequestKey("on_frame")
-"""A server may set this function, to learn that aiohttp no longer buffers a WebSocket frame."""
+REQUEST: Final = web.RequestKey("request", Request)
+"""Holds the request in the form that handlers take."""
+
+TICKET: Final = web.RequestKey("ticket", Ticket)
+"""Holds the request's place in its client's window, unless the member's listener keeps that."""
+
+BAD_REQUEST: Final = Response(
+    400, ((b"Content-Type", TEXT),), b"400 Bad Request", cors=False, close=True
+)
+"""Go's server responds like this to a request that it cannot parse."""
+
+_REASONS: Final = {status: phrase.decode() for status, phrase in REASON_PHRASES.items()}
 
 CLOSE_TIMEOUT_SECONDS: Final = 1.0
 """A WebSocket client has this long to acknowledge a close frame."""
@@ -47,6 +72,26 @@ def encode(text: str) -> bytes:
 
 def _decode(raw: bytes) -> str:
     return raw.decode("utf-8", "surrogateescape")
+
+
+cors_pairs: Final = lru_cache(maxsize=8)(header_pairs)
+"""Returns the value of `request[CORS_HEADERS]` for the result of `Cors.header_lines`."""
+
+
+@lru_cache(maxsize=8)
+def _cors_headers(cors: Headers) -> CIMultiDict[str]:
+    return CIMultiDict((_decode(name), _decode(value)) for name, value in cors)
+
+
+@lru_cache(maxsize=8)
+def _headers(cors: Headers, block: bytes) -> CIMultiDict[str]:
+    """Converts the headers of a response. The result is shared, and must not be changed.
+
+    All reads between two writes have the same headers.
+    """
+    headers = _cors_headers(cors).copy()
+    headers.extend([line.partition(": ")[::2] for line in _decode(block).split("\r\n")[:-1]])
+    return headers
 
 
 class RequestReservation:
@@ -118,17 +163,22 @@ async def read_part(content: StreamReader) -> bytes:
 
 async def respond(request: web.Request, response: Response) -> web.StreamResponse:
     """Converts a response for aiohttp. A streamed or long one is sent before this returns."""
-    pairs = (*request.get(CORS_HEADERS, ()), *response.pairs) if response.cors else response.pairs
-    headers = CIMultiDict((_decode(name), _decode(value)) for name, value in pairs)
+    cors = request.get(CORS_HEADERS, ()) if response.cors else ()
+    if type(response) is SuccessResponse and len(response.body) <= LARGE_WRITE_BYTES:
+        # Fast path for the usual response of both APIs.
+        headers = _headers(cors, response.headers)
+        return web.Response(status=response.status, headers=headers, body=response.body)
+    headers = _headers(cors, response.block).copy()
     if response.sniffed_type:
         headers["Content-Type"] = _decode(response.sniffed_type)
     status = response.status
-    reason = REASON_PHRASES[status].decode()
+    reason = _REASONS[status]
     result: web.StreamResponse
     if is_streamed(response):
         result = web.StreamResponse(status=status, reason=reason, headers=headers)
-        chunks = chunks_of(request.app[SERVICE], response)
-        await _stream(request, result, chunks, send_timeout_seconds(response))
+        if request.version < HttpVersion11:
+            result.force_close()  # Without chunks, only that marks the end of the body.
+        await _send_stream(request, result, response)
     elif len(response.body) > LARGE_WRITE_BYTES and request.method != "HEAD":
         # aiohttp would keep the body of an ordinary response while the connection is idle.
         result = web.StreamResponse(status=status, reason=reason, headers=headers)
@@ -139,6 +189,21 @@ async def respond(request: web.Request, response: Response) -> web.StreamRespons
     if response.close:
         result.force_close()
     return result
+
+
+async def _send_stream(
+    request: web.Request, result: web.StreamResponse, response: Response
+) -> None:
+    """Sends a streamed response, or only its head if the member's listener can send the body."""
+    service = request.app[SERVICE]
+    transport = request.transport
+    if type(transport) is not HandoverTransport or transport.is_closing():
+        await _stream(request, result, chunks_of(service, response), send_timeout_seconds(response))
+        return
+    await result.prepare(request)
+    client = transport.connection
+    send = partial(send_body, service, response, client)
+    client.continue_stream(send, is_endless=is_endless(response))
 
 
 async def _slices(request: web.Request, body: bytes | bytearray) -> AsyncGenerator[bytes, None]:
@@ -161,6 +226,8 @@ async def _stream(
     If the body fails, the status has already been sent. The connection is then aborted, so that the
     client cannot mistake the body for a complete one.
     """
+    if (ticket := request.get(TICKET)) is not None:
+        ticket.release()
     # A generator cleans up only once it has started, so it runs even if the client has left.
     with suppress(ConnectionError):
         await response.prepare(request)
@@ -216,7 +283,7 @@ async def _run_websocket(
 ) -> WSCloseCode:
     with RequestReservation(request) as reservation:
         try:
-            await handle(call, _WebSocket(request, response, reservation))
+            await handle(call, _WebSocket(response, reservation))
         except ConnectionError:
             _abort(request)
         except Exception:
@@ -239,12 +306,8 @@ class _WebSocket:
     """Implements `net.websocket.WebSocket` with aiohttp, which sends only whole messages."""
 
     def __init__(
-        self,
-        request: web.Request,
-        response: web.WebSocketResponse[Literal[False]],
-        reservation: RequestReservation,
+        self, response: web.WebSocketResponse[Literal[False]], reservation: RequestReservation
     ) -> None:
-        self._on_frame = request.get(ON_FRAME, lambda: None)
         self._response = response
         self._reservation = reservation
         self._message = bytearray()
@@ -252,7 +315,6 @@ class _WebSocket:
     async def receive(self) -> bytes | None:
         while True:
             message = await self._response.receive()
-            self._on_frame()
             if message.type in (WSMsgType.TEXT, WSMsgType.BINARY):
                 return bytes(message.data)
             if message.type is WSMsgType.PING:

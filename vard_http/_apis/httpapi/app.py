@@ -9,9 +9,8 @@
 | /vard/...                                | backups, key history and reports                  |
 | /ui/...                                  | the web UI                                        |
 
-_server/routes.py lists each route with its methods, its handler and its guard. The middlewares
-below run from top to bottom. Their rules are in routing.py, where the built-in listener finds them
-too.
+_server/routes.py lists the routes. One middleware, `apply_rules`, precedes the handlers:
+`handle_keys` for /v2/keys, and `handle_route` for all others.
 """
 
 import asyncio
@@ -19,36 +18,34 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final, Protocol
 
-import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from vard_http._apis.httpapi import routing
+from vard_http._apis.httpapi.aiohttp_callbacks import Outcome, try_shortcut
 from vard_http._apis.httpapi.aiohttp_io import (
+    BAD_REQUEST,
     CORS_HEADERS,
+    REQUEST,
     SERVICE,
-    RequestReservation,
+    cors_pairs,
     encode,
-    head_size,
-    read_body,
-    read_part,
     respond,
     serve_websocket,
 )
+from vard_http._apis.httpapi.aiohttp_limits import admit
 from vard_http._apis.httpapi.aiohttp_requests import OpenRequests
-from vard_http._apis.httpapi.service import Service
-from vard_http._apis.web.request import TEXT, Request, Response, not_found
+from vard_http._apis.httpapi.service import Service, serve_keys
+from vard_http._apis.v2.keys import Watch, parse_keys_head
+from vard_http._apis.v2.keys_handler import watch_response
+from vard_http._apis.web.request import Request, Response
 from vard_http._apis.web.route_table import Route
-from vard_http._base.util import clocks
 from vard_http._base.util.logger import Logger
 from vard_http._member.net.addresses import unmapped
 from vard_http._member.net.departure import is_write
-from vard_http._member.net.fairness.lanes import http_lane
-from vard_http._member.net.handler import TOO_MANY_REQUESTS
 from vard_http._member.net.http1 import MAX_HEAD_BYTES
-from vard_http._member.net.memory import LARGE_CALL_BYTES
-from vard_http._member.net.responses import header_pairs
-from vard_http._member.net.urls import UrlError, split_target
+from vard_http._member.net.http1_handover import HandoverTransport
+from vard_http._member.net.urls import UrlError
 from vard_http._member.net.websocket import wants_websocket
 
 log = Logger("api")
@@ -60,20 +57,14 @@ HANDLER_ARGS: Final = {
 }
 """Configures aiohttp's parser, unless the application is mounted in another one."""
 
-BAD_REQUEST: Final = Response(
-    400, ((b"Content-Type", TEXT),), b"400 Bad Request", cors=False, close=True
-)
-"""Go's server responds like this to a request that it cannot parse."""
-
 ROUTES: Final = web.AppKey("routes", Mapping[web.AbstractRoute, Route])
 """Maps aiohttp's routes to the entries of _server/routes.py that they were made from."""
 
-REQUEST: Final = web.RequestKey("request", Request)
-"""Holds the request in the form that handlers take."""
+OPEN_REQUESTS: Final = web.AppKey("open_requests", OpenRequests)
 
 PEER_NAMES: Final = web.RequestKey("peer_names", tuple)
-"""Holds the common names of a client certificate. Only a member's own listener sets it, because
-another server may trust other authorities."""
+"""Holds the common names of a client certificate, if the program that serves the application has
+set it. It is not taken from that server, which may trust other authorities than the member."""
 
 
 class Member(Protocol):
@@ -95,25 +86,15 @@ def create_app(member: Member) -> web.Application:
 
 def make_app(service: Service) -> web.Application:
     """Returns an application with the routes that are mounted on `service`."""
-    open_requests = OpenRequests(service, is_whole_write)
-    app = web.Application(
-        middlewares=(
-            open_requests.track,
-            hide_errors,
-            check_host,
-            allow_origins,
-            check_route,
-            authorize,
-        ),
-        handler_args=HANDLER_ARGS,
-    )
+    app = web.Application(middlewares=[apply_rules], handler_args=HANDLER_ARGS)
     app[SERVICE] = service
     app[ROUTES] = {
-        app.router.add_route(method, pattern, _handler_of(route)): route
+        app.router.add_route(method, pattern, _handler_of(service, route)): route
         for route in service.routes
         for pattern in _patterns_of(route)
         for method in route.methods.split(",")
     }
+    open_requests = app[OPEN_REQUESTS] = OpenRequests(service, is_whole_write)
     app.cleanup_ctx.append(open_requests.watch_clients)
     app.on_shutdown.append(open_requests.end_all)
     return app
@@ -122,169 +103,115 @@ def make_app(service: Service) -> web.Application:
 def _patterns_of(route: Route) -> list[str]:
     # The flag `s` lets the dot match a line feed, which a key may contain.
     below = [f"{route.base}/{{tail:(?s:.*)}}"] if route.is_subtree else []
-    return [route.base, *below]
+    return [*below, route.base]
 
 
-def _handler_of(route: Route) -> Handler:
-    """Returns the aiohttp handler that calls `route.handler`, or upgrades to a WebSocket."""
-
-    async def handle(request: web.Request) -> web.StreamResponse:
-        service = request.app[SERVICE]
-        call = request[REQUEST]
-        if route.websocket is not None and wants_websocket(call.method, call.headers):
-            if rejection := routing.check_upgrade(service, call.headers):
-                return await respond(request, rejection)
-            return await serve_websocket(request, call, route.websocket, route.max_body)
-        return await respond(request, await _call_in_turn(service, route, call))
-
-    return handle
-
-
-async def _call_in_turn(service: Service, route: Route, call: Request) -> Response:
-    """Calls the route's handler once the fair scheduler lets the request start.
-
-    HTTP/1 has one request at a time on a connection, so each request is a flow of its own.
-    """
-    cost = route.cost(call.body)
-    if not cost:
-        return await route.handler(service, call)
-    flow = service.fairness.new_flow(call.address, call.peer_names)
-    lane = http_lane(call.method, call.path, call.query, call.body)
-    ticket = flow.in_lane(lane).request(cost, clocks.monotonic())
-    call = msgspec.structs.replace(call, ticket=ticket)
-    try:
-        if not ticket.is_waiting:
-            return await route.handler(service, call)
-        async with asyncio.timeout(None) as timeout:
-            started = asyncio.Event()
-            ticket.wait(started.set, lambda: timeout.reschedule(0))
-            await started.wait()
-            return await route.handler(service, call)
-    except TimeoutError:
-        return service.timeout_response(route)
-    finally:
-        # A request that never waits must count too, until this iteration of the loop has ended.
-        asyncio.get_running_loop().call_soon(ticket.release)
+def _handler_of(service: Service, route: Route) -> Handler:
+    if route.handler is serve_keys:
+        return partial(handle_keys, service)
+    return partial(handle_route, service, route)
 
 
 @web.middleware
-async def hide_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Logs an unexpected exception, and responds with a 500 that has no details."""
+async def apply_rules(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Applies etcd's rules and the member's limits, and hides unexpected errors.
+
+    The rules are --host-whitelist, --cors, and etcd's redirects, 404s and 405s (routing.py). The
+    handler pops the request from `request[REQUEST]`, where its body would outlast the response.
+    """
+    transport = request.transport
     try:
+        if type(transport) is not HandoverTransport:
+            return await _apply_on_another_server(request, handler)
+        # The member's own listener has done that, before it passed the whole request on.
+        client = transport.connection
+        head, match = client.current
+        request[CORS_HEADERS] = cors_pairs(client.cors.header_lines(head.fields.origin))
+        if isinstance(match, Response):
+            return await respond(request, match)
+        request[REQUEST] = Request(
+            head.method,
+            match.path,
+            match.query,
+            head.fields.headers,
+            request.content.read_nowait(),
+            client.peer_names,
+            client.address,
+            ticket=client.ticket,
+        )
         return await handler(request)
     except ConnectionError:
         # The client has left, so this response only keeps aiohttp from logging an error.
         return await respond(request, routing.internal_error())
     except Exception:
-        log.exception("a request failed")
-        return await respond(request, routing.internal_error())
+        return await respond(request, routing.unexpected_error(request.app[SERVICE]))
 
 
-@web.middleware
-async def check_host(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Applies --host-whitelist to requests without TLS."""
-    host = encode(request.headers.get("Host", ""))
-    if not request.secure and (rejection := routing.check_host(request.app[SERVICE], host)):
+async def handle_keys(service: Service, request: web.Request) -> web.StreamResponse:
+    """Reads, writes or watches a key of /v2/keys. The response to a watch is a stream of events."""
+    call = request.pop(REQUEST)
+    content_type = call.headers.get(b"content-type", b"")
+    parsed = parse_keys_head(call.method, call.path, call.query, content_type)
+    outcome: Outcome[Response | Watch] = Outcome()
+    v2_api = service.v2_api
+    credentials = call.credentials
+    v2_api.handle_keys(parsed, call.body, credentials, outcome.set, outcome.set, outcome)
+    size = len(call.body) + len(call.query)
+    del call  # A write may wait for long, and its value is in the log entry now.
+    try:
+        result = outcome.value or await outcome.wait()
+    except asyncio.CancelledError:
+        outcome.charge = service.memory.abandoned.add(size)
+        raise
+    if isinstance(result, Watch):
+        result = watch_response(v2_api, result, credentials)
+    return await respond(request, result)
+
+
+async def handle_route(service: Service, route: Route, request: web.Request) -> web.StreamResponse:
+    """Authorizes a request and calls the route's handler, or upgrades to a WebSocket."""
+    call = request.pop(REQUEST)
+    if rejection := routing.check_body(route, call.method, call.body):
         return await respond(request, rejection)
-    return await handler(request)
+    if route.websocket is not None and wants_websocket(call.method, call.headers):
+        if rejection := await routing.check_websocket(service, route, call):
+            return await respond(request, rejection)
+        return await serve_websocket(request, call, route.websocket, route.max_body)
+    response = await try_shortcut(route.shortcut, request, call) if route.shortcut else None
+    return await respond(request, response or await route.call(service, call))
 
 
-@web.middleware
-async def allow_origins(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Applies --cors: chooses the CORS headers of the response, and responds to preflights."""
-    service = request.app[SERVICE]
-    origin = encode(request.headers.get("Origin", ""))
-    # A streamed response sends its headers before the handler returns, so `respond` adds them.
-    request[CORS_HEADERS] = header_pairs(service.cors.header_lines(origin))
+async def _apply_on_another_server(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Does the work of `apply_rules` where the application is mounted in another program."""
+    app = request.app
+    service = app[SERVICE]
+    # As in Go, the first value of a repeated header counts.
+    headers = {name.lower(): value for name, value in reversed(request.raw_headers)}
+    request[CORS_HEADERS] = cors_pairs(service.cors.header_lines(headers.get(b"origin", b"")))
     method = request.method.encode()
-    if response := routing.check_target(method, encode(request.raw_path)):
-        return await respond(request, response)
+    target = encode(request.raw_path)
+    prefix = mount_prefix(app)
     try:
-        call = request[REQUEST] = _parse_head(request)
+        match = routing.resolve_client(service, method, target, headers, request.secure, prefix)
     except UrlError:
-        return await respond(request, BAD_REQUEST)
-    is_mutual = request.secure and service.requires_client_cert
-    if is_mutual and (rejection := routing.check_site(service.cors, call.path, call.headers)):
-        return await respond(request, rejection)
-    if preflight := routing.check_preflight(service, method, call.path):
-        return await respond(request, preflight)
-    return await handler(request)
-
-
-@web.middleware
-async def check_route(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Sends etcd's redirects, 404s and 405s, and reads the body up to the route's limit."""
-    call = request[REQUEST]
-    if redirect := routing.check_path(call.method, call.path, call.query, call.prefix):
-        return await respond(request, redirect)
-    if isinstance(request.match_info.http_exception, web.HTTPMethodNotAllowed):
-        return await respond(request, routing.no_route(request.app[SERVICE], call.path))
-    if request.match_info.http_exception is not None:
-        return await respond(request, not_found())
-    route = request.app[ROUTES][request.match_info.route]
-    limit = routing.body_limit(route, call.method, call.headers.get(b"content-type", b""))
-    head_bytes = head_size(request)
-    if route.is_duplex and call.method == b"POST" and b"transfer-encoding" in call.headers:
-        call = msgspec.structs.replace(call, read_part=partial(read_part, request.content))
-        limit = 0
-    # One byte beyond the limit shows that the body is too long.
-    body = await read_body(request, limit + 1, head_bytes) if limit else b""
-    if body is None:
-        return await respond(request, BAD_REQUEST)
-    if rejection := routing.check_body(route, call.method, body):
-        return await respond(request, rejection)
-    request[REQUEST] = msgspec.structs.replace(call, body=body)
-    size = head_bytes + len(body)
-    if size <= LARGE_CALL_BYTES:
-        return await handler(request)
-    try:
-        memory = request.app[SERVICE].memory
-        if memory.saturated and not memory.spares(call.address):
-            return await respond(request, TOO_MANY_REQUESTS)
-        with RequestReservation(request) as reservation:
-            reservation.hold(size)
-            return await handler(request)
-    finally:
-        request[REQUEST] = call  # aiohttp may keep a request while its connection is idle.
-
-
-@web.middleware
-async def authorize(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Adds the client's certificate to its credentials, and runs the route's guard."""
-    call = msgspec.structs.replace(request[REQUEST], peer_names=request.get(PEER_NAMES, ()))
-    request[REQUEST] = call
-    guard = request.app[ROUTES][request.match_info.route].guard
-    if guard is not None and (rejection := await guard(request.app[SERVICE], call)):
-        return await respond(request, rejection)
-    return await handler(request)
-
-
-def _parse_head(request: web.Request) -> Request:
-    """Returns the request without its body, and with a path that lacks the prefix of a mount.
-
-    Raises UrlError if the target is invalid.
-    """
-    path, query = split_target(encode(request.raw_path))
-    prefix = _mount_prefix(request.app)
-    return Request(
-        request.method.encode(),
-        path.removeprefix(prefix),
-        query,
-        # As in Go, the first value of a repeated header counts.
-        {name.lower(): value for name, value in reversed(request.raw_headers)},
-        b"",
-        address=unmapped(request.remote or ""),
-        prefix=prefix,
-    )
+        match = BAD_REQUEST
+    if isinstance(match, Response):
+        return await respond(request, match)
+    if app[ROUTES].get(request.match_info.route) is not match.route:
+        handler = _handler_of(service, match.route)  # Unlike Go's router, aiohttp's keeps %2F.
+    names = request.get(PEER_NAMES, ())
+    address = unmapped(request.remote or "")
+    call = Request(method, match.path, match.query, headers, b"", names, address, prefix)
+    return await app[OPEN_REQUESTS].track(request, partial(admit, match.route, call, handler))
 
 
 def is_whole_write(request: web.Request) -> bool:
     """Returns whether a request is executed even if its client has left."""
-    path = encode(request.path).removeprefix(_mount_prefix(request.app))
+    path = encode(request.path).removeprefix(mount_prefix(request.app))
     return request.content.is_eof() and is_write(request.method.encode(), path)
 
 
-def _mount_prefix(app: web.Application) -> bytes:
+def mount_prefix(app: web.Application) -> bytes:
     """Returns what `add_subapp` has put before the path of every route."""
     first, route = next(iter(app[ROUTES].items()))
     assert first.resource is not None

@@ -201,12 +201,7 @@ class ClientHandler(RequestHandler):
             rejection = routing.check_body(route, head.method, request.body)
             response = rejection or await route.call(self._service, request)
         except Exception:
-            # A handler that reads in slices can outlast the storage of a member that stops.
-            if self._service.replica.is_halted:
-                response = message_response(503, "The member is stopping")
-            else:
-                log.exception("a request failed")
-                response = routing.internal_error()
+            response = routing.unexpected_error(self._service)
         if is_streamed(response):
             await send_stream(self._service, response, writer)
         else:
@@ -220,9 +215,7 @@ class ClientHandler(RequestHandler):
         from vard_http._member.net.websocket_connection import WebSocketConnection
 
         assert route.websocket is not None
-        service = self._service
-        rejection = await route.guard(service, request) if route.guard is not None else None
-        if rejection := rejection or routing.check_upgrade(service, request.headers):
+        if rejection := await routing.check_websocket(self._service, route, request):
             connection.respond(rejection)
             return
         socket = WebSocketConnection(connection.limiter, route.max_body, head_bytes)

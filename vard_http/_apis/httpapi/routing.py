@@ -1,7 +1,7 @@
 """The rules that precede a request's handler (v2 contract 1.1 to 1.4).
 
-Each rule is a function that returns a response, or None to let the request pass. `resolve` applies
-them for the built-in listener, and the middlewares of app.py for aiohttp, in the same order.
+Each rule is a function that returns a response, or None to let the request pass. `resolve_client`
+applies them, for the built-in listener and for the aiohttp application alike.
 """
 
 import re
@@ -16,6 +16,7 @@ from vard_http._apis.v2.keys import METHODS as KEYS_METHODS
 from vard_http._apis.v2.keys import wants_form
 from vard_http._apis.web.request import (
     TOO_LARGE,
+    Request,
     Response,
     message_response,
     method_not_allowed,
@@ -25,6 +26,7 @@ from vard_http._apis.web.request import (
 )
 from vard_http._apis.web.route_table import Route
 from vard_http._base.gocompat.govalues import quote
+from vard_http._base.util.logger import Logger
 from vard_http._member.net import Cors, websocket
 from vard_http._member.net.urls import (
     clean_path,
@@ -33,6 +35,8 @@ from vard_http._member.net.urls import (
     split_target,
     without_port,
 )
+
+log = Logger("api")
 
 
 class Match(msgspec.Struct, frozen=True):
@@ -67,7 +71,26 @@ BEARER: Final = b"Bearer"
 """A WebSocket client offers this subprotocol, and then its token as another one."""
 
 
-def resolve(service: Service, method: bytes, target: bytes, host: bytes | None) -> Match | Response:
+def resolve_client(
+    service: Service,
+    method: bytes,
+    target: bytes,
+    headers: Mapping[bytes, bytes],
+    is_secure: bool,
+    prefix: bytes = b"",
+) -> Match | Response:
+    """Applies all rules of a client port, whose API is mounted at `prefix`. Raises UrlError."""
+    host = None if is_secure else headers.get(b"host", b"")
+    match = resolve(service, method, target, host, prefix)
+    if is_secure and service.requires_client_cert:
+        path = match.path if type(match) is Match else target.removeprefix(prefix)
+        return check_site(service.cors, path, headers) or match
+    return match
+
+
+def resolve(
+    service: Service, method: bytes, target: bytes, host: bytes | None, prefix: bytes = b""
+) -> Match | Response:
     """Returns the route of a request, or its response if no handler is needed.
 
     `host` is None on TLS connections, which skip the host whitelist. Raises UrlError if the target
@@ -75,13 +98,16 @@ def resolve(service: Service, method: bytes, target: bytes, host: bytes | None) 
     """
     if host is not None and (rejection := check_host(service, host)):
         return rejection
-    if service.keys_route and method in KEYS_METHODS and _PLAIN_KEY.fullmatch(target):
+    keys_route = None if prefix else service.keys_route
+    if keys_route and method in KEYS_METHODS and _PLAIN_KEY.fullmatch(target):
         # Fast path for the most common requests.
-        return Match(service.keys_route, target, b"")
+        return Match(keys_route, target, b"")
     if response := check_target(method, target):
         return response
     path, query = split_target(target)
-    if response := check_preflight(service, method, path) or check_path(method, path, query):
+    path = path.removeprefix(prefix)
+    response = check_preflight(service, method, path) or check_path(method, path, query, prefix)
+    if response:
         return response
     route = service.routes.find(method, path)
     return no_route(service, path) if route is None else Match(route, path, query)
@@ -187,6 +213,12 @@ def check_body(route: Route, method: bytes, body: bytes) -> Response | None:
     return None
 
 
+async def check_websocket(service: Service, route: Route, request: Request) -> Response | None:
+    """Runs the route's guard on a request for a WebSocket, and then checks the handshake."""
+    rejection = await route.guard(service, request) if route.guard is not None else None
+    return rejection or check_upgrade(service, request.headers)
+
+
 def check_upgrade(service: Service, headers: Mapping[bytes, bytes]) -> Response | None:
     """Rejects an invalid WebSocket handshake, or one from a page that --cors does not allow.
 
@@ -206,6 +238,15 @@ def subprotocol_of(headers: Mapping[bytes, bytes]) -> bytes | None:
     """Returns the subprotocol with which a WebSocket handshake is accepted, or None."""
     offered = websocket.header_tokens(headers.get(b"sec-websocket-protocol", b""))
     return BEARER if offered[0] == BEARER else None
+
+
+def unexpected_error(service: Service) -> Response:
+    """Logs the exception that a handler has raised, and returns the response to its request."""
+    # A handler that reads in slices can outlast the storage of a member that stops.
+    if service.replica.is_halted:
+        return message_response(503, "The member is stopping")
+    log.exception("a request failed")
+    return internal_error()
 
 
 def internal_error() -> Response:

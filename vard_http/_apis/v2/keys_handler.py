@@ -59,8 +59,13 @@ async def keys(service: V2Service, request: Request) -> Response:
         result = await service.handle_keys_async(request)
     if isinstance(result, Response):
         return result
+    return watch_response(service, result, request.credentials)
+
+
+def watch_response(service: V2Service, watch: Watch, credentials: Credentials) -> Response:
+    """Starts a watch, and returns the stream of its events, or its rejection."""
     buffer = _EventBuffer(service.memory)
-    start_watch(service, result, request.credentials, buffer)
+    start_watch(service, watch, credentials, buffer)
     assert buffer.response is not None
     return buffer.response
 

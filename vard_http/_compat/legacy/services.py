@@ -1,6 +1,6 @@
 """What 0.7.0 had for assembling v3's services."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from vard_http._apis.v3.backend.authorizer import Authorizer
@@ -8,6 +8,7 @@ from vard_http._apis.v3.backend.backend import V3Backend
 from vard_http._apis.v3.rpc.calls import Method, Methods, OnLearner, Streaming
 from vard_http._apis.v3.services.health import HealthService
 from vard_http._apis.v3.services.range_stream import RangeStreamCall
+from vard_http._base.config import Config
 from vard_http._member.statemachine.mvcc.errors import DEADLINE, UNAVAILABLE, StatusError
 
 
@@ -34,3 +35,8 @@ def range_stream_methods(member: V3Backend, authorizer: Authorizer) -> Methods:
 def is_outcome_unknown(error: StatusError) -> bool:
     """Returns whether a write that has failed with this error may still be applied."""
     return error.code == UNAVAILABLE or error.status == DEADLINE
+
+
+def grpc_only_urls(config: Config) -> Sequence[str]:
+    """Returns the URLs on which a member serves nothing but gRPC."""
+    return config.listen_grpc_urls

@@ -1,33 +1,196 @@
-"""Shares a port between the built-in HTTP/2 server and another server for HTTP/1."""
+"""Lets another HTTP/1 server, which is aiohttp's, serve the ordinary requests of a connection.
 
-from collections.abc import Callable
+`Http1Handover` keeps the socket, and reads each request as any connection does. So the limits, the
+client's turn, a half-close and a client that leaves follow the same rules with either server. Once
+an ordinary request (http1_ordinary.py) has arrived whole, it is passed to the other server's
+protocol, which writes the response. The connection's own handler serves everything else: HTTP/2,
+WebSockets, duplex requests, and what only Go's parser accepts.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
 
 from vard_http._member.net.connection import Http1Connection
 from vard_http._member.net.handler import RequestHandler
-from vard_http._member.net.http2 import PREFACE
+from vard_http._member.net.http1 import Head
+from vard_http._member.net.http1_ordinary import standard_form
+from vard_http._member.net.http1_writer import State
 from vard_http._member.net.limits import ConnectionLimiter, UpgradedProtocol
+from vard_http._member.net.responses import Response
 
 
 class Http1Handover(Http1Connection):
-    """Hands a connection to `make_http1` at its first byte that differs from HTTP/2's preface.
+    """Passes ordinary requests to a protocol from `make_protocol`, if `handler` calls `hand_over`.
 
-    Until then it is an ordinary connection: the limiter counts it, a partial preface times out,
-    and a complete one starts HTTP/2. So `handler` gets only the requests of HTTP/2.
+    That protocol gets one request at a time. It has to call `HandoverTransport.end_response` after
+    each response, and to cancel its work when its connection is lost.
     """
+
+    __slots__ = ("_inner", "_make_protocol", "cors")
 
     def __init__(
         self,
         handler: RequestHandler,
         limiter: ConnectionLimiter,
-        make_http1: Callable[[], UpgradedProtocol],
+        make_protocol: Callable[[], asyncio.Protocol],
     ) -> None:
         super().__init__(handler, limiter)
-        self._make_http1 = make_http1
+        self.cors = handler.cors
+        self._make_protocol = make_protocol
+        self._inner: HandoverTransport | None = None
 
-    def data_received(self, data: bytes) -> None:
-        rest_of_preface = PREFACE[len(self._buffer) :]
-        if rest_of_preface.startswith(data[: len(rest_of_preface)]):
-            super().data_received(data)
-        else:
-            self._buffer += data
-            self._upgrade(self._make_http1())
+    @property
+    def current(self) -> tuple[Head, Any]:
+        """Returns the head of the request that is being served, and the handler's route for it."""
+        assert self._head is not None
+        return self._head, self._route
+
+    def hand_over(self, body: bytes) -> bool:
+        """Passes the current request to the other server. Returns False if it is not ordinary."""
+        head = self._head
+        assert head is not None
+        keep_alive = head.fields.keep_alive and not self._must_close
+        request = standard_form(head, body, keep_alive=keep_alive)
+        if request is None:
+            return False
+        inner = self._inner
+        if inner is None or inner.is_closing():
+            assert self._transport is not None
+            inner = self._inner = HandoverTransport(self, self._transport, self._make_protocol())
+        self.on_disconnect = inner.disconnect
+        inner.deliver(request)
+        return True
+
+    def continue_stream(
+        self, send_body: Callable[[], Awaitable[None]], *, is_endless: bool
+    ) -> None:
+        """Takes back a streamed response whose head the other server has just written.
+
+        `send_body` calls `send` and `end`. If it `is_endless`, it is cancelled when the client
+        leaves or half-closes. An open watch then takes no memory in the other server.
+        """
+        assert self._inner is not None
+        self._inner.detach()
+        self._inner = None
+        self._handler.spawn(self._stream(send_body, is_endless), self)
+        # A task that is cancelled before its start would not release the body's source.
+        self.on_disconnect = None
+
+    async def _stream(self, send_body: Callable[[], Awaitable[None]], is_endless: bool) -> None:
+        if self._state is State.HANDLING:
+            self._state = State.STREAM
+        if is_endless:
+            task = asyncio.current_task()
+            assert task is not None
+            self.on_disconnect = task.cancel
+            del task  # It refers to this frame.
+            if self._eof or self._transport is None:
+                # What the stream has to say at once is still sent.
+                asyncio.get_running_loop().call_soon(self._end_unwanted_stream)
+        await send_body()
+
+    def _end_unwanted_stream(self) -> None:
+        if self._transport is None:
+            self._cancel()
+        elif self._state is State.STREAM:
+            self.eof_received()
+
+    def _respond_to_head(self, response: Response) -> None:
+        # The other server comes to the same response, unless it is about this connection's state.
+        is_routed = response is self._route and not self._has_left
+        if not (is_routed and self.hand_over(b"")):
+            self.respond(response)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        if self._transport is None:  # Otherwise it still executes the client's writes.
+            self._disconnect_inner()
+
+    def _upgrade(self, protocol: UpgradedProtocol) -> None:
+        self._disconnect_inner()
+        super()._upgrade(protocol)
+
+    def _disconnect_inner(self) -> None:
+        if self._inner is not None:
+            self._inner.disconnect()
+            self._inner = None
+
+
+class HandoverTransport(asyncio.Transport):
+    """Connects the other server's protocol to an `Http1Handover`, in place of a socket.
+
+    Either side may close it between two requests, and the next request gets a new one. It never
+    pauses the protocol: the connection counts unsent bytes, and sends the body of every stream.
+    """
+
+    __slots__ = ("_is_busy", "_protocol", "connection")
+
+    def __init__(
+        self, connection: Http1Handover, socket: asyncio.BaseTransport, protocol: asyncio.Protocol
+    ) -> None:
+        # It has no "socket", because the listener has set that socket's options.
+        super().__init__({name: socket.get_extra_info(name) for name in ("peername", "sslcontext")})
+        self.connection = connection
+        self._protocol: asyncio.Protocol | None = protocol
+        self._is_busy = False
+        """True from the delivery of a request until the end of its response."""
+        protocol.connection_made(self)
+
+    # For the connection.
+
+    def deliver(self, request: bytes) -> None:
+        """Gives the protocol one whole request."""
+        assert self._protocol is not None
+        self._is_busy = True
+        self._protocol.data_received(request)
+
+    def disconnect(self) -> None:
+        """Cancels the protocol's request, if it has one, and discards whatever it still writes."""
+        protocol = self._protocol
+        self._protocol = None
+        self._is_busy = False
+        if protocol is not None:
+            protocol.connection_lost(None)
+
+    def detach(self) -> None:
+        """Does the same as `disconnect`, but lets the protocol's current step finish first."""
+        self._is_busy = False
+        if self._protocol is not None:
+            asyncio.get_running_loop().call_soon(self._protocol.connection_lost, None)
+            self._protocol = None
+
+    # For the protocol.
+
+    def write(self, data: Any) -> None:
+        if not self._is_busy:
+            return
+        connection = self.connection
+        if connection.ticket is not None:
+            connection.ticket.release()
+        connection.write(data)
+
+    def end_response(self, *, keep_alive: bool) -> None:
+        """Lets the connection go on with its next request, or close unless `keep_alive`."""
+        if self._is_busy:
+            self._is_busy = False
+            self.connection.finish_response(keep_alive=keep_alive)
+
+    def get_write_buffer_size(self) -> int:
+        return self.connection.unsent_bytes
+
+    def pause_reading(self) -> None:
+        """Does nothing, because the protocol has the whole request already."""
+
+    resume_reading = pause_reading
+
+    def is_closing(self) -> bool:
+        return self._protocol is None
+
+    def close(self) -> None:
+        """Closes this transport. The client's connection stays open, unless a response is cut."""
+        if self._is_busy:
+            self.connection.abort()
+        self.detach()
+
+    abort = close

@@ -1,17 +1,23 @@
-"""Tests the limits and the listeners of --http-server=aiohttp, and where its parser differs."""
+"""Tests the limits and the listeners of --http-server=aiohttp, and which requests it gets."""
 
 from __future__ import annotations
 
+import ast
 import asyncio
+import base64
 import contextlib
+from pathlib import Path
 
 import pytest
+from aiohttp import web
+from aiohttp.http import StreamWriter
 from yarl import URL
 
+from tests.harness.http1 import ResponseParser
 from tests.harness.waiting import until
 from tests.harness.wire import FORM, request_bytes
 from tests.unit._apis.httpapi.serving import AIOHTTP, BUILTIN, serving
-from vard_http._apis.httpapi import aiohttp_io, aiohttp_server
+from vard_http._apis.httpapi import aiohttp_server
 from vard_http._member.net import connection as net_connection
 from vard_http._member.net import memory
 from vard_http._member.net.http2 import PREFACE
@@ -77,9 +83,9 @@ async def test_a_partial_preface_times_out(aiohttp_client, monkeypatch):
     ("data", "common_bytes", "expected"),
     [
         (PREFACE, len(PREFACE) - 1, "http2"),
-        (PREFACE[:-1] + b"x", len(PREFACE) - 1, AIOHTTP),
+        (PREFACE[:-1] + b"x", len(PREFACE) - 1, None),
         (request_bytes("PUT", "/v2/keys/k", {}, b""), 1, AIOHTTP),
-        (request_bytes("PROPFIND", "/version"), 2, AIOHTTP),
+        (request_bytes("PROPFIND", "/version"), 2, BUILTIN),
     ],
     ids=["preface", "broken preface", "PUT", "PROPFIND"],
 )
@@ -117,8 +123,8 @@ async def test_ports_for_http_alone_are_served_by_aiohttp(aiohttp_client):
     ids=["head", "body"],
 )
 async def test_a_partial_request_is_counted_and_times_out(data, aiohttp_client, monkeypatch):
-    monkeypatch.setattr(aiohttp_server, "HEAD_TIMEOUT_SECONDS", 0.2)
-    monkeypatch.setattr(aiohttp_io, "BODY_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr(net_connection, "HEAD_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr(net_connection, "BODY_TIMEOUT_SECONDS", 0.2)
     monkeypatch.setattr(memory, "CHECK_INTERVAL_SECONDS", 0.05)
     async with serving(AIOHTTP, aiohttp_client) as api:
         budget = api.member.memory
@@ -161,23 +167,139 @@ async def test_megabytes_of_chunk_extensions_are_rejected_but_tiny_chunks_are_no
         assert await status_of(api, put(100_000, b"")) == 201
 
 
-DIFFERENCES = [
-    (request_bytes("FOO", "/v2/keys/k"), 405, 400),
-    (b"GET /version HTTP/1.1\nHost: h\n\n", 200, 400),
-    (b"GET /version HTTP/1.1\r\nHost: h\r\nX: a\r\n b\r\n\r\n", 200, 400),
-    (request_bytes("GET", "/version", {f"X-{n}": "" for n in range(200)}), 200, 400),
-    (request_bytes("GET", "/version", {"X": "x" * 70_000}), 200, 400),
-    (request_bytes("GET", "/v2%2Fkeys/"), 200, 404),
-    (request_bytes("PUT", "/none", {"Expect": "100-continue", "Content-Length": "1"}), 404, 100),
+CHUNKED = {"Content-Type": FORM, "Transfer-Encoding": "chunked"}
+EXPECTING = {"Content-Type": FORM, "Expect": "100-continue"}
+
+REQUESTS = [
+    (request_bytes("PUT", "/v2/keys/a?value=caf%C3%A9"), 201, AIOHTTP),
+    (request_bytes("PUT", "/v2/keys/b?value=café".encode()), 201, BUILTIN),
+    (request_bytes("PUT", "/v2/keys/c", CHUNKED, b"7\r\nvalue=1\r\n0\r\n\r\n"), 201, AIOHTTP),
+    (request_bytes("PUT", "/v2/keys/d", EXPECTING, b"value=1"), 201, AIOHTTP),
+    (request_bytes("FOO", "/v2/keys/k"), 405, BUILTIN),
+    (request_bytes("PATCH", "/v2/keys/k"), 405, AIOHTTP),
+    (request_bytes("GET", "/none"), 404, AIOHTTP),
+    (request_bytes("GET", "/v2/keys//a"), 301, AIOHTTP),
+    (request_bytes("GET", "/v2%2Fkeys/"), 200, BUILTIN),
+    (request_bytes("GET", "/v2/keys/a?wait=true&waitIndex=1"), 200, AIOHTTP),
+    (b"GET /version HTTP/1.1\nHost: h\n\n", 200, AIOHTTP),
+    (b"GET /version HTTP/1.1\r\nHost: h\r\nX: a\r\n b\r\n\r\n", 200, AIOHTTP),
+    (request_bytes("GET", "/version", {f"X-{n}": "" for n in range(200)}), 200, BUILTIN),
+    (request_bytes("GET", "/version", {"X": "x" * 70_000}), 200, BUILTIN),
+    (request_bytes("POST", "/v3/kv/put", {}, b'{"key":"YQ=="}'), 200, AIOHTTP),
 ]
-"""Lists requests with their statuses on the built-in listener and on aiohttp's server."""
+"""Lists requests with their statuses, and the server that responds to them in aiohttp's mode."""
+
+
+async def read_response(reader, unread=b""):
+    """Returns the next response, and the bytes behind it."""
+    parser = ResponseParser("GET")
+    parser.feed(unread)
+    while not parser.finished:
+        data = await reader.read(1 << 16)
+        assert data, parser.describe()
+        parser.feed(data)
+    return parser.response(), parser.leftover
+
+
+def server_of(response):
+    return AIOHTTP if "aiohttp" in (response.head.get("Server") or "") else BUILTIN
+
+
+async def test_each_request_of_a_connection_goes_to_the_server_that_can_parse_it(aiohttp_client):
+    pipelined = b"".join(data for data, _, _ in REQUESTS)
+    async with serving(AIOHTTP, aiohttp_client) as api, connection(api, pipelined) as reader:
+        unread = b""
+        for data, status, server in REQUESTS:
+            response, unread = await read_response(reader, unread)
+            assert (response.status, server_of(response)) == (status, server), data[:80]
+        stored = await api.request("GET", "/v2/keys/b")
+        assert (await stored.json())["node"]["value"] == "café"
 
 
 @pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
-async def test_the_documented_differences_exist(kind, aiohttp_client):
+async def test_a_client_that_half_closes_gets_the_whole_response(kind, aiohttp_client):
+    value = b"v" * 1_000_000
+    put = b'{"key":"Yg==","value":"%b"}' % base64.b64encode(value)
+    large = [
+        request_bytes("PUT", "/v2/keys/large", {"Content-Type": FORM}, b"value=" + value),
+        request_bytes("GET", "/v2/keys/large?quorum=true"),
+        request_bytes("POST", "/v3/kv/put", {}, put),
+        request_bytes("POST", "/v3/kv/range", {}, b'{"key":"Yg=="}'),
+        request_bytes("GET", "/vard/backup"),
+        request_bytes("GET", "/v2/keys/never?wait=true"),
+    ]
     async with serving(kind, aiohttp_client) as api:
-        statuses = [await status_of(api, data) for data, _, _ in DIFFERENCES]
-    assert statuses == [row[1 if kind == BUILTIN else 2] for row in DIFFERENCES]
+        for data, status in [*(row[:2] for row in REQUESTS), *((each, None) for each in large)]:
+            reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
+            writer.write(data)
+            writer.write_eof()
+            response, _ = await read_response(reader)
+            assert response.status in ([status] if status else [200, 201]), data[:80]
+            assert b"waitIndex" not in data or b'"action":"set"' in response.body
+            assert await reader.read() == b""
+            writer.close()
+        assert api.member.replica.store.watchers == 0
+
+
+async def test_a_connection_outlasts_what_aiohttp_keeps_for_it(aiohttp_client, monkeypatch):
+    monkeypatch.setattr(aiohttp_server, "IDLE_SECONDS", 0.01)
+    async with serving(AIOHTTP, aiohttp_client) as api:
+        reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
+        for _ in range(2):
+            writer.write(VERSION)
+            response, _ = await read_response(reader)
+            assert server_of(response) == AIOHTTP
+            await until(lambda: not aiohttp_tasks())
+        writer.close()
+
+
+def aiohttp_tasks():
+    return [task for task in asyncio.all_tasks() if "RequestHandler" in repr(task.get_coro())]
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        request_bytes("GET", "/v2/keys/k?wait=true"),
+        request_bytes("POST", "/v3/watch", {}, b'{"create_request":{"key":"YQ=="}}'),
+    ],
+    ids=["v2", "v3"],
+)
+async def test_a_waiting_watch_holds_nothing_in_aiohttp(data, aiohttp_client):
+    async with serving(AIOHTTP, aiohttp_client) as api, connection(api, data) as reader:
+        assert await protocol_of(reader) == AIOHTTP
+        await until(lambda: not aiohttp_tasks())
+        await api.request("PUT", "/v2/keys/k?value=YQ==")
+        await api.post_v3("kv/put", {"key": "YQ=="})
+        await reader.readuntil(b'"YQ=="')
+
+
+def test_no_private_attribute_of_aiohttp_is_used():
+    """aiohttp may change those in any release. A subclass could use them without a warning."""
+    theirs = {
+        name
+        for kind in (web.RequestHandler, web.Request, web.Response, web.Server, StreamWriter)
+        for name in (*dir(kind), *getattr(kind, "ATTRS", ()))
+        if name.startswith("_") and not name.startswith("__")
+    }
+    used = {
+        name
+        for path in Path(aiohttp_server.__file__).parent.glob("*.py")
+        if "from aiohttp" in path.read_text()
+        for definition in ast.parse(path.read_text()).body
+        for name in foreign_attributes(definition)
+    }
+    assert "_messages" in theirs
+    assert "read_nowait" in used
+    assert used & theirs == set()
+
+
+def foreign_attributes(definition):
+    """Yields the attributes that a definition uses, except those of a class of our own."""
+    is_ours = "web." not in "".join(map(ast.unparse, getattr(definition, "bases", ())))
+    for node in ast.walk(definition):
+        if isinstance(node, ast.Attribute) and not (is_ours and ast.unparse(node.value) == "self"):
+            yield node.attr
 
 
 @pytest.mark.parametrize("http_server", [BUILTIN, AIOHTTP])

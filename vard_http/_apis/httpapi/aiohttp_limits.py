@@ -1,0 +1,91 @@
+"""Applies a member's limits to the requests that reach the application through another server.
+
+On the member's own ports, the listener does this before aiohttp gets a request.
+"""
+
+import asyncio
+from functools import partial
+
+import msgspec
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from vard_http._apis.httpapi import routing
+from vard_http._apis.httpapi.aiohttp_io import (
+    BAD_REQUEST,
+    REQUEST,
+    SERVICE,
+    TICKET,
+    RequestReservation,
+    head_size,
+    read_body,
+    read_part,
+    respond,
+)
+from vard_http._apis.web.request import Request
+from vard_http._apis.web.route_table import Route
+from vard_http._base.util import clocks
+from vard_http._member.net.fairness.lanes import http_lane
+from vard_http._member.net.handler import TOO_MANY_REQUESTS
+from vard_http._member.net.memory import LARGE_CALL_BYTES
+
+
+async def admit(
+    route: Route, call: Request, handler: Handler, request: web.Request
+) -> web.StreamResponse:
+    """Reads the body within the memory budget, and calls `handler` in the client's turn.
+
+    `call` is the request without its body.
+    """
+    limit = routing.body_limit(route, call.method, call.headers.get(b"content-type", b""))
+    head_bytes = head_size(request)
+    if route.is_duplex and call.method == b"POST" and b"transfer-encoding" in call.headers:
+        call = msgspec.structs.replace(call, read_part=partial(read_part, request.content))
+        limit = 0
+    # One byte beyond the limit shows that the body is too long.
+    body = await read_body(request, limit + 1, head_bytes) if limit else b""
+    if body is None:
+        return await respond(request, BAD_REQUEST)
+    call = msgspec.structs.replace(call, body=body)
+    size = head_bytes + len(body)
+    if size <= LARGE_CALL_BYTES:
+        return await _call_in_turn(route, call, handler, request)
+    memory = request.app[SERVICE].memory
+    if memory.saturated and not memory.spares(call.address):
+        return await respond(request, TOO_MANY_REQUESTS)
+    with RequestReservation(request) as reservation:
+        reservation.hold(size)
+        return await _call_in_turn(route, call, handler, request)
+
+
+async def _call_in_turn(
+    route: Route, call: Request, handler: Handler, request: web.Request
+) -> web.StreamResponse:
+    """Calls `handler` once the fair scheduler lets the request start.
+
+    HTTP/1 has one request at a time on a connection, so each request is a flow of its own.
+    """
+    service = request.app[SERVICE]
+    cost = route.cost(call.body)
+    if not cost:
+        request[REQUEST] = call
+        return await handler(request)
+    flow = service.fairness.new_flow(call.address, call.peer_names)
+    lane = http_lane(call.method, call.path, call.query, call.body)
+    ticket = flow.in_lane(lane).request(cost, clocks.monotonic())
+    request[TICKET] = ticket
+    request[REQUEST] = msgspec.structs.replace(call, ticket=ticket)
+    try:
+        if not ticket.is_waiting:
+            return await handler(request)
+        async with asyncio.timeout(None) as timeout:
+            started = asyncio.Event()
+            ticket.wait(started.set, lambda: timeout.reschedule(0))
+            await started.wait()
+            return await handler(request)
+    except TimeoutError:
+        return await respond(request, service.timeout_response(route))
+    finally:
+        # A request that never waits must count too, until this iteration of the loop has ended.
+        asyncio.get_running_loop().call_soon(ticket.release)
+        request.pop(REQUEST, None)  # The handler has not, if the request never started.
