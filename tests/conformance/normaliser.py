@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 
 from tests.conformance.comparison import EXPIRATION
-from tests.harness.http1 import Framing, Response
+from tests.harness.http1 import Framing, Response, ResponseParser
 
 # Both servers read the same clock, normally a few milliseconds apart.
 TIME_TOLERANCE_SECONDS = 3.0
@@ -25,6 +25,9 @@ _MASKED_LINES = [
     (re.compile(rf"(?m)^{name}: {value.pattern}\r$".encode()), f"{name}: <masked>\r".encode())
     for name, value in _MASKED_VALUES.items()
 ]
+
+_OWN_HEADERS = ("Content-Length", "Server", "Transfer-Encoding")
+_AIOHTTP_LINE = re.compile(rb"\r\nServer: [^\r]*aiohttp")
 
 # A body near this size may be chunked or not, depending on how many digits its times have.
 _CHUNKED_FROM = 2048
@@ -63,6 +66,7 @@ def body_difference(left: bytes, right: bytes, *, any_order: bool = True) -> str
 
 def response_difference(left: Response, right: Response, *, any_order: bool = True) -> str | None:
     """Returns None if the status line, the headers and their order, framing and body are equal."""
+    left, right = portable_pair(left, right)
     if _status_line(left) != _status_line(right):
         return "status lines differ"
     if len(left.interim) != len(right.interim):
@@ -82,10 +86,39 @@ def response_difference(left: Response, right: Response, *, any_order: bool = Tr
 
 def raw_difference(left: bytes, right: bytes) -> str | None:
     """Returns None if two connections received the same bytes, except for dates and ids."""
+    if _AIOHTTP_LINE.search(left + right):
+        left, right = _portable_bytes(left), _portable_bytes(right)
     for pattern, replacement in _MASKED_LINES:
         left = pattern.sub(replacement, left)
         right = pattern.sub(replacement, right)
     return None if left == right else "bytes differ"
+
+
+def portable_pair(left: Response, right: Response) -> tuple[Response, Response]:
+    """Removes what aiohttp does its own way from both responses, if one of them is aiohttp's."""
+    if any("aiohttp" in (each.head.get("Server") or "") for each in (left, right)):
+        return _portable(left), _portable(right)
+    return left, right
+
+
+def _portable(response: Response) -> Response:
+    """Returns a response without the order of its headers, `Server`, and its framing."""
+    headers = sorted(_without(list(response.head.headers), _OWN_HEADERS))
+    head = replace(response.head, headers=tuple(headers))
+    return Response(head, Framing.NONE, response.body, interim=response.interim)
+
+
+def _portable_bytes(data: bytes) -> bytes:
+    """Applies `_portable` to each complete response in `data`."""
+    parser = ResponseParser("GET")
+    parser.feed(data)
+    if not parser.finished:
+        return data
+    response = _portable(parser.response())
+    lines = [f"{response.interim} {_status_line(response)}"]
+    lines += [f"{name}: {value}" for name, value in response.head.headers]
+    head = "".join(f"{line}\r\n" for line in lines).encode("latin-1")
+    return head + response.body + _portable_bytes(parser.leftover)
 
 
 def _status_line(response: Response) -> tuple[str, int, str]:

@@ -13,7 +13,12 @@ from tests.conformance import vocabulary as words
 from tests.conformance.administration import comparable, describe_mismatch, reports_watcher_count
 from tests.conformance.expiry import SENTINEL_KEY
 from tests.conformance.generator import Generator
-from tests.conformance.normaliser import body_difference, raw_difference, response_difference
+from tests.conformance.normaliser import (
+    body_difference,
+    portable_pair,
+    raw_difference,
+    response_difference,
+)
 from tests.conformance.observed_state import ObservedState
 from tests.conformance.side import NoResponse, Received, Side, WatchedBody
 from tests.conformance.steps import (
@@ -229,6 +234,7 @@ class Runner:
     ) -> str | None:
         if not (isinstance(left, Response) and isinstance(right, Response)):
             return _difference(step, left, right)
+        left, right = portable_pair(left, right)
         left_parts = comparable(step, left, self.left.own)
         right_parts = comparable(step, right, self.right.own)
         return None if left_parts == right_parts else describe_mismatch(left_parts, right_parts)

@@ -18,6 +18,7 @@ import msgspec
 from tests.faults.campaign import Plan, Report, run
 from tests.faults.faults import FAULTS
 from tests.faults.shim import MISSING
+from tests.harness import http_server
 
 
 def main() -> int:
@@ -31,8 +32,10 @@ def main() -> int:
     parser.add_argument(
         "--local-reads", action="store_true", help="read without a quorum, which is not safe"
     )
+    parser.add_argument("--http-server", choices=http_server.CHOICES, default="builtin")
     parser.add_argument("--out", type=Path, help="directory for histories and logs")
     options = parser.parse_args()
+    http_server.choose(options.http_server)
     faults = sorted(FAULTS) if options.faults == "all" else options.faults.split(",")
     if unknown := set(faults) - set(FAULTS):
         parser.error(f"unknown faults: {', '.join(sorted(unknown))}")

@@ -17,7 +17,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Literal
 
-from tests.harness import fork_server
+from tests.harness import fork_server, http_server
 from tests.harness.children import die_with_parent
 from tests.harness.fork_server import ForkedProcess
 from tests.harness.ports import PortLease, lease_port
@@ -171,6 +171,8 @@ class Server:
             "initial-cluster-state": self._initial_cluster_state,
         }
         named = [part for name, value in flags.items() for part in (f"--{name}", value)]
+        if self.kind == "vard" and self.source is None:
+            named += http_server.flags()
         arguments = ["--enable-v2", *named, *self.extra_flags]
         if self.kind == "etcd" and etcd_release() >= (3, 6):
             arguments = [flag for flag in arguments if not flag.startswith("--enable-v2")]
