@@ -82,14 +82,18 @@ PEER_URL = http://127.0.0.1:$$(($(PORT) + 1))
 ON_PORT = --listen-client-urls $(URL) --advertise-client-urls $(URL) \
     --listen-peer-urls $(PEER_URL) --initial-advertise-peer-urls $(PEER_URL) \
     --initial-cluster default=$(PEER_URL)
-# A setting must not have both a variable and a flag.
-QUOTA_MODE = $(if $(VARD_QUOTA_MODE)$(ETCD_QUOTA_MODE),,--quota-mode=recover)
-COMPACTION = $(if $(VARD_AUTO_COMPACTION_RETENTION)$(ETCD_AUTO_COMPACTION_RETENTION),,\
-    --auto-compaction-retention=1h)
+# $(call chosen,NAME) is the value that the user has given a setting through its variable.
+chosen = $(or $(VARD_$(1)),$(ETCD_$(1)))
+# $(call settings,FUNCTION) lists the settings in which these targets differ from the server's defaults.
+settings = $(call $(1),HTTP_SERVER,--http-server,aiohttp) $(call $(1),QUOTA_MODE,--quota-mode,recover) \
+    $(call $(1),AUTO_COMPACTION_RETENTION,--auto-compaction-retention,1h)
+# A setting must not have both a variable and a flag. The members of `vard-http dev` get no variables.
+unless_chosen = $(if $(call chosen,$(1)),,$(2)=$(3))
+as_chosen = $(2)=$(or $(call chosen,$(1)),$(3))
 BIND := import socket, sys; [socket.create_server(("127.0.0.1", int(port))) for port in sys.argv[1:]]
 
 run: $(VENV)/.run
-	@$(BIN)/vard-http $(QUOTA_MODE) $(COMPACTION) \
+	@$(BIN)/vard-http $(call settings,unless_chosen) \
 	    $(if $(filter-out 2379,$(PORT)),$(ON_PORT)) $(FLAGS); status=$$?; \
 	test $$status -ne 1 || $(BIN)/python -c '$(BIND)' $(PORT) $$(($(PORT) + 1)) 2>/dev/null \
 	|| echo "Another program has port $(PORT) or the next; take others with" \
@@ -98,7 +102,7 @@ run: $(VENV)/.run
 
 cluster: $(VENV)/.run
 	@$(BIN)/vard-http dev --logs none --data-dir cluster.vard \
-	    --base-port 12379 --port-step 10000 -- $(QUOTA_MODE) $(COMPACTION)
+	    --base-port 12379 --port-step 10000 -- $(call settings,as_chosen) $(FLAGS)
 
 dev-cluster: $(VENV)/.run
 	@$(BIN)/vard-http dev $(FLAGS)

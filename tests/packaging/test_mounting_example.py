@@ -1,4 +1,4 @@
-"""Runs the program in docs/http-servers.md, which mounts the API in another app."""
+"""Runs the program in docs/http-servers.md, which mounts the API, and compares its test."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.packaging.distributions import ROOT
 
 def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:
     page = (ROOT / "docs" / "http-servers.md").read_text()
-    (source,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    source, _ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     command = [sys.executable, "-c", source, "0"]
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as program:
         try:
@@ -36,3 +36,10 @@ def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:
             program.wait(TIMEOUT_SECONDS)
         finally:
             program.kill()
+
+
+def test_the_test_on_the_page_is_one_of_ours() -> None:
+    page = (ROOT / "docs" / "http-servers.md").read_text()
+    _, shown = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    (path,) = (ROOT / "tests").rglob("test_manual_example.py")
+    assert path.read_text().endswith(f"\n\n{shown}")
