@@ -265,16 +265,19 @@ class V3Api:
         if request.method != b"POST":
             return json_errors.not_a_post(claim)
         if self._gateway_limit is not None:
-            await self._gateway_limit.admit(request.address)
-        peer = request.address or "unix"
-        return await json_gateway.handle_request(
+            call = partial(self._call_gateway, path, request)
+            return await self._gateway_limit.serve(request.address, call)
+        return await self._call_gateway(path, request)
+
+    def _call_gateway(self, path: bytes, request: Request) -> Awaitable[Response]:
+        return json_gateway.handle_request(
             self._methods[path],
             request.headers,
             request.body,
-            peer,
+            request.address or "unix",
             request.peer_names,
             memory=self._memory,
-            claim=claim,
+            claim=self._backend.claim,
             counters=self.counters[path],
             certificate_names=request.peer_names,
             ticket=request.ticket,
