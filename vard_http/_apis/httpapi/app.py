@@ -125,7 +125,7 @@ async def apply_rules(request: web.Request, handler: Handler) -> web.StreamRespo
             return await _apply_on_another_server(request, handler)
         # The member's own listener has done that, before it passed the whole request on.
         client = transport.connection
-        head, match = client.current
+        head, match, body = client.take_request()
         request[CORS_HEADERS] = cors_pairs(client.cors.header_lines(head.fields.origin))
         if isinstance(match, Response):
             return await respond(request, match)
@@ -134,11 +134,12 @@ async def apply_rules(request: web.Request, handler: Handler) -> web.StreamRespo
             match.path,
             match.query,
             head.fields.headers,
-            request.content.read_nowait(),
+            body,
             client.peer_names,
             client.address,
             ticket=client.ticket,
         )
+        del body  # Only the handler may keep it.
         return await handler(request)
     except ConnectionError:
         # The client has left, so this response only keeps aiohttp from logging an error.

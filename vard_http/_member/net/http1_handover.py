@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from vard_http._member.net.connection import Http1Connection
-from vard_http._member.net.handler import RequestHandler
+from vard_http._member.net.handler import LARGE_WRITE_BYTES, RequestHandler
 from vard_http._member.net.http1 import Head
 from vard_http._member.net.http1_ordinary import standard_form
 from vard_http._member.net.http1_writer import State
@@ -23,11 +23,12 @@ from vard_http._member.net.responses import Response
 class Http1Handover(Http1Connection):
     """Passes ordinary requests to a protocol from `make_protocol`, if `handler` calls `hand_over`.
 
-    That protocol gets one request at a time. It has to call `HandoverTransport.end_response` after
-    each response, and to cancel its work when its connection is lost.
+    That protocol gets one head at a time, and the body from `take_request`, which saves two copies.
+    It has to call `HandoverTransport.end_response` after each response, and to cancel its work
+    when its connection is lost.
     """
 
-    __slots__ = ("_inner", "_make_protocol", "cors")
+    __slots__ = ("_handed_body", "_inner", "_make_protocol", "cors")
 
     def __init__(
         self,
@@ -38,20 +39,22 @@ class Http1Handover(Http1Connection):
         super().__init__(handler, limiter)
         self.cors = handler.cors
         self._make_protocol = make_protocol
+        self._handed_body = b""
         self._inner: HandoverTransport | None = None
 
-    @property
-    def current(self) -> tuple[Head, Any]:
-        """Returns the head of the request that is being served, and the handler's route for it."""
+    def take_request(self) -> tuple[Head, Any, bytes]:
+        """Returns the head, the route and the body of the request that was handed over."""
         assert self._head is not None
-        return self._head, self._route
+        body = self._handed_body
+        self._handed_body = b""
+        return self._head, self._route, body
 
     def hand_over(self, body: bytes) -> bool:
         """Passes the current request to the other server. Returns False if it is not ordinary."""
         head = self._head
         assert head is not None
         keep_alive = head.fields.keep_alive and not self._must_close
-        request = standard_form(head, body, keep_alive=keep_alive)
+        request = standard_form(head, keep_alive=keep_alive)
         if request is None:
             return False
         inner = self._inner
@@ -59,8 +62,25 @@ class Http1Handover(Http1Connection):
             assert self._transport is not None
             inner = self._inner = HandoverTransport(self, self._transport, self._make_protocol())
         self.on_disconnect = inner.disconnect
+        self._handed_body = body
         inner.deliver(request)
         return True
+
+    def write_part(self, data: bytes) -> None:
+        """Sends bytes of the other server's response."""
+        if self.ticket is not None:
+            self.ticket.release()
+        self.write(data)
+
+    def write_last(self, data: bytes, *, keep_alive: bool) -> None:
+        """Sends the last bytes of the other server's response, and ends the exchange."""
+        if self.ticket is not None:
+            self.ticket.release()
+        if not keep_alive or self._has_written:
+            self.write(data)
+            self.finish_response(keep_alive=keep_alive)
+        elif self._buffer or not self._limiter.outbox.defer(self._id, self._write_success, data):
+            self._write_success(data)
 
     def continue_stream(
         self, send_body: Callable[[], Awaitable[None]], *, is_endless: bool
@@ -71,6 +91,7 @@ class Http1Handover(Http1Connection):
         leaves or half-closes. An open watch then takes no memory in the other server.
         """
         assert self._inner is not None
+        self.write_part(self._inner.take_held())
         self._inner.detach()
         self._inner = None
         self._handler.spawn(self._stream(send_body, is_endless), self)
@@ -124,7 +145,7 @@ class HandoverTransport(asyncio.Transport):
     pauses the protocol: the connection counts unsent bytes, and sends the body of every stream.
     """
 
-    __slots__ = ("_is_busy", "_protocol", "connection")
+    __slots__ = ("_held", "_is_busy", "_protocol", "connection")
 
     def __init__(
         self, connection: Http1Handover, socket: asyncio.BaseTransport, protocol: asyncio.Protocol
@@ -133,6 +154,7 @@ class HandoverTransport(asyncio.Transport):
         super().__init__({name: socket.get_extra_info(name) for name in ("peername", "sslcontext")})
         self.connection = connection
         self._protocol: asyncio.Protocol | None = protocol
+        self._held = b""
         self._is_busy = False
         """True from the delivery of a request until the end of its response."""
         protocol.connection_made(self)
@@ -140,10 +162,16 @@ class HandoverTransport(asyncio.Transport):
     # For the connection.
 
     def deliver(self, request: bytes) -> None:
-        """Gives the protocol one whole request."""
+        """Gives the protocol the head of one request."""
         assert self._protocol is not None
         self._is_busy = True
         self._protocol.data_received(request)
+
+    def take_held(self) -> bytes:
+        """Returns the protocol's last write, if the connection has not got it yet."""
+        held = self._held
+        self._held = b""
+        return held
 
     def disconnect(self) -> None:
         """Cancels the protocol's request, if it has one, and discards whatever it still writes."""
@@ -165,22 +193,24 @@ class HandoverTransport(asyncio.Transport):
     def write(self, data: Any) -> None:
         if not self._is_busy:
             return
-        connection = self.connection
-        if connection.ticket is not None:
-            connection.ticket.release()
-        connection.write(data)
+        # A short response is one write, which waits for `end_response` to join the outbox.
+        if self._held:
+            self.connection.write_part(self._held)
+        self._held = data
+        if len(data) > LARGE_WRITE_BYTES:
+            self.connection.write_part(self.take_held())
 
     def end_response(self, *, keep_alive: bool) -> None:
         """Lets the connection go on with its next request, or close unless `keep_alive`."""
         if self._is_busy:
             self._is_busy = False
-            self.connection.finish_response(keep_alive=keep_alive)
+            self.connection.write_last(self.take_held(), keep_alive=keep_alive)
 
     def get_write_buffer_size(self) -> int:
         return self.connection.unsent_bytes
 
     def pause_reading(self) -> None:
-        """Does nothing, because the protocol has the whole request already."""
+        """Does nothing, because the whole request has arrived."""
 
     resume_reading = pause_reading
 

@@ -49,10 +49,10 @@ _cached_lines: Final[dict[bytes, bytes]] = {}
 """Maps header blocks to their standard form, because clients repeat the same headers."""
 
 
-def standard_form(head: Head, body: bytes, *, keep_alive: bool) -> bytes | None:
-    """Returns a request with CRLF, each header once and a Content-Length, if it is ordinary.
+def standard_form(head: Head, *, keep_alive: bool) -> bytes | None:
+    """Returns the head of a request with CRLF and each header once, if it is ordinary.
 
-    The client's own framing is left out, so two parsers cannot disagree about where it ends.
+    It announces no body, so two parsers cannot disagree about where the request ends.
     """
     if (
         head.method not in METHODS
@@ -64,15 +64,9 @@ def standard_form(head: Head, body: bytes, *, keep_alive: bool) -> bytes | None:
     lines = _cached_lines.get(head.fields.block) or _header_lines(head.fields)
     if lines is None:
         return None
-    return b"%b %b %b\r\n%b%b%b\r\n%b" % (
-        head.method,
-        head.target,
-        _VERSIONS[head.minor],
-        lines,
-        _PERSISTENCE[head.minor][keep_alive],
-        b"content-length: %d\r\n" % len(body) if body else b"",
-        body,
-    )
+    version = _VERSIONS[head.minor]
+    persistence = _PERSISTENCE[head.minor][keep_alive]
+    return b"%b %b %b\r\n%b%b\r\n" % (head.method, head.target, version, lines, persistence)
 
 
 def _header_lines(fields: Fields) -> bytes | None:

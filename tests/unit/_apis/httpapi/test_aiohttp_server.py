@@ -290,7 +290,7 @@ def test_no_private_attribute_of_aiohttp_is_used():
         for name in foreign_attributes(definition)
     }
     assert "_messages" in theirs
-    assert "read_nowait" in used
+    assert "raw_headers" in used
     assert used & theirs == set()
 
 
