@@ -31,7 +31,7 @@ from vard_http._member.net.body import BrokenBodyError
 from vard_http._member.net.fairness.queues import Ticket
 from vard_http._member.net.handler import BODY_TIMEOUT_SECONDS, LARGE_WRITE_BYTES, WRITE_SLICE_BYTES
 from vard_http._member.net.http1 import FIELD_OVERHEAD_BYTES
-from vard_http._member.net.http1_handover import HandoverTransport
+from vard_http._member.net.http1_handover import HandoverTransport, Http1Handover
 from vard_http._member.net.render import frame_part
 from vard_http._member.net.responses import (
     REASON_PHRASES,
@@ -174,20 +174,21 @@ async def respond(request: web.Request, response: Response) -> web.StreamRespons
     status = response.status
     reason = _REASONS[status]
     result: web.StreamResponse
-    if is_streamed(response):
+    is_long = len(response.body) > LARGE_WRITE_BYTES
+    if is_streamed(response) or is_long:
+        # aiohttp would keep the body of a `web.Response` while the connection is idle.
         result = web.StreamResponse(status=status, reason=reason, headers=headers)
-        if request.version < HttpVersion11:
-            result.force_close()  # Without chunks, only that marks the end of the body.
-        await _send_stream(request, result, response)
-    elif len(response.body) > LARGE_WRITE_BYTES and request.method != "HEAD":
-        # aiohttp would keep the body of an ordinary response while the connection is idle.
-        result = web.StreamResponse(status=status, reason=reason, headers=headers)
-        result.content_length = len(response.body)
-        await _stream(request, result, _slices(request, response.body), None)
     else:
         result = web.Response(status=status, reason=reason, headers=headers, body=response.body)
-    if response.close:
+    # Without chunks, only closing the connection marks the end of a stream.
+    if response.close or (is_streamed(response) and request.version < HttpVersion11):
         result.force_close()
+    if is_streamed(response):
+        await _send_stream(request, result, response)
+    elif is_long:
+        result.content_length = len(response.body)
+        if request.method != "HEAD":
+            await _send_long(request, result, response.body)
     return result
 
 
@@ -196,14 +197,33 @@ async def _send_stream(
 ) -> None:
     """Sends a streamed response, or only its head if the member's listener can send the body."""
     service = request.app[SERVICE]
-    transport = request.transport
-    if type(transport) is not HandoverTransport or transport.is_closing():
+    client = _listener_of(request)
+    if client is None:
         await _stream(request, result, chunks_of(service, response), send_timeout_seconds(response))
         return
     await result.prepare(request)
-    client = transport.connection
     send = partial(send_body, service, response, client)
     client.continue_stream(send, is_endless=is_endless(response))
+
+
+async def _send_long(
+    request: web.Request, result: web.StreamResponse, body: bytes | bytearray
+) -> None:
+    """Sends a long response, or only its head if the member's listener can send the body."""
+    client = _listener_of(request)
+    if client is None:
+        await _stream(request, result, _slices(request, body), None)
+        return
+    await result.prepare(request)
+    client.continue_body(body, keep_alive=bool(result.keep_alive))
+
+
+def _listener_of(request: web.Request) -> Http1Handover | None:
+    """Returns the connection of the member's own listener, if that waits for this response."""
+    transport = request.transport
+    if type(transport) is HandoverTransport and not transport.is_closing():
+        return transport.connection
+    return None
 
 
 async def _slices(request: web.Request, body: bytes | bytearray) -> AsyncGenerator[bytes, None]:

@@ -76,10 +76,9 @@ async def send_body(service: Service, response: Response, writer: ResponseWriter
                     async with asyncio.timeout(timeout):
                         await writer.drained()
                 if writer.disconnected:
-                    return
+                    break
     except Exception as error:
         log.warning("aborted a streamed response", error=repr(error))
         writer.abort()
     else:
-        if not writer.disconnected:
-            writer.end()
+        writer.end()  # This sends nothing to a client that has disconnected.

@@ -213,6 +213,16 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         # A TLS transport cannot stay half-open.
         return has_work and (self._has_left or not self._secure)
 
+    def _enter_stream(self) -> None:
+        super()._enter_stream()
+        if self._eof:
+            # The half-close came before there was a stream. What that has at once is still sent.
+            asyncio.get_running_loop().call_soon(self._end_half_closed_stream)
+
+    def _end_half_closed_stream(self) -> None:
+        if self._state is _STREAM:
+            self.eof_received()
+
     def _probe_soon(self, seconds: float) -> None:
         asyncio.get_running_loop().call_later(seconds, self._probe, 2 * seconds)
 
@@ -554,8 +564,6 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             return
         try:
             step(*arguments)
-            if self._eof and self._state is _STREAM:
-                self.eof_received()  # It came before there was a stream to end.
         except Exception:
             self._fail()
 

@@ -9,10 +9,10 @@ WebSockets, duplex requests, and what only Go's parser accepts.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import Any, cast
 
 from vard_http._member.net.connection import Http1Connection
-from vard_http._member.net.handler import LARGE_WRITE_BYTES, RequestHandler
+from vard_http._member.net.handler import RequestHandler
 from vard_http._member.net.http1 import Head
 from vard_http._member.net.http1_ordinary import standard_form
 from vard_http._member.net.http1_writer import State
@@ -82,40 +82,38 @@ class Http1Handover(Http1Connection):
         elif self._buffer or not self._limiter.outbox.defer(self._id, self._write_success, data):
             self._write_success(data)
 
+    def continue_body(self, body: bytes | bytearray, *, keep_alive: bool) -> None:
+        """Sends the long body of a response whose head the other server has just written."""
+        self._take_back()
+        self._handler.spawn(self._write_in_slices((body,), keep_alive=keep_alive), self)
+
     def continue_stream(
         self, send_body: Callable[[], Awaitable[None]], *, is_endless: bool
     ) -> None:
-        """Takes back a streamed response whose head the other server has just written.
+        """Runs the rest of a streamed response whose head the other server has just written.
 
         `send_body` calls `send` and `end`. If it `is_endless`, it is cancelled when the client
         leaves or half-closes. An open watch then takes no memory in the other server.
         """
-        assert self._inner is not None
-        self.write_part(self._inner.take_held())
-        self._inner.detach()
-        self._inner = None
+        self._take_back()
         self._handler.spawn(self._stream(send_body, is_endless), self)
         # A task that is cancelled before its start would not release the body's source.
         self.on_disconnect = None
 
-    async def _stream(self, send_body: Callable[[], Awaitable[None]], is_endless: bool) -> None:
-        if self._state is State.HANDLING:
-            self._state = State.STREAM
-        if is_endless:
-            task = asyncio.current_task()
-            assert task is not None
-            self.on_disconnect = task.cancel
-            del task  # It refers to this frame.
-            if self._eof or self._transport is None:
-                # What the stream has to say at once is still sent.
-                asyncio.get_running_loop().call_soon(self._end_unwanted_stream)
-        await send_body()
+    def _take_back(self) -> None:
+        assert self._inner is not None
+        self.write_part(self._inner.take_held())
+        self._inner.detach()
+        self._inner = None
 
-    def _end_unwanted_stream(self) -> None:
+    async def _stream(self, send_body: Callable[[], Awaitable[None]], is_endless: bool) -> None:
+        if is_endless:
+            self.on_disconnect = cast("asyncio.Task[None]", asyncio.current_task()).cancel
         if self._transport is None:
             self._cancel()
-        elif self._state is State.STREAM:
-            self.eof_received()
+        elif self._state is State.HANDLING:
+            self._enter_stream()
+        await send_body()
 
     def _respond_to_head(self, response: Response) -> None:
         # The other server comes to the same response, unless it is about this connection's state.
@@ -142,7 +140,7 @@ class HandoverTransport(asyncio.Transport):
     """Connects the other server's protocol to an `Http1Handover`, in place of a socket.
 
     Either side may close it between two requests, and the next request gets a new one. It never
-    pauses the protocol: the connection counts unsent bytes, and sends the body of every stream.
+    pauses the protocol: the connection counts unsent bytes, and sends every long or streamed body.
     """
 
     __slots__ = ("_held", "_is_busy", "_protocol", "connection")
@@ -197,8 +195,6 @@ class HandoverTransport(asyncio.Transport):
         if self._held:
             self.connection.write_part(self._held)
         self._held = data
-        if len(data) > LARGE_WRITE_BYTES:
-            self.connection.write_part(self.take_held())
 
     def end_response(self, *, keep_alive: bool) -> None:
         """Lets the connection go on with its next request, or close unless `keep_alive`."""

@@ -182,12 +182,15 @@ class Http1Writer(ResponseWriter):
             # The client disconnected before the handler had set `on_disconnect`.
             self._cancel()
             return
-        self._state = _STREAM
+        self._enter_stream()
         cors_lines = self._handler.cors.header_lines(head.fields.origin) if cors else b""
         date = self._handler.clock.date()
         keep_alive = head.fields.keep_alive and not self._must_close
         start = render_stream(head, block, cors_lines, date, keep_alive=keep_alive)
         transport.write(self._skip_early_bytes(start))
+
+    def _enter_stream(self) -> None:
+        self._state = _STREAM
 
     def send(self, part: bytes) -> None:
         if self._head is None:
@@ -206,8 +209,8 @@ class Http1Writer(ResponseWriter):
 
     def end(self, part: bytes = b"") -> None:
         head = self._head
-        transport = self._transport
-        if transport is None or transport.is_closing() or head is None:
+        # If the client has just left, the writes that are pipelined behind this must still follow.
+        if self._transport is None or self._state is State.CLOSING or head is None:
             return
         if head.minor:
             part = chunk(part) + LAST_CHUNK if part else LAST_CHUNK

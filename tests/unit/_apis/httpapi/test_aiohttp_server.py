@@ -146,7 +146,8 @@ async def test_a_response_that_is_not_read_is_counted(aiohttp_client):
     async with serving(AIOHTTP, aiohttp_client) as api:
         await api.request("PUT", "/v2/keys/k?noValueOnSuccess=true", data={"value": value})
         async with connection(api, request_bytes("GET", "/v2/keys/k")):
-            await until(lambda: api.member.memory.used_bytes > len(value))
+            # The kernel buffers the rest.
+            await until(lambda: api.member.memory.used_bytes > len(value) // 4)
         await until(lambda: api.member.memory.used_bytes == 0)
 
 
@@ -239,6 +240,29 @@ async def test_a_client_that_half_closes_gets_the_whole_response(kind, aiohttp_c
             assert await reader.read() == b""
             writer.close()
         assert api.member.replica.store.watchers == 0
+
+
+@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
+@pytest.mark.parametrize("key", ["k", "é"])
+async def test_a_half_close_ends_each_pipelined_watch(kind, key, aiohttp_client):
+    async with serving(kind, aiohttp_client) as api:
+        reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
+        writer.write(3 * request_bytes("GET", f"/v2/keys/{key}?wait=true".encode()))
+        writer.write_eof()
+        assert (await reader.read()).count(b"200 OK") == 3
+        assert api.member.replica.store.watchers == 0
+        writer.close()
+
+
+@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
+async def test_only_the_unsent_part_of_a_long_response_is_counted(kind, aiohttp_client):
+    """Clients that read at once would otherwise be disconnected for lack of memory."""
+    value = "v" * 1_000_000
+    async with serving(kind, aiohttp_client) as api:
+        await api.request("PUT", "/v2/keys/k?noValueOnSuccess=true", data={"value": value})
+        api.member.memory.limit = len(value) * 9 // 10
+        response = await api.request("GET", "/v2/keys/k")
+        assert (await response.json())["node"]["value"] == value
 
 
 async def test_a_connection_outlasts_what_aiohttp_keeps_for_it(aiohttp_client, monkeypatch):

@@ -229,3 +229,17 @@ async def test_a_tls_handshake_is_acknowledged_without_a_ticket(kind, aiohttp_cl
             writer = await send(api, b"")
             await until(lambda: ack.called)
             writer.transport.abort()
+
+
+@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
+@pytest.mark.parametrize("leave", [close, reset])
+async def test_a_write_behind_a_download_is_executed(kind, leave, aiohttp_client):
+    download = ("POST", "/v3/kv/range", b'{"key":"YQ==","range_end":"eg=="}')
+    async with serving(kind, aiohttp_client) as api:
+        for key in ("YQ==", "Yg=="):
+            await api.post_v3("kv/put", {"key": key, "value": "AAAA" * 300_000})
+        await until(lambda: api.member.replica.cluster.version)
+        expected = count_writes(api) + 1
+        leave(await send(api, as_http1(api, [download, ("PUT", "/v2/keys/k", b"value=v")])))
+        await until(lambda: count_writes(api) == expected)
+        await until(lambda: not api.member.memory._usage)
