@@ -9,15 +9,12 @@ from tests.simulation.durability import require
 from tests.simulation.members.api import Failed
 from tests.simulation.members.standby.queries import ask
 from vard_http._base.pb import messages as pb
-from vard_http._features.standby import events
 
 _KEY = b"altered"
 
 
 async def alter_event(operator, site, rng):
     """A standby with the wrong value must find that out, and then refuse a takeover."""
-    if operator.world.choices.mixed_releases:
-        raise Failed("the last release has its own code")
     with operator.changing_members():  # No restore may replace the source meanwhile.
         await _alter_and_verify(operator, rng)
 
@@ -29,15 +26,20 @@ async def _alter_and_verify(operator, rng):
             raise Failed("the standby is not ready")
         world.standby = None
         world.end_monitoring()
+    for release in world.choices.releases:
+        _alter_events(world.patch, release.module("_features.standby.events"))
+    await world.retry(lambda: world.site.call("KV/Put", pb.PutRequest(_KEY, b"right")))
+    await world.retry(lambda: _verify(world, standby, rng))
+    standby.stop()
+
+
+def _alter_events(patch, events):
     change_of = events.change_of
 
     def altered(kv, position):
         return change_of(replace(kv, value=b"wrong") if kv.key == _KEY else kv, position)
 
-    world.patch.setattr(events, "change_of", altered)
-    await world.retry(lambda: world.site.call("KV/Put", pb.PutRequest(_KEY, b"right")))
-    await world.retry(lambda: _verify(world, standby, rng))
-    standby.stop()
+    patch.setattr(events, "change_of", altered)
 
 
 async def _verify(world, standby, rng):

@@ -29,7 +29,7 @@ async def check_final_backup(world):
 
 
 async def end_backups(world, rng):
-    if world.has_clock_jumps or world.site.reverts or world.choices.mixed_releases:
+    if world.has_clock_jumps or world.site.reverts:
         return
     if world.choices.small_buffers and not world.operator.has_forked:
         await _damage_files(world, rng)

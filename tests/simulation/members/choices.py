@@ -166,7 +166,7 @@ class Choices:
         self.old_reports &= self.calm and not (self.standby_size or self.backup_minutes)
         self.auto_resize &= self.auto_rejoin
         self.releases = (CURRENT, last_release()) if self.mixed_releases else (CURRENT,)
-        if self.calm or self.mixed_releases or (self.standby_size and not words):
+        if self.calm or (self.standby_size and not words):
             self.quota_bytes = 0
         if self.small_buffers and self.standby_size:
             self.value_bytes = min(self.value_bytes, 300)

@@ -23,12 +23,9 @@ from tests.simulation.members.world import World
 from tests.simulation.result import RunResult
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import Machine, Process, System
-from tests.simulation.system.releases import CURRENT
 from tests.simulation.system.seams import simulated_system
 from vard_http._base.config.model import MAX_REQUEST_BYTES
-from vard_http._features.backup.continuous import backlog, shipper
 from vard_http._features.rejoin.report import ListedMember
-from vard_http._features.standby import local, verification
 from vard_http._member.statemachine import incarnation, members
 from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH
 from vard_http._member.statemachine.mvcc.log.sliced_txn import KIND_TXN
@@ -65,11 +62,21 @@ _SMALL_BUFFERS = {
     "_server.backups.CHECK_INTERVAL_SECONDS": AUDIT_SECONDS,
 }
 
+_COUNTS_AS_LARGE = {
+    "_features.standby.verification.MAX_HASHED_BYTES": 0,
+    "_features.standby.verification._PAGE_KEYS": 5,
+    "_features.standby.verification.COMPARISON_INTERVAL_SECONDS": 0,
+    "_features.standby.local.ENTRY_BYTES": 3000,
+    "_features.backup.continuous.shipper.SEGMENT_BYTES": 2000,
+    "_features.backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": 3,
+    "_features.backup.continuous.backlog.MAX_BACKLOG_BYTES": 100_000,
+}
+
 
 def _choose_settings(patch, choices, release):
     """No flag sets these."""
     raft = release.module("raft")
-    start = release.module("replica.start")
+    start = release.module("_member.replica.start")
     size = choices.append_bytes
     settings = partial(
         raft.Settings,
@@ -80,24 +87,22 @@ def _choose_settings(patch, choices, release):
     patch.setattr(raft, "Settings", settings)
     settings = partial(start.ReplicaSettings, catch_up_entries=choices.catch_up_entries)
     patch.setattr(start, "ReplicaSettings", settings)
-    events = release.module("statemachine.v2.event_history")
+    events = release.module("_member.statemachine.v2.event_history")
     patch.setattr(events, "MAX_HISTORY_EVENTS", choices.v2_events)
-    retention = release.module("statemachine.mvcc.keys.retention")
+    retention = release.module("_member.statemachine.mvcc.keys.retention")
     patch.setattr(retention, "REVISION_CHECK_INTERVAL_SECONDS", 1)
     if choices.fragment_bytes:
         overhead = choices.fragment_bytes - MAX_REQUEST_BYTES
-        patch.setattr(release.module("v3.services.watch"), "GRPC_OVERHEAD_BYTES", overhead)
-    if choices.small_buffers and release is CURRENT:
-        for name, value in _SMALL_BUFFERS.items():
-            patch.setattr(f"vard_http.{name}", value)
-    if choices.counts_as_large and release is CURRENT:
-        patch.setattr(verification, "MAX_HASHED_BYTES", 0)
-        patch.setattr(verification, "_PAGE_KEYS", 5)
-        patch.setattr(verification, "COMPARISON_INTERVAL_SECONDS", 0)
-        patch.setattr(local, "ENTRY_BYTES", 3000)
-        patch.setattr(shipper, "SEGMENT_BYTES", 2000)
-        patch.setattr(shipper, "AUDIT_INTERVAL_SECONDS", 3)
-        patch.setattr(backlog, "MAX_BACKLOG_BYTES", 100_000)
+        patch.setattr(release.module("_apis.v3.services.watch"), "GRPC_OVERHEAD_BYTES", overhead)
+    if choices.small_buffers:
+        _set_constants(patch, release, _SMALL_BUFFERS)
+    if choices.counts_as_large:
+        _set_constants(patch, release, _COUNTS_AS_LARGE)
+
+
+def _set_constants(patch, release, values):
+    for name, value in values.items():
+        patch.setattr(f"{release.package}.{name}", value)
 
 
 def _report_like_older_members(patch):
@@ -147,7 +152,7 @@ def simulated_world(profile, seed, schedule):
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         system = stack.enter_context(simulated_system(seed, choices.releases))
         for release in choices.releases:
-            patch.setattr(release.module("util.logger").Logger, "_log", log_event)
+            patch.setattr(release.module("_base.util.logger").Logger, "_log", log_event)
             choose_budgets(patch, seed, choices.budget_percent / 100, release, choices.budgets)
             _choose_settings(patch, choices, release)
         if choices.old_reports:

@@ -23,7 +23,7 @@ class Release(NamedTuple):
     package: str
 
     def module(self, name):
-        """Imports a module by its path without the layer, which works in every release."""
+        """Imports a module by its path within the package."""
         return importlib.import_module(f"{self.package}.{name}")
 
 
@@ -44,6 +44,6 @@ def last_release():
                 os.rename(source, _UNPACKED / package)
     sys.path.append(str(_UNPACKED))
     release = Release(package)
-    release.module("cli")
-    release.module("server.member")
+    release.module("_programs.cli")
+    release.module("_server.member")
     return release

@@ -37,7 +37,7 @@ class V3Order(Order):
         self._standby_tokens = {}
 
     def install(self, patch, release):
-        applier_class = release.module("statemachine.mvcc.log.apply").V3Applier
+        applier_class = release.module("_member.statemachine.mvcc.log.apply").V3Applier
         apply = applier_class.apply
         check = self.world.system.check
 
