@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import count
 from random import Random
 
 from tests.simulation.checker import Checker
@@ -22,16 +23,23 @@ class Clients:
         self._checker = checker
         self._servers = servers
         self._note = note
+        self._contexts = count(1)
 
     def act(self, number: int, rng: Random) -> None:
         """Sends one write or read to a random running server."""
-        up = [server for server in self._servers.values() if server.raft is not None]
-        if up:
+        if up := self._running():
             server = rng.choice(up)
             if rng.random() < 0.6:
                 self.propose(number, server)
             else:
-                self.read(number, server)
+                self.read(server)
+
+    def read_everywhere(self) -> None:
+        for server in self._running():
+            self.read(server)
+
+    def _running(self) -> list[Server]:
+        return [server for server in self._servers.values() if server.raft is not None]
 
     def propose(self, number: int, server: Server) -> bytes:
         data = b"value %d" % number
@@ -40,7 +48,8 @@ class Clients:
         server.propose(Proposal(NORMAL, data))
         return data
 
-    def read(self, number: int, server: Server) -> None:
-        self._note(server.node, "receives read number", number)
-        self._checker.read_requested(number)
-        server.read(number)
+    def read(self, server: Server) -> None:
+        context = next(self._contexts)
+        self._note(server.node, "receives read number", context)
+        self._checker.read_requested(context)
+        server.read(context)

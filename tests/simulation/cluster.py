@@ -21,6 +21,7 @@ from tests.simulation.machine import Machine
 from tests.simulation.nemesis import FAULT_EFFECTS as WHY_FAULTS
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.network import RELIABLE, Network
+from tests.simulation.outdated_leaders import OutdatedLeaders
 from tests.simulation.profiles import Profile
 from tests.simulation.schedule import Schedule, bits
 from tests.simulation.scheduler import Scheduler
@@ -64,6 +65,7 @@ class Cluster:
             maxlen=None if full_trace else TRACE_LENGTH
         )
         self._writes = 0
+        self._leader_change_steps: set[tuple[str, int]] = set()
         self._max_write_time = max(self.profile.write_times)
         self._rng = self._stream("cluster")
         self.settings = self._random_settings()
@@ -73,15 +75,19 @@ class Cluster:
         self.network = Network(self.scheduler, schedule, seed, profile.conditions, self._deliver)
         if full_trace:
             self.network.on_fault = self._note_message_fault
-            self.checker.elected = lambda node, term: self._note(node, "leads term", term)
+        self.checker.elected = self._elected
         configuration = self._first_configuration()
         for node in configuration.voters + configuration.learners:
             self._add(node, configuration)
         self.clients = Clients(self.checker, self.servers, self._note)
+        self._outdated_leaders = OutdatedLeaders(
+            self.network, self.servers, self._after_during_faults, self._lag_begun
+        )
         self.nemesis = Nemesis(
             profile,
             self.network,
             self.servers,
+            self._outdated_leaders,
             self._note_fault,
         )
 
@@ -149,6 +155,41 @@ class Cluster:
                     action(number, self._stream(f"{name} {number}"))
 
         self.scheduler.after(times.randrange(1, 2 * pause), act, 1)
+
+    def _after_during_faults(self, delay: int, action: Action) -> None:
+        """Schedules `action`, which is skipped if the faults end first."""
+
+        def act() -> None:
+            if self._faults_enabled:
+                action()
+
+        self.scheduler.after(delay, act)
+
+    def _elected(self, node: int, term: int) -> None:
+        if self._full_trace:
+            self._note(node, "leads term", term)
+        if self._faults_enabled:
+            self._outdated_leaders.begin_if_possible()
+        if self._stream(f"reads of term {term}").random() < 0.5:
+            # These reads add a round, so that the next one does not directly follow the late one.
+            self._read_after("election", term)
+
+    def _lag_begun(self, term: int) -> None:
+        self._note(0, "nemesis:", f"replies to the leader of term {term} begin to lag")
+        self._read_after("lag", term)
+
+    def _read_after(self, step: str, term: int) -> None:
+        """Lets clients read on every server just after a step of a leader change.
+
+        Random reads rarely meet the milliseconds in which two servers lead, or in which a new
+        leader lacks the commit index, and two of them almost never do.
+        """
+        is_active = self._faults_enabled and self.profile.has_aimed_reads
+        if not is_active or (step, term) in self._leader_change_steps:
+            return
+        self._leader_change_steps.add((step, term))
+        if self.schedule.permits((f"reads after {step}", term)):
+            self._after_during_faults(0, self.clients.read_everywhere)
 
     def stop_faults(self) -> None:
         """Repairs all faults, then runs until the messages in flight have arrived."""
@@ -229,6 +270,7 @@ class Cluster:
     def applied(self, server: Server, entries: Sequence[Entry]) -> None:
         if entries:
             self._note(server.node, "applies", describe_entries(entries))
+            self._read_after("first commit", entries[-1].term)
         self.checker.applied(server.node, server.incarnation, entries, server.machine)
 
     def installed(self, server: Server) -> None:

@@ -7,6 +7,7 @@ from random import Random
 from typing import Final
 
 from tests.simulation.network import Conditions, Network
+from tests.simulation.outdated_leaders import LAG_RANGE_MS, OutdatedLeaders
 from tests.simulation.profiles import Profile
 from tests.simulation.server import CRASH_POINTS, Server
 from vard_http.raft import CONFIGURATION, AnyMessage, Change, Proposal, encode_change
@@ -25,6 +26,8 @@ FAULT_EFFECTS: Final = {
     "isolate": "it must not depose the leader when it returns",
     "isolate_leader": "it must stop serving reads",
     "one_way": "it receives messages but cannot send them",
+    "lag": "some servers learn everything late",
+    "outdate_leader": "it still gets replies of its term while its successor commits",
     "heal": "lagging servers catch up",
     "weather": "loss and delay change, and messages are reordered",
     "clock_jump": "its leases and timers expire early",
@@ -43,18 +46,23 @@ class Nemesis:
         profile: Profile,
         network: Network[AnyMessage],
         servers: dict[int, Server],
+        outdated_leaders: OutdatedLeaders,
         trace: Callable[[str], None],
     ) -> None:
         self._profile = profile
         self._rng = Random()
         self._network = network
         self._servers = servers
+        self._outdated_leaders = outdated_leaders
         self._trace = trace
         self._names = list(profile.faults)
         self._weights = list(profile.faults.values())
         self._next_node = max(servers) + 1
 
     def act(self, number: int, rng: Random) -> None:
+        self._outdated_leaders.begin_if_possible()
+        if self._outdated_leaders.is_under_way:
+            return
         self._rng = rng
         name = rng.choices(self._names, self._weights)[0]
         self._trace(name)
@@ -124,6 +132,14 @@ class Nemesis:
         a = self._rng.choice(nodes)
         b = self._rng.choice(nodes)
         self._network.block([a], nodes if self._rng.random() < 0.5 else [b])
+
+    def lag(self) -> None:
+        nodes = list(self._servers)
+        targets = self._rng.sample(nodes, self._rng.randint(1, len(nodes)))
+        self._network.set_lag(nodes, targets, self._rng.randint(*LAG_RANGE_MS))
+
+    def outdate_leader(self) -> None:
+        self._outdated_leaders.request(self._rng)
 
     def heal(self) -> None:
         self._network.heal()

@@ -76,6 +76,7 @@ class Network(Generic[Message]):
         self._sent: Counter[tuple[int, int]] = Counter()
         self._latest: dict[tuple[int, int], int] = {}
         self._blocked: dict[tuple[int, int], int] = {}
+        self._lags: dict[tuple[int, int], int] = {}
         self.links: defaultdict[tuple[int, int], Link] = defaultdict(Link)
         self.size: Callable[[Message], int] = _encoded_size
         self.last_arrival = 0
@@ -99,6 +100,7 @@ class Network(Generic[Message]):
                 self._schedule.count("queue full")
                 return
             later = math.ceil(left_at * self._unit) - self._scheduler.now
+        later += self._lags.get(link, 0) * self._unit
         self._sent[link] = number = self._sent[link] + 1
         # Each 16-bit quarter of the roll decides one thing: loss, lateness, duplication, delay.
         roll = bits(self._seed, source, target, number)
@@ -153,12 +155,22 @@ class Network(Generic[Message]):
             for target in targets:
                 self._blocked.setdefault((source, target), self._scheduler.now)
 
+    def set_lag(self, sources: Collection[int], targets: Collection[int], lag: int) -> None:
+        """Delays all later messages from `sources` to `targets` by `lag` milliseconds.
+
+        Unlike with a single late message, the ones behind it bring no news any sooner.
+        """
+        for source in sources:
+            for target in targets:
+                self._lags[source, target] = lag
+
     def blocked_since(self, source: int, target: int) -> int | None:
         """Returns the scheduler time at which the link was blocked, or None if it is open."""
         return self._blocked.get((source, target))
 
     def heal(self) -> None:
         self._blocked.clear()
+        self._lags.clear()
 
 
 def _encoded_size(message: object) -> int:

@@ -14,7 +14,8 @@ class Profile:
     `faults` gives the weights of the nemesis's actions, one of which happens every `pause`
     milliseconds on average. Each write takes a random one of `write_times`, in milliseconds; 0 is a
     synchronous write. `skew` bounds how far a server's clock rate differs from 1. `pre_vote` is the
-    probability that a cluster uses pre-vote.
+    probability that a cluster uses pre-vote. With `has_aimed_reads`, clients also read on every
+    server at the steps of a leader change.
     """
 
     sizes: tuple[int, ...] = (3, 3, 5)
@@ -23,6 +24,7 @@ class Profile:
     write_times: tuple[int, ...] = (0, 0, 0, 3)
     skew: float = 0.05
     pre_vote: float = 0.75
+    has_aimed_reads: bool = False
     pause: int = 400
     faults: dict[str, int] = field(default_factory=dict)
 
@@ -48,15 +50,18 @@ PROFILES = {
     "partition": Profile(
         conditions=MILD,
         skew=0.5,
+        has_aimed_reads=True,
         faults={
             "split": 4,
             "isolate_leader": 4,
             "one_way": 2,
+            "lag": 1,
+            "outdate_leader": 4,
             "heal": 3,
             "transfer": 2,
             "stall_leader": 1,
         },
-        pause=400,
+        pause=300,
     ),
     "membership": Profile(
         sizes=(1, 1, 2, 3, 3, 4),
@@ -94,6 +99,7 @@ PROFILES = {
         conditions=LOSSY,
         write_times=(0, 0, 5, 25),
         skew=0.3,
+        has_aimed_reads=True,
         faults={
             "change": 3,
             "transfer": 2,
@@ -104,13 +110,15 @@ PROFILES = {
             "split": 2,
             "isolate_leader": 2,
             "one_way": 2,
+            "lag": 1,
+            "outdate_leader": 4,
             "heal": 4,
             "snapshot": 4,
             "stall": 1,
             "clock_jump": 1,
             "weather": 2,
         },
-        pause=150,
+        pause=130,
     ),
 }
 PROFILES["no-pre-vote"] = replace(PROFILES["membership"], pre_vote=0)
