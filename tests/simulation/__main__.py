@@ -72,7 +72,7 @@ def main() -> int:
                 skip = options.no_shrink or failures > 1
                 report(profile, seed, options.steps, failure, skip_shrinking=skip)
         print(summary(profile, results, count, time.process_time() - started))
-        is_batch = profile == NAME and len(results) >= 10 * rare_states.BATCH_SEEDS
+        is_batch = profile == NAME and len(results) >= rare_states.RANDOM_BATCH_SEEDS
         if is_batch:
             for state in rare_states.unreached(results):
                 failures += not reach(state, options.seeds[:DIRECTED_SEEDS], options.steps)

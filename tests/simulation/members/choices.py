@@ -4,6 +4,7 @@ A run leaves out a random part of them. If every run had all, some would hide ot
 queues short, and a large budget keeps work from being sliced.
 """
 
+from collections import Counter
 from random import Random
 
 from tests.simulation.members import drills, forks, nemesis, operator, standby
@@ -204,8 +205,12 @@ class Choices:
     def _choose_events(self, rng, named, focus):
         def some(items, shares):
             share = 0 if named else rng.choice(shares)
-            always = named or focus.always.split()
-            return [item for item in items if rng.random() < share or item.__name__ in always]
+            always = Counter(named or focus.always.split())
+            chosen = []
+            for item in items:
+                is_drawn = rng.random() < share
+                chosen += [item] * max(is_drawn, always[item.__name__])
+            return chosen
 
         self.faults = some(nemesis.FAULTS, focus.fault_shares)
         self.routine = some(operator.ROUTINE, focus.routine_shares)

@@ -3,8 +3,11 @@
 from tests.simulation.members.cases import CASES
 from tests.simulation.members.nemesis import FAULTS
 
-BATCH_SEEDS = 50
-"""CI takes its fixed seeds from this many. Random ones may need ten times as many."""
+BATCH_SEEDS = 52
+"""CI takes its fixed seeds from this many."""
+
+RANDOM_BATCH_SEEDS = 500
+"""Random seeds may need this many to reach the states."""
 
 _SUITES = {case.suite for case in CASES}
 

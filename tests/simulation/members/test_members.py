@@ -7,7 +7,9 @@ import pytest
 from tests.simulation.__main__ import reach
 from tests.simulation.members import rare_states
 from tests.simulation.members.choices import Choices
+from tests.simulation.members.clients.leader_changes import reads_at_elections
 from tests.simulation.members.focus import CYCLE_SEEDS
+from tests.simulation.members.late_messages import transfer_with_late_replies
 from tests.simulation.members.nemesis import FAULTS
 from tests.simulation.members.run import NAME
 from tests.simulation.run import SimulationFailed, play
@@ -56,6 +58,17 @@ def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
 
 def test_the_batch_has_every_focus():
     assert rare_states.BATCH_SEEDS >= CYCLE_SEEDS
+
+
+def test_any_forty_seeds_read_at_late_elections_of_three_and_of_five_members():
+    for first in range(CYCLE_SEEDS):
+        runs = [Choices(NAME, seed) for seed in range(first, first + 40)]
+        sizes = {
+            run.size
+            for run in runs
+            if reads_at_elections in run.workloads and transfer_with_late_replies in run.faults
+        }
+        assert sizes >= {3, 5}, first
 
 
 def test_a_state_that_a_batch_has_missed_needs_a_profile_that_reaches_it(capsys):

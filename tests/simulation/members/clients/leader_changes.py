@@ -12,6 +12,7 @@ from tests.simulation.members.clients.driver import bursts, in_pairs
 from tests.simulation.members.oracle.stores import V2_ROOT
 from tests.simulation.model.v2 import Request
 from vard_http._base.pb import messages as pb
+from vard_http.raft import NOBODY
 
 KEY = b"w/a"
 V2_PATH = f"{V2_ROOT}/a"
@@ -25,15 +26,29 @@ LONG_TTL = 9
 
 async def reads_at_elections(world, host, rng):
     """Reads on every member when a leader is elected, and after each of its first writes."""
+    world.clients.start_in_background(_read_during_transfers(world, rng))
     await _at_each_election(world, _write_and_read_everywhere, rng)
+
+
+async def _read_during_transfers(world, rng):
+    """Reads on a leader that hands over, so that confirmations are on their way at the election.
+
+    It stops there, so that the first read after the successor's write is often of the next round.
+    """
+    while not world.is_ending:
+        await asyncio.sleep(rng.uniform(0, 0.04))
+        terms = {each.replica.term for each in world.site.hosts if each.replica}
+        for leader in world.site.leaders:
+            if leader.replica.raft.state.transferee != NOBODY and len(terms) == 1:
+                _read(world, leader)
 
 
 async def _write_and_read_everywhere(world, leader, rng):
     if rng.random() < 0.5:  # They would use up the confirmations that are still on their way.
-        _read_everywhere(world, rng)
+        _read_everywhere(world)
     for _ in range(3):
         await _write(world, leader, rng)
-        _read_everywhere(world, rng)
+        _read_everywhere(world)
         await asyncio.sleep(rng.uniform(0, 0.2))
 
 
@@ -74,7 +89,7 @@ async def steady_reads(world, host, rng):
     """Writes and reads without waiting, so that some of each are under way at every election."""
     world.clients.start_in_background(_write(world, rng.choice(world.site.leaders or [host]), rng))
     await asyncio.sleep(rng.uniform(0, 0.01))
-    _read_everywhere(world, rng)
+    _read_everywhere(world)
 
 
 @bursts
@@ -118,14 +133,18 @@ async def _at_each_election(world, job, rng):
         known = leaders
 
 
-def _read_everywhere(world, rng):
-    """Starts a linearizable read by each API on every member.
+def _read_everywhere(world):
+    for host in world.site.hosts:
+        _read(world, host)
+
+
+def _read(world, host):
+    """Starts a linearizable read by each API.
 
     A read of v3 fails if the leader changes, whereas one of v2 waits for the next leader.
     """
-    for host in world.site.hosts:
-        world.clients.start_in_background(_call(world, host, pb.RangeRequest(KEY)))
-        world.clients.start_in_background(_call_v2(world, host, Request("get", V2_PATH)))
+    world.clients.start_in_background(_call(world, host, pb.RangeRequest(KEY)))
+    world.clients.start_in_background(_call_v2(world, host, Request("get", V2_PATH)))
 
 
 async def _write(world, host, rng):

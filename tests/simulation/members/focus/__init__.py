@@ -8,6 +8,7 @@ from tests.simulation.members.focus import recovery, serving, situations, standb
 
 AREAS = {
     "serving": serving.TURNS,
+    "reads": serving.READ_TURNS,
     "situations": situations.TURNS,
     "recovery": recovery.TURNS,
     "standby": standby.TURNS,

@@ -9,7 +9,10 @@ class Focus(NamedTuple):
     numbers: dict
     """These replace the values in `choices.NUMBERS`."""
     always: str = ""
-    """Names the clients, faults and actions that every such run has, or its suites of cases."""
+    """Names the clients, faults and actions that every such run has, or its suites of cases.
+
+    A fault or an action that is named several times is drawn that many times as often.
+    """
     client_shares: tuple = (0.1, 0.3)
     fault_shares: tuple = (0, 0.15, 0.3)
     action_shares: tuple = (0, 0.15)

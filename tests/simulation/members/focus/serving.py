@@ -67,21 +67,34 @@ _LEASES = Focus(
     " pause_leader isolate_leader hang_leader_disk move_leader",
     client_shares=(0, 0.1),
 )
-_READS_AT_ELECTIONS = Focus(
+_AT_ELECTIONS = Focus(
     ALONE
-    | {"size": (3, 5), "election_ms": (500,), "fault_ms": (200,), "downtime_ms": (50,)}
-    | {"request_ms": (30,), "burst": (1, 2), "value_bytes": (10,), "budget_percent": (0, 10)}
-    | {"early_faults": (0,), "quota_bytes": (0,)},
-    "reads_at_elections steady_reads changing_latency outdate_leader transfer_with_late_replies"
-    " transfer_and_back late_connections restart_with_late_requests",
+    | {"size": (3,), "election_ms": (500,), "downtime_ms": (50,), "value_bytes": (10,)}
+    | {"budget_percent": (0, 10), "early_faults": (0,), "quota_bytes": (0,)},
     client_shares=(0,),
     fault_shares=(0, 0, 0.1),
     action_shares=(0,),
     routine_shares=(0,),
 )
-_LEASES_AT_ELECTIONS = _READS_AT_ELECTIONS._replace(
-    numbers=_READS_AT_ELECTIONS.numbers
-    | {"size": (3,), "fault_ms": (1500,), "request_ms": (60,), "burst": (16,)}
+_LATE_ELECTIONS = "changing_latency outdate_leader" + 4 * " transfer_with_late_replies"
+"""Only one fault with late messages runs at a time, and a transfer takes a quarter of the time."""
+_READS_AT_ELECTIONS = _AT_ELECTIONS._replace(
+    numbers=_AT_ELECTIONS.numbers
+    | {"fault_ms": (100,), "request_ms": (30,), "burst": (1, 2)}
+    # With a small window, a follower whose replies lag does not catch up in time to be elected.
+    | {"append_bytes": (80_000,), "priorities": (0,)}
+    # While it waits for a snapshot, a follower gets read indexes beyond its log.
+    | {"snapshot_count": (10, 30), "catch_up_entries": (1, 10)},
+    always=f"reads_at_elections steady_reads {_LATE_ELECTIONS} transfer_and_back late_connections"
+    " restart_with_late_requests",
+)
+_READS_ON_FIVE_MEMBERS = _READS_AT_ELECTIONS._replace(
+    numbers=_READS_AT_ELECTIONS.numbers | {"size": (5,), "duration_percent": (70,)},
+    always=f"reads_at_elections steady_reads {_LATE_ELECTIONS}",
+)
+_LEASES_AT_ELECTIONS = _AT_ELECTIONS._replace(
+    numbers=_AT_ELECTIONS.numbers
+    | {"fault_ms": (1500,), "request_ms": (60,), "burst": (16,)}
     | {"skew_percent": (0, 2), "duration_percent": (200,), "always_checkpoints": (1,)},
     always="renewals_at_elections abandoned_leases outdate_leader transfer_with_late_replies"
     " transfer_and_back",
@@ -133,5 +146,8 @@ _UPGRADES = Focus(
 TURNS = (
     *(_V3, _V2, _SNAPSHOTS, _PERMISSIONS, _LEASES, _HISTORIES, _CALM),
     *(_SMALL_BUDGETS, _FULL_STORES, _UPGRADES, _OLD_KINDS, ANYTHING, _SLOW_DISKS, _CONFLICTS),
-    *(_ALARMS, _OLD_REPORTS, _READS_AT_ELECTIONS, _LEASES_AT_ELECTIONS),
+    *(_ALARMS, _OLD_REPORTS, _LEASES_AT_ELECTIONS),
 )
+
+READ_TURNS = 2 * (_READS_AT_ELECTIONS, _READS_ON_FIVE_MEMBERS)
+"""Hardly any other run has two leaders at once, so even a part of the cycle needs both sizes."""
