@@ -1,12 +1,12 @@
 """Lists the mutants of reads and leases that show only at a leader change or with late messages.
 
-Most seeds of each profile catch its mutant, so a change that shifts the schedules leaves it caught.
+Many seeds of each profile catch its mutant, so a change that shifts the schedules leaves it caught.
 The mutants that have only a unit test need a situation that the simulation has not reached.
 """
 
 from __future__ import annotations
 
-from tests.verification.mutation.builders import caught, lost_renewals, stale_reads, unit
+from tests.verification.mutation.builders import caught, core, lost_renewals, stale_reads, unit
 from tests.verification.mutation.faults import leases, reads
 
 _TRANSFER = "transfer_with_late_replies"
@@ -20,6 +20,7 @@ READS = (
     caught(reads.take_a_late_reply_for_the_latest_round, stale_reads(_TRANSFER)),
     caught(reads.confirm_rounds_that_were_only_sent, stale_reads(_TRANSFER)),
     caught(reads.read_at_the_own_commit_index, stale_reads("late_connections")),
+    caught(reads.read_at_the_end_of_the_own_log, core("partition", "linearizable_reads")),
     caught(reads.read_one_entry_early, stale_reads("late_connections")),
     caught(reads.read_once_it_is_confirmed, stale_reads("late_connections")),
     caught(reads.confirm_the_newest_batch, stale_reads("late_connections")),
@@ -31,10 +32,12 @@ READS = (
     ),
     caught(
         reads.release_postponed_reads_without_a_round,
+        core("partition", "linearizable_reads"),
         unit("raft/test_reads.py::test_a_new_leader_waits_until_its_own_entry_is_committed"),
     ),
     caught(
         reads.keep_the_reads_of_an_earlier_term,
+        core("partition", "linearizable_reads"),
         unit("raft/test_reads.py::test_a_read_is_not_confirmed_in_a_later_term_of_its_leader"),
     ),
 )

@@ -39,12 +39,12 @@ def read_before_own_commit(patch: pytest.MonkeyPatch) -> None:
 
 
 def read_confirmed_by_any_request(patch: pytest.MonkeyPatch) -> None:
-    """A leader takes a follower's request for an acknowledgement, whatever its term."""
+    """A leader takes a follower's request for an acknowledgement, whatever its term.
 
-    def handle_read_index(state: State, node: int, m: ReadIndex) -> None:
-        read_index.handle_read_index(state, node, ReadIndex(m.context, state.current_term))
-
-    patch.setattr(dispatch, "handle_read_index", handle_read_index)
+    No schedule turns this into a stale read. Only a request of a later term would prove nothing,
+    and a follower sends each one to the leader of its own term, which cannot be in an earlier one.
+    """
+    edit(patch, read_index.handle_read_index, "m.term == state.current_term and ", "")
 
 
 def read_in_an_earlier_round(patch: pytest.MonkeyPatch) -> None:
@@ -97,7 +97,7 @@ def take_any_requester_for_a_quorum(patch: pytest.MonkeyPatch) -> None:
 
 def read_in_an_unconfirmed_round(patch: pytest.MonkeyPatch) -> None:
     """A read joins a round that has been sent, as long as that is unconfirmed."""
-    edit(patch, ReadQueue.add, "not self._round_open", "not self._pending")
+    edit(patch, ReadQueue.add, "not self._round_open", "not self._round_open and not self._pending")
 
 
 def confirm_the_next_round_too(patch: pytest.MonkeyPatch) -> None:
@@ -133,6 +133,11 @@ def confirm_reads_by_one_follower(patch: pytest.MonkeyPatch) -> None:
 def read_at_the_own_commit_index(patch: pytest.MonkeyPatch) -> None:
     """A follower serves a confirmed read at its own commit index instead of the leader's."""
     edit(patch, read_index.handle_read_index_reply, "m.index", "state.commit_index")
+
+
+def read_at_the_end_of_the_own_log(patch: pytest.MonkeyPatch) -> None:
+    """A follower that lacks the entry at its read index serves the read without it."""
+    edit(patch, read_index.handle_read_index_reply, "m.index", "min(m.index, state.log.last_index)")
 
 
 def read_one_entry_early(patch: pytest.MonkeyPatch) -> None:
