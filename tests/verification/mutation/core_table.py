@@ -161,7 +161,7 @@ REPLICATION = (
     caught(
         replication.keep_conflicting_entries,
         model("replication", "committed_by_quorum"),
-        core("lossy", "committed_by_quorum"),
+        core("lossy", "committed_by_quorum", "liveness"),
     ),
     caught(replication.ignore_rejections, core("partition", "liveness")),
     caught(replication.step_back_below_one, core("crashy", "KeyError")),
