@@ -28,9 +28,10 @@ USERS = {
     "ann": ["app"],
     "bob": ["one"],
     "eve": ["writer"],
+    "pat": ["one"],
     "gate": ["gate", "guest"],
 }
-"""Maps users to their roles. Each password equals the user name."""
+"""Maps users to their roles. Each password equals the user name, until a test changes pat's."""
 
 Pair = tuple[Server, Server]
 """A Pair holds the server for v3 requests and the server for v2 requests."""
@@ -102,8 +103,6 @@ def send(server: Server, method: str, key: str, user: str = "", password: str = 
         ("ann", "PUT", "app/x?value=2&prevValue=0", 412),
         ("ann", "PUT", "other?value=2&prevValue=0", 401),
         ("ann", "POST", "app/queue?value=2", 201),
-        ("ann", "PUT", "app/d?dir=true&ttl=100", 201),
-        ("ann", "DELETE", "app/d?recursive=true", 200),
         ("ann", "DELETE", "other", 401),
         ("ann", "DELETE", "?recursive=true", 401),
         ("bob", "PUT", "one?value=2", 200),
@@ -124,6 +123,11 @@ def test_v2_requests_follow_v3_permissions(
     assert response.status == status, response
 
 
+def test_a_user_may_create_and_delete_a_directory_with_a_ttl(servers: Pair) -> None:
+    assert send(servers[1], "PUT", "app/d?dir=true&ttl=100", "ann").status == 201
+    assert send(servers[1], "DELETE", "app/d?recursive=true", "ann").status == 200
+
+
 def test_a_wrong_password_is_rejected_after_a_successful_login(servers: Pair) -> None:
     assert send(servers[1], "GET", "app/x", "ann").status == 200
     assert send(servers[1], "GET", "app/x", "ann", "wrong").status == 401
@@ -142,9 +146,9 @@ def test_users_and_roles_are_listed_in_v2_format(servers: Pair) -> None:
 def test_changing_a_password_invalidates_the_old_one(servers: Pair) -> None:
     v3_server, v2_server = servers
     token = v3.log_in(v3_server, "root")
-    assert send(v2_server, "GET", "one", "bob").status == 200
-    v3.post_v3(v3_server, "auth/user/changepw", token=token, name="bob", password="new")
-    assert send(v2_server, "GET", "one", "bob", "new").status == 200
+    assert send(v2_server, "GET", "one", "pat").status == 200
+    v3.post_v3(v3_server, "auth/user/changepw", token=token, name="pat", password="new")
+    assert send(v2_server, "GET", "one", "pat", "new").status == 200
     wait_until(
-        lambda: send(v2_server, "GET", "one", "bob").status == 401, "the old password expires"
+        lambda: send(v2_server, "GET", "one", "pat").status == 401, "the old password expires"
     )
