@@ -38,11 +38,13 @@ help:
 	@echo "make cluster       run three members on this machine (data in cluster.vard/)"
 	@echo "make dev-cluster   run a temporary cluster to inject faults into; FLAGS='--nodes 5'"
 	@echo
-	@echo "make test          lint, unit tests, golden records, short simulations, main paths"
-	@echo "make test-all      the same, then all other tests; PYTHONS='3.13 3.14' repeats it on those"
-	@echo "make test-pythons  run 'make test' on Python 3.13 and 3.14 (needs micromamba)"
+	@echo "make test          unit tests, golden records, short simulations, main paths"
+	@echo "make test-ci       what CI adds: sweeps, conformance, known faults, each feature's main case"
+	@echo "make test-slow     all tests that those two leave out"
+	@echo "make test-all      lint and all tests; PYTHONS='3.13 3.14' repeats it on those"
+	@echo "make test-pythons  run lint, test and test-ci on Python 3.13 and 3.14 (needs micromamba)"
 	@echo "make lint          check style, types, imports and the JavaScript"
-	@echo "make unit          run only the unit tests"
+	@echo "make unit          run the unit tests of all tiers"
 	@echo "make coverage      measure the line coverage of all tests"
 	@echo "make system-deps   install the Debian packages that 'make test-all' needs (root or sudo)"
 	@echo
@@ -144,12 +146,13 @@ system-deps: $(VENV)/.dev seaweedfs helm
 	test -z "$$missing" || $(call debian,$$missing) || test -z "$(CI)"
 	@$(call unpack,promtool,prometheus) || test -z "$(CI)"
 
-# tests/conftest.py explains the markers. In-process tests get one worker a core. End-to-end tests
-# mostly wait for servers, so they get more. Each slow file stays on one worker to share its servers;
+# tests/conftest.py explains the tiers. In-process tests get one worker a core. End-to-end tests
+# mostly wait for servers, so they get more. Each file stays on one worker to share its servers;
 # in `make test` a few files hold most of the work, so idle workers take tests from the others.
 CORES := $(shell nproc)
-IN_PROCESS = $(BIN)/pytest $(FLAGS) -n $(CORES) --dist worksteal
-END_TO_END = $(BIN)/pytest $(FLAGS) -n $$((2 * $(CORES))) --dist loadfile --no-loadscope-reorder
+PYTEST = $(BIN)/pytest --durations 10 $(FLAGS)
+IN_PROCESS = $(PYTEST) -n $(CORES) --dist worksteal
+END_TO_END = $(PYTEST) -n $$((2 * $(CORES))) --dist loadfile --no-loadscope-reorder
 IF_ETCD = $$(command -v etcd >/dev/null || echo and not etcd)
 
 # `make test` runs on a bare Debian, so even with CI set it may skip a test that needs a program.
@@ -157,27 +160,31 @@ IF_ETCD = $$(command -v etcd >/dev/null || echo and not etcd)
 SKIPS := --allow-skips
 test-all: SKIPS :=
 
-test: lint etcd
-	@$(IN_PROCESS) $(SKIPS) -m "not slow and not e2e $(IF_ETCD)"
-	@$(END_TO_END) --dist worksteal $(SKIPS) -m "not slow and e2e $(IF_ETCD)"
+test: etcd
+	@$(IN_PROCESS) $(SKIPS) --tier smoke -m "not e2e $(IF_ETCD)"
+	@$(END_TO_END) --dist worksteal $(SKIPS) --tier smoke -m "e2e $(IF_ETCD)"
 	@command -v etcd >/dev/null || echo "etcd is missing: the tests that compare with it did not run."
 
-.PHONY: test-slow-in-process test-slow-e2e
+.PHONY: test-ci test-slow-in-process test-slow-e2e
+test-ci: etcd system-deps
+	@$(IN_PROCESS) --tier ci -m "not e2e $(IF_ETCD)"
+	@$(END_TO_END) --tier ci -m "e2e $(IF_ETCD)"
+
 test-slow: test-slow-in-process test-slow-e2e
 
 test-slow-in-process: etcd system-deps
-	@$(IN_PROCESS) -m "slow and not e2e $(IF_ETCD)"
+	@$(IN_PROCESS) --tier slow -m "not e2e $(IF_ETCD)"
 
 test-slow-e2e: etcd system-deps
-	@$(END_TO_END) -m "slow and e2e $(IF_ETCD)"
+	@$(END_TO_END) --tier slow -m "e2e $(IF_ETCD)"
 
-test-all: system-deps test test-slow
+test-all: system-deps lint test test-ci test-slow
 	@$(call on_pythons,$(PYTHONS),test-all)
 
 test-pythons:
-	@$(call on_pythons,$(or $(PYTHONS),3.13 3.14),test)
+	@$(call on_pythons,$(or $(PYTHONS),3.13 3.14),lint test test-ci)
 
-# $(call on_pythons,VERSIONS,TARGET): make TARGET with each of these Pythons from conda-forge.
+# $(call on_pythons,VERSIONS,TARGETS): make TARGETS with each of these Pythons from conda-forge.
 define on_pythons
 	for version in $(1); do \
 	    test -x build/python-$$version/bin/python \
@@ -189,7 +196,7 @@ endef
 
 coverage: $(VENV)/.dev
 	@$(BIN)/coverage erase
-	@$(MAKE) --no-print-directory test test-slow FLAGS='--cov --cov-append --cov-report='
+	@$(MAKE) --no-print-directory test test-ci test-slow FLAGS='--cov --cov-append --cov-report='
 	@$(BIN)/coverage report
 
 test-simulation test-verification: $(VENV)/.dev

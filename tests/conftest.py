@@ -1,9 +1,14 @@
 """Sorts the tests into tiers, and gives them the same environment however they start.
 
-Two markers, both assigned here by folder, make four groups that run one after another:
+Each test is in one tier, which a marker of the same name chooses, and `--tier` selects:
 
-- `e2e` tests run real servers in real time. The others compute, and would starve them of CPU.
-- `slow` tests are left out of `make test`. A test that is marked `smoke` is never slow.
+- `smoke` tests run in `make test`. This is the default for unit tests.
+- `ci` tests run in `make test-ci`.
+- `slow` tests run in `make test-slow`. This is the default for all other tests, so that a new one
+  does not make CI longer unless its author decides so.
+
+The marker `e2e` is assigned by folder to the tests that run real servers in real time. In each tier
+they run after the others, which compute and would starve them of CPU.
 """
 
 import ctypes
@@ -28,11 +33,19 @@ TESTS = Path(__file__).parent
 IN_PROCESS_FOLDERS = {"fuzz", "simulation", "unit", "verification"}
 """Tests in any other folder are marked `e2e`."""
 
-FAST_FOLDERS = {"harness", "surface", "unit"}
-"""Tests in any other folder are marked `slow`, unless they are marked `smoke`."""
+TIERS = ("smoke", "ci", "slow")
 
 YOUNG_OBJECTS_PER_COLLECTION = 20_000
 """With Python's default of 700, collecting garbage takes up to 4% of the tests' CPU time."""
+
+
+def pytest_addoption(parser):
+    parser.addoption(
+        "--tier",
+        action="append",
+        choices=TIERS,
+        help="run only the tests of this tier; may be repeated",
+    )
 
 
 def pytest_configure():
@@ -76,13 +89,29 @@ def pytest_collection():
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` deselects tests
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(config, items):
+    tiers = config.getoption("tier") or TIERS
+    selected, deselected = [], []
     for item in items:
-        folder = item.path.relative_to(TESTS).parts[0]
-        if folder not in IN_PROCESS_FOLDERS:
+        if _folder_of(item) not in IN_PROCESS_FOLDERS:
             item.add_marker("e2e")
-        if folder not in FAST_FOLDERS and item.get_closest_marker("smoke") is None:
-            item.add_marker("slow")
+        (selected if _tier_of(item) in tiers else deselected).append(item)
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = selected
+
+
+def _folder_of(item):
+    return item.path.relative_to(TESTS).parts[0]
+
+
+def _tier_of(item):
+    """Returns the tier that a parameter names, or else the function, its class or its module.
+
+    `get_closest_marker` would not do, because it prefers a function's marker to a parameter's.
+    """
+    markers = [marker.name for node in item.listchain() for marker in node.own_markers]
+    default = "smoke" if _folder_of(item) == "unit" else "slow"
+    return next((name for name in reversed(markers) if name in TIERS), default)
 
 
 @pytest.fixture(autouse=True)

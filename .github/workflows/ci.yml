@@ -12,13 +12,11 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 120  # for a tag, which runs all tests
     strategy:
       fail-fast: false
       matrix:
         python: ["3.11", "3.14"]  # the oldest and the newest in pyproject.toml
-        # Together, these are `make test-all`. Without SKIPS=, `make test` may skip a test.
-        targets: [system-deps test SKIPS=, test-slow-in-process, test-slow-e2e]
     container:
       # The tests compare with Debian 12's etcd. They also mount file systems, create namespaces
       # and listen on ::1, and fail where they cannot.
@@ -33,9 +31,10 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: make $TARGETS
-        env:
-          TARGETS: ${{ matrix.targets }}
+      # These are the targets of .ci/run. Without SKIPS=, `make test` may skip a test.
+      - run: make lint system-deps test test-ci SKIPS=
+      - if: github.ref_type == 'tag'
+        run: make test-slow
 
   macos:
     runs-on: macos-latest

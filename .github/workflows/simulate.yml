@@ -1,7 +1,7 @@
-name: New seeds
+name: Nightly
 
-# CI repeats fixed seeds, and a release runs the random checks only briefly. A failure here prints
-# the seed that reproduces it.
+# CI leaves out the slow tests and repeats fixed seeds, and a release runs the random checks only
+# briefly. A random check that fails here prints the seed that reproduces it.
 on:
   schedule:
     - cron: "17 2 * * *"
@@ -11,6 +11,27 @@ permissions:
   contents: read
 
 jobs:
+  test-all:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.14"]
+    container:
+      # ci.yml explains the image and its options.
+      image: python:${{ matrix.python }}-bookworm
+      options: --init --privileged --shm-size 1g --sysctl net.ipv6.conf.all.disable_ipv6=0
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: .ci/install-packages
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: make test-all
+
   simulate:
     runs-on: ubuntu-latest
     timeout-minutes: 120

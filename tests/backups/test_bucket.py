@@ -65,6 +65,7 @@ def s3():
         lease.release()
 
 
+@pytest.mark.ci
 def test_a_cluster_comes_back_from_an_encrypted_bucket(s3, tmp_path):
     place = f"{URL}/a b/continuous"
     flags = [f"--backup-recipient={new_key(tmp_path / name)}" for name in ("one", "two")]
@@ -243,6 +244,7 @@ def test_a_download_resumes_while_it_makes_progress(s3, monkeypatch):
         open_place(URL).open("download").read()
 
 
+@pytest.mark.ci
 def test_a_deleted_bucket_is_no_backup(s3, member, monkeypatch):
     with member(backup_dir=f"{URL}/deleted") as server:
         ship(server, "a")
@@ -311,6 +313,7 @@ def rejecting_store():
         server.shutdown()
 
 
+@pytest.mark.ci
 def test_credentials_appear_nowhere(rejecting_store):
     os.environ["AWS_SESSION_TOKEN"] = "session-token"
     flags = [f"--backup-dir={URL}/x", "--backup-continuous", "--log-level=debug"]

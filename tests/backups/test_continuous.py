@@ -65,6 +65,7 @@ def test_a_long_outage_ends_with_a_full_backup(member, place, tmp_path, monkeypa
     assert "give --to-revision 2" in error
 
 
+@pytest.mark.ci
 def test_a_store_that_hangs_delays_neither_writes_nor_the_stop(member, monkeypatch):
     monkeypatch.setattr(service, "STOP_TIMEOUT_SECONDS", 0.1)
     entered = threading.Event()
@@ -217,6 +218,7 @@ def test_excluded_and_purged_values_stay_in_the_changes_only(member, place, tmp_
     assert restored(place, "--to-revision=4")["keys"]["/purged"][0] == "old value of /purged"
 
 
+@pytest.mark.ci
 def test_an_older_full_backup_stands_in_for_a_damaged_one(member, place):
     with member(backup_interval="100ms") as server:
         ship(server, "ab")
@@ -256,6 +258,7 @@ def test_a_place_of_single_backups_restores_only_their_states(place, tmp_path):
         assert "can be reached is revision 3" in error
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("parts_read", range(3))
 @pytest.mark.parametrize("end", ["kill", "stop"])
 def test_an_upload_that_outlives_its_member_is_complete(

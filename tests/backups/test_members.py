@@ -13,6 +13,7 @@ from tests.harness.processes import TOKEN, Endpoint, Server, StartFailed, start_
 from tests.harness.waiting import wait_until
 
 
+@pytest.mark.ci
 @pytest.mark.etcd
 def test_a_learner_serves_every_kind_of_backup(tmp_path):
     with start_server("vard") as voter:
@@ -73,6 +74,7 @@ def test_a_member_that_is_restored_alone_does_not_serve(tmp_path):
         assert member.log().count("ready to serve client") == 1
 
 
+@pytest.mark.ci
 def test_a_private_key_as_recipient_ends_the_start_and_is_not_shown(tmp_path):
     new_key(tmp_path / "key")
     secret = (tmp_path / "key").read_text().split()[-1]

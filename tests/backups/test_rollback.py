@@ -3,11 +3,15 @@
 import subprocess
 import sys
 
+import pytest
+
 from tests.backups.support import keys, metric, state_in
 from tests.harness.processes import start_server
 from tests.harness.v3 import put
 from tests.harness.waiting import wait_until
 from tests.releases import VERSIONS, source_of
+
+pytestmark = pytest.mark.ci
 
 
 def test_each_release_restores_and_rotates_the_backups_of_the_other(place, tmp_path):

@@ -23,6 +23,7 @@ from vard_http.embed import Cluster
 MINUTE_NS = 60 * 10**9
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_continuous", [True, False])
 @pytest.mark.parametrize("way", ["forced", "wiped"])
 def test_another_history_leaves_the_backups_alone(way, is_continuous, member, place, tmp_path):
@@ -81,6 +82,7 @@ def test_an_idle_cluster_shows_that_a_restored_drill_is_not_its_successor(member
         assert "several clusters" in rejection(place)
 
 
+@pytest.mark.ci
 def test_a_burst_of_full_backups_rotates_none_out(member, place):
     with member(backup_keep=1) as server:
         for revision, key in enumerate("abc", 2):
@@ -103,6 +105,7 @@ def test_members_that_do_not_share_the_directory_say_so(tmp_path, monkeypatch):
             assert metric(follower.endpoint, "age_seconds") == float("inf")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_encrypted", [False, True])
 def test_a_damaged_scheduled_backup_is_replaced(is_encrypted, member, place, tmp_path, monkeypatch):
     monkeypatch.setattr(backups, "CHECK_INTERVAL_SECONDS", 0.05)
@@ -116,6 +119,7 @@ def test_a_damaged_scheduled_backup_is_replaced(is_encrypted, member, place, tmp
     assert keys(place, "--identity", tmp_path / "key") == "a"
 
 
+@pytest.mark.ci
 def test_stopping_all_members_ships_every_acknowledged_write(place):
     with Cluster(backup_dir=place, backup_continuous=True, election_timeout=5000) as cluster:
         for each in cluster:

@@ -8,6 +8,8 @@ from tests.client.clients import ClientKind, open_client
 from tests.harness.processes import Server
 from vard_http.client import ApiError, Client, Role, Unauthorized, User
 
+pytestmark = pytest.mark.ci
+
 
 def test_members_health_and_versions(client: Client, server: Server) -> None:
     (member,) = client.members()

@@ -9,6 +9,8 @@ import pytest
 from vard_http.client import AsyncClient, Client, Tls, v3
 from vard_http.client.base import ClientOptions
 
+pytestmark = pytest.mark.ci
+
 each_client = pytest.mark.parametrize("kind", [Client, AsyncClient, v3.Client, v3.AsyncClient])
 
 

@@ -12,6 +12,8 @@ import pytest
 from tests.harness.processes import Server
 from vard_http.client import Client, KeyNotFound
 
+pytestmark = pytest.mark.ci
+
 PAGE = (Path(__file__).parents[2] / "docs" / "python-client.md").read_text()
 V2_SECTION = PAGE.partition("\n## v2\n")[2]
 BLOCKS = re.findall(r"```python\n(.*?)```", V2_SECTION, re.DOTALL)

@@ -13,6 +13,8 @@ import pytest
 from tests.harness.ports import lease_port
 from vard_http.client import AsyncClient, ClusterUnavailable, Tls
 
+pytestmark = pytest.mark.ci
+
 
 async def reason(endpoint: str, tls: Tls | None = None) -> str:
     """Returns the reason why a request to `endpoint` fails."""

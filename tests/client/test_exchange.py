@@ -29,6 +29,8 @@ from vard_http.client.requests import Call
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import Attempt, Decision, Failure, decide, exchange
 
+pytestmark = pytest.mark.ci
+
 A, B, C = "http://a:1", "http://b:1", "http://c:1"
 
 TIMED_OUT = error(300, 500, "etcdserver: request timed out")

@@ -11,6 +11,8 @@ from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import Client, EventIndexCleared, Result, Resync
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="session")
 def cleared_index(server: Server) -> Iterator[int]:

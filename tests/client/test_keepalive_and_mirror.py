@@ -9,6 +9,8 @@ from vard_http.client import Client, KeyNotFound, Result
 from vard_http.client.key_api import KeyApi
 from vard_http.client.transport.endpoints import Endpoints
 
+pytestmark = pytest.mark.ci
+
 
 def test_keep_restores_a_deleted_key_and_removes_it_at_the_end(client: Client) -> None:
     with client.keep("/s/1", "here", ttl=2) as keepalive:

@@ -15,6 +15,8 @@ from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import AsyncClient, Client, Leader
 
+pytestmark = pytest.mark.ci
+
 HOLDER = """
 import sys, time
 from vard_http.client import Client

@@ -16,6 +16,8 @@ from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import AsyncClient, Client, ClusterUnavailable, OutcomeUnknown
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module")
 def vard() -> Iterator[Server]:

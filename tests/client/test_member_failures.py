@@ -14,6 +14,8 @@ from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server
 from vard_http.client import Client, ClusterUnavailable, Item, OutcomeUnknown, Result, watching
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:

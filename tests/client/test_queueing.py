@@ -11,6 +11,8 @@ from vard_http.client.recipes.queueing import Queue, QueueEntry
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import Attempt
 
+pytestmark = pytest.mark.ci
+
 TTL = 6  # seconds
 
 

@@ -20,6 +20,8 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import AsyncClient, Client, ClusterUnavailable, v3
 from vard_http.client.runtime import sync
 
+pytestmark = pytest.mark.ci
+
 IMPORTS = """
 import sys, vard_http.client.v3
 mine = {name.partition(".")[0] for name in sys.modules}

@@ -12,6 +12,8 @@ from tests.client.clients import ClientKind, open_client
 from tests.cluster.secure import Authority, SecureServer, secure_server
 from vard_http.client import ClusterUnavailable, OutcomeUnknown, Result, Tls
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:

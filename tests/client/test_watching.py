@@ -24,6 +24,8 @@ from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import Attempt, Listen, Outcome, Step
 from vard_http.client.watching import Item, Watcher
 
+pytestmark = pytest.mark.ci
+
 A, B = "http://a:1", "http://b:1"
 
 CLEARED = error(401, 400, "the requested history has been cleared [1005/11]", 2004)

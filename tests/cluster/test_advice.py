@@ -179,6 +179,7 @@ def start_on_copy(server, owner):
     return error
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("remedy", ["own directory", "self-repair", "replacement"])
 def test_a_member_recovers_from_a_start_on_anothers_directory(remedy):
     flags = [REJOIN] if remedy == "self-repair" else []
@@ -242,6 +243,7 @@ def restore_all_from(chosen, cluster, advice, backup):
     cluster.start()
 
 
+@pytest.mark.ci
 def test_a_lost_quorum_is_restored_from_the_survivor(tmp_path):
     with stable_cluster() as cluster:
         survivor, *victims = leader_first(cluster)
@@ -292,6 +294,7 @@ def test_a_learner_is_promoted():
         assert_healthy(cluster.servers)
 
 
+@pytest.mark.ci
 def test_the_only_copy_is_salvaged(tmp_path):
     with start_server("vard") as server:
         write(server, "key", "kept")

@@ -30,6 +30,8 @@ from vard_http._base.pb import messages as pb
 from vard_http._base.pb.jsonpb import to_json
 from vard_http._base.pb.protobuf import Message, encode
 
+pytestmark = pytest.mark.ci
+
 
 class Access(enum.Enum):
     """States what a caller needs in order to use a route or an RPC."""

@@ -11,7 +11,7 @@ from tests.cluster.secure import Authority, secure_server
 from tests.harness import v3
 from tests.harness.curl import curl, needs_curl
 
-pytestmark = needs_curl
+pytestmark = [needs_curl, pytest.mark.ci]
 
 
 @pytest.mark.parametrize("protocol", ["--http1.1", "--http2"])

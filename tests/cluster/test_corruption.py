@@ -27,6 +27,7 @@ def data_findings(server: Server) -> list[dict[str, str]]:
     return [finding for finding in findings if finding["check"] == "data"]
 
 
+@pytest.mark.ci
 def test_the_corrupt_alarm_names_the_member_and_clears_after_a_rebuild() -> None:
     with stable_cluster(NO_RECONFIG_CHECK) as cluster:
         healthy, broken, _ = leader_first(cluster)

@@ -49,6 +49,7 @@ def keys_of(server):
     return {key.lstrip("/") for key in list_keys(server)}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("slip", [empty, shutil.rmtree, replace_by_copy])
 def test_the_only_member_rejects_writes_and_gives_a_backup(slip, tmp_path):
     large = "x" * 600_000
@@ -98,6 +99,7 @@ def test_a_deleted_wal_loses_nothing():
         assert keys_of(server) == {"before", "during", "after"}
 
 
+@pytest.mark.ci
 def test_one_of_three_exits_and_says_how_to_replace_it():
     with running_cluster("vard", 3) as cluster:
         leader, follower, _ = leader_first(cluster)

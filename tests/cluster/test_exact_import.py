@@ -98,6 +98,7 @@ def test_a_database_that_is_older_than_the_log_is_not_imported(tmp_path):
         assert_exact_import(etcd)
 
 
+@pytest.mark.ci
 def test_large_txns_in_the_log_are_imported():
     puts = [pb.RequestOp(request_put=pb.PutRequest(b"k%06d" % n)) for n in range(100_002)]
     count = pb.RequestOp(request_range=pb.RangeRequest(b"k", b"l", count_only=True))

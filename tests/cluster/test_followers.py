@@ -18,6 +18,7 @@ def cluster() -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.mark.ci
 def test_a_follower_reads_its_own_writes(cluster: Cluster) -> None:
     with cluster.followers()[0].connect() as connection:
         for number in range(200):
@@ -37,6 +38,7 @@ def test_a_quorum_read_sees_what_any_other_member_acknowledged(cluster: Cluster)
         assert value_of(servers[(number + 1) % 3], "shared", quorum=True) == str(number)
 
 
+@pytest.mark.ci
 def test_a_follower_returns_key_errors(cluster: Cluster) -> None:
     follower = cluster.followers()[0]
     write(follower, "old", "1")

@@ -71,6 +71,7 @@ def request_key(server: Server, method: str, target: str) -> Response:
         return connection.request(method, f"/v2/keys/{target}")
 
 
+@pytest.mark.ci
 def test_a_nearly_full_disk_rejects_new_data_until_space_is_freed(disk: Path) -> None:
     with Server("vard", extra_flags=[f"--data-dir={disk}/data"]) as server:
         server.start()

@@ -16,6 +16,7 @@ from vard_http._base.config.setting import KINDS
 V2_ON_V3 = "--v2-data=v3:/legacy"
 
 
+@pytest.mark.ci
 def test_both_apis_of_all_members_have_the_same_keys() -> None:
     with stable_cluster(V2_ON_V3) as cluster:
         first, second, third = leader_first(cluster)

@@ -14,6 +14,8 @@ from tests.harness.http1 import Response
 from tests.harness.processes import Server, start_server
 from tests.harness.waiting import wait_until
 
+pytestmark = pytest.mark.ci
+
 ROLES = {
     "app": ("READWRITE", f"{PREFIX}/app/", f"{PREFIX}/app0"),
     "one": ("READWRITE", f"{PREFIX}/one", ""),

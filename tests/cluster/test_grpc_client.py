@@ -110,6 +110,7 @@ async def an_error_fails_only_its_call(channel):
     assert success.header.revision
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("loop", [asyncio, uvloop])
 @pytest.mark.parametrize("scheme", ["http", "https"])
 def test_all_kinds_of_calls_share_a_connection(service, scheme, loop):

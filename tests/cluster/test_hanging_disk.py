@@ -15,6 +15,8 @@ from tests.harness.processes import Server
 from tests.harness.v3 import get, put
 from tests.harness.wire import FORM, request_bytes
 
+pytestmark = pytest.mark.ci
+
 SYNC_DELAY_MICROSECONDS = 1_000_000_000
 """A sync hangs for longer than any timeout of the test, so whatever waits for it fails the test."""
 

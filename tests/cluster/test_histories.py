@@ -59,6 +59,7 @@ def assert_exits_and_keeps_its_data(server, *histories):
     assert not (server.directory / "data/set-aside").exists()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("accidental_writes", "release", "flags"),
     [(60, None, [REJOIN]), (0, None, []), (60, "0.8.0", [REJOIN])],
@@ -103,6 +104,7 @@ def test_a_damaged_database_of_another_history_is_not_set_aside():
         assert_exits_and_keeps_its_data(first, history_of(second))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("returns", ["first", "last"])
 def test_a_machine_that_has_missed_the_second_restore_is_not_accepted(returns, tmp_path):
     backup = tmp_path / "all.backup"

@@ -40,6 +40,7 @@ def client(server: Server) -> Iterator[Client]:
         yield made
 
 
+@pytest.mark.ci
 def test_v2_changes_are_listed_newest_first(server: Server, client: Client) -> None:
     start_ms = time.time() * 1000
     client.set("/a/flag", "on")
@@ -76,6 +77,7 @@ def test_deleting_a_directory_records_a_change_for_each_key(server: Server, clie
     }
 
 
+@pytest.mark.ci
 def test_a_directory_can_be_read_at_an_earlier_index(server: Server, client: Client) -> None:
     client.set("/d/same", "1")
     client.set("/d/changed", "1")

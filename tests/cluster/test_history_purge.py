@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import msgspec
+import pytest
 
 from tests.cluster.client import get, value_of, wait_converged, write
 from tests.cluster.clusters import leader_first, stable_cluster
@@ -38,6 +39,7 @@ def status_of(server: Server, **query: object) -> int:
         return connection.request("POST", "/vard/history", {}, msgspec.json.encode(query)).status
 
 
+@pytest.mark.ci
 def test_no_history_of_secrets_is_kept_served_or_backed_up() -> None:
     with start_server("vard", ["--history-exclude="]) as server:
         # This creates the history that a version without the flag would have left.
@@ -62,6 +64,7 @@ def test_no_history_of_secrets_is_kept_served_or_backed_up() -> None:
         assert query_history(server, b"/registry/", 3, then=revision, below=True)["unknown"]
 
 
+@pytest.mark.ci
 def test_a_purge_erases_the_values_from_every_member() -> None:
     with stable_cluster("--snapshot-count=20") as cluster:
         leader, follower, down = leader_first(cluster)

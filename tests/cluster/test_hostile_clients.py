@@ -57,6 +57,7 @@ GET = b"GET /v2/keys HTTP/1.1"
 PUT = b"PUT /v2/keys/a HTTP/1.1"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "data",
     [
@@ -92,6 +93,7 @@ def test_malformed_http_is_rejected_and_the_connection_closed(server: Server, da
     assert not response or response.split()[1].startswith((b"4", b"5")), response
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("method", "target", "body", "code"),
     [
@@ -123,6 +125,7 @@ def test_a_value_may_fill_a_body_of_10_mib(server: Server) -> None:
         assert connection.request("DELETE", "/v2/keys/large").status == 200
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("size", [10 * MIB + 1, 40 * MIB])
 def test_a_body_that_is_too_large_is_rejected(server: Server, size: int) -> None:
     with server.connect() as connection:
@@ -135,6 +138,7 @@ def test_a_body_that_is_too_large_is_rejected(server: Server, size: int) -> None
     assert (response.status, json.loads(response.body)["cause"]) == (400, "http: POST too large")
 
 
+@pytest.mark.ci
 def test_headers_of_2_mib_are_rejected(server: Server) -> None:
     with server.connect() as connection:
         connection.send(GET + b"\r\nHost: h\r\n" + b"a: %b\r\n" % (b"v" * 8000) * 260 + b"\r\n")
@@ -150,6 +154,7 @@ def test_a_request_sent_byte_by_byte_is_served_and_blocks_no_other_client(server
         assert slow.read("PUT").status in (200, 201)
 
 
+@pytest.mark.ci
 def test_a_half_closed_client_gets_its_response_and_a_partial_request_is_dropped(
     server: Server,
 ) -> None:

@@ -63,6 +63,7 @@ def send_to_peer_port(server: Server, data: bytes) -> bytes:
         return connection.read_to_end()
 
 
+@pytest.mark.ci
 def test_the_peer_port_serves_members_and_version(server: Server) -> None:
     with Connection(peer_port(server)) as connection:
         members = json.loads(connection.request("GET", "/members").body)
@@ -71,6 +72,7 @@ def test_the_peer_port_serves_members_and_version(server: Server) -> None:
     assert version == {"etcdserver": "3.4.23", "etcdcluster": "3.4.0"}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("first", "reason"),
     [
@@ -92,6 +94,7 @@ def test_an_invalid_handshake_is_rejected_and_logged_once(
     assert server.log().count(reason) == 1
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("frames", [b"\0\0\0\x05hello", b"\xff" * 4, b"\0" * 100], ids=repr)
 def test_garbage_after_a_handshake_ends_the_connection(server: Server, frames: bytes) -> None:
     """The frames have an undecodable payload, the largest possible length, and a length of zero."""

@@ -28,6 +28,8 @@ from tests.harness.processes import Server, StartFailed, start_server
 from tests.harness.waiting import wait_until
 from tests.harness.wire import Connection, open_watch
 
+pytestmark = pytest.mark.ci
+
 NO_SPACE = (
     b'{"errorCode":300,"message":"Raft Internal Error",'
     b'"cause":"etcdserver: mvcc: database space exceeded","index":0}\n'

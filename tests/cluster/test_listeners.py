@@ -20,7 +20,7 @@ from tests.harness.waiting import wait_until
 from vard_http._base.pb import messages
 from vard_http._base.pb.protobuf import decode, encode
 
-pytestmark = needs_curl
+pytestmark = [needs_curl, pytest.mark.ci]
 
 MAX_STREAMS = 2
 H2C = "--http2-prior-knowledge"

@@ -15,6 +15,7 @@ KINDS = ("vard", pytest.param("etcd", marks=pytest.mark.etcd))
 PLAIN = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6} [CEWNID] \| [a-z/-]+: .*")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_default_format_is_capnslog(kind: Kind) -> None:
     with start_server(kind) as server:
@@ -23,6 +24,7 @@ def test_the_default_format_is_capnslog(kind: Kind) -> None:
     assert all(PLAIN.fullmatch(line) for line in lines)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", KINDS)
 def test_zap_writes_json_to_all_outputs(kind: Kind, tmp_path: Path) -> None:
     path = tmp_path / "log"

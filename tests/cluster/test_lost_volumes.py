@@ -44,6 +44,7 @@ def lose_volumes(servers):
     return [re.search(".*its own backup of.*", server.log())[0] for server in servers]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("flags", "is_encrypted"), [([CONTINUOUS], False), ([SCHEDULED, REJOIN], True)]
 )
@@ -59,6 +60,7 @@ def test_a_cluster_without_volumes_waits_beside_its_backups(flags, is_encrypted,
             assert v3.get(cluster.leader(), "key") == value
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [CONTINUOUS, SCHEDULED])
 def test_an_initial_restore_that_stays_set_does_not_bring_back_the_old_state(kind, tmp_path):
     with start_server("vard") as source:

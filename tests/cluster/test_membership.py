@@ -294,6 +294,7 @@ def test_the_last_member_cannot_be_removed_even_without_the_check() -> None:
         assert write(server, "a", "1")
 
 
+@pytest.mark.ci
 def test_force_new_cluster_lets_one_survivor_continue_alone() -> None:
     with stable_cluster() as cluster:
         first, second, third = cluster.servers

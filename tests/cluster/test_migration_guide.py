@@ -76,6 +76,7 @@ def assert_migrated(server: Server) -> None:
     assert post_v3(server, "kv/lease/timetolive", ID="7", keys=True)["keys"] == [to_base64("port")]
 
 
+@pytest.mark.ci
 def test_a_stopped_etcd_with_v2_and_v3_data_migrates_to_vard_and_back(tmp_path: Path) -> None:
     convert, start, *_ = guide_commands("With etcd stopped")
     save, restore, copy, *_ = guide_commands("Back to etcd")
@@ -115,6 +116,7 @@ def test_a_stopped_etcd_with_v2_and_v3_data_migrates_to_vard_and_back(tmp_path: 
         assert post_v3(back, "auth/user/get", name="u")["roles"] == ["r"]
 
 
+@pytest.mark.ci
 def test_a_running_etcd_with_v2_and_v3_data_migrates_to_vard_and_back() -> None:
     forth, back = (
         next(line for line in guide_commands(heading) if line.startswith("vard-http import --from"))

@@ -44,6 +44,7 @@ def lose_half_of_the_wal(server, *, keeps_size):
     wal.write_bytes(half.ljust(len(content), b"\0") if keeps_size else half)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("keeps_size", [True, False], ids=["zeros", "cut off"])
 def test_the_only_member_exits_and_salvage_saves_the_rest(keeps_size, tmp_path):
     with start_server("vard") as server:
@@ -74,6 +75,7 @@ def test_one_of_three_repairs_itself():
         assert numbers_of(follower) == list(range(100))
 
 
+@pytest.mark.ci
 def test_a_copy_over_the_copy_of_a_running_member_has_all_writes():
     with start_server("vard") as server:
         data = server.directory / "data"

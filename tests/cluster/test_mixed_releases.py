@@ -64,12 +64,14 @@ def add_second(first, sources):
     return second
 
 
+@pytest.mark.ci
 def test_joining(sources):
     with Server("vard", extra_flags=[STABLE_LEADER]) as first, add_second(first, sources) as second:
         second.start()
         assert_stays_healthy([first, second])
 
 
+@pytest.mark.ci
 def test_a_leader_that_reports_no_first_run_proves_nothing():
     test_joining((source_of("0.8.0"), None))
 

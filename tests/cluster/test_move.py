@@ -46,6 +46,7 @@ def move(source: Server, target: Server, *options: str) -> None:
             process.kill()
 
 
+@pytest.mark.ci
 def test_all_kinds_of_nodes_move_into_an_etcd_with_users_and_back(old: Server) -> None:
     write(old, "empty", "", dir="true")
     write(old, "expiring", "", dir="true", ttl=6000)

@@ -84,6 +84,7 @@ def test_without_a_quorum_local_reads_work_and_writes_time_out_as_in_etcd(cluste
     assert value_of(alone, "a", quorum=True) == "1"
 
 
+@pytest.mark.ci
 def test_a_write_that_waits_for_a_quorum_succeeds_when_it_returns(cluster: Cluster) -> None:
     def waiting_write_succeeds() -> bool:
         # The others are paused, since a restart on a busy machine outlasts the request timeout.

@@ -103,6 +103,7 @@ def test_appends_to_a_dead_follower_are_counted_as_failures() -> None:
         assert metrics["etcd_network_disconnected_peers_total", link] == disconnects + 1
 
 
+@pytest.mark.ci
 def test_metrics_count_the_traffic_between_peers(cluster: Cluster) -> None:
     leader = cluster.leader()
     for number in range(WRITES):
@@ -126,6 +127,7 @@ def has_round_trips(server: Server, to: str) -> bool:
     return metric_samples(server).get((name, frozenset({("To", to)})), 0) > 0
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
 def test_the_metrics_port_serves_only_metrics_and_health(kind: Kind) -> None:
     port = lease_port()
@@ -166,6 +168,7 @@ def test_the_metrics_port_uses_the_client_tls_settings(kind: Kind, tmp_path: Pat
     port.release()
 
 
+@pytest.mark.ci
 def test_systemd_is_notified_of_readiness_and_shutdown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -30,6 +30,7 @@ def test_a_call_for_another_addressee_is_not_served(server, method, header):
     assert post(server, method, own | {header: "1"}, "invalid").status == 421
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("nonce", ["", "0" * 32])
 def test_an_action_needs_a_member_that_confirms_it(server, nonce):
     me = int(server.endpoint.member_id, 16)

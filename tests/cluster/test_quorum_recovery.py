@@ -74,6 +74,7 @@ def test_repairs_succeed_under_long_transactions():
         assert_healthy(cluster.servers)
 
 
+@pytest.mark.ci
 def test_a_learner_that_is_added_behind_a_long_write_gets_no_vote():
     with start_server("vard") as server, long_transactions(server):
         for number in range(10):

@@ -48,6 +48,7 @@ def needs_namespaces(tmp_path: Path) -> None:
         pytest.skip(f"no mount namespace can be made here: {probe.stderr!r}")
 
 
+@pytest.mark.ci
 def test_a_member_writes_compacts_defragments_and_restarts() -> None:
     with ConfinedServer("vard", extra_flags=["--snapshot-count=500"]) as server:
         server.start()

@@ -36,6 +36,7 @@ def alter_snapshot(server, leader):
         database.execute("UPDATE snapshot_chunk SET crc = crc + 1")
 
 
+@pytest.mark.ci
 def test_a_member_repairs_each_kind_of_loss_without_an_election():
     with stable_cluster(REJOIN, "--snapshot-count=10") as cluster:
         leader, _, victim = leader_first(cluster)
@@ -141,6 +142,7 @@ def test_an_empty_member_does_not_elect_one_that_lacks_a_write():
         assert value_of(leader, "key") == "acknowledged"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("flags", [[], [REJOIN]])
 def test_a_member_that_was_found_outdated_does_not_vote_after_a_restart(flags):
     with stable_cluster(*flags) as cluster:
@@ -185,6 +187,7 @@ def test_a_verdict_does_not_outlast_its_remedy(remedy):
         assert value_of(victim, "key") == (None if remedy == "force" else "9")
 
 
+@pytest.mark.ci
 def test_a_second_machine_with_the_settings_of_a_member_never_replaces_it():
     with stable_cluster(REJOIN) as cluster:
         leader, _, real = leader_first(cluster)

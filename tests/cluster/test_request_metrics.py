@@ -49,6 +49,7 @@ def sample(server: Server, metric: str, /, **labels: str) -> float:
     return metric_samples(server).get((metric, frozenset(labels.items())), 0)
 
 
+@pytest.mark.ci
 def test_etcds_alerts_and_dashboards_find_their_metrics(leader: Server) -> None:
     wait_until(
         lambda: {name for name, _ in metric_samples(leader)} >= MIXIN_METRICS,

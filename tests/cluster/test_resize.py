@@ -47,6 +47,7 @@ def await_value(server, value):
     wait_until(has_value, f"{server.endpoint.name} serves")
 
 
+@pytest.mark.ci
 def test_a_restored_cluster_grows_shrinks_and_grows_on_old_data(tmp_path):
     with start_server("vard") as source:
         put(source, "key", "saved")

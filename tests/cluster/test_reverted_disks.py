@@ -125,6 +125,7 @@ def test_a_member_that_was_suspended_meanwhile_exits_and_the_others_go_on(leader
             assert v3.get(server, "new0")
 
 
+@pytest.mark.ci
 def test_two_diverged_members_wait_until_one_is_forced():
     with stable_cluster() as cluster:
         first, second, later = cluster.servers

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from click.testing import CliRunner
 
 from tests.cluster.client import value_of, write
@@ -12,6 +13,8 @@ from tests.harness import v3
 from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
 from vard_http._programs.ctl.main import vardctl
+
+pytestmark = pytest.mark.ci
 
 
 def backup_finding(server):

@@ -2,10 +2,14 @@
 
 from contextlib import ExitStack
 
+import pytest
+
 from tests.backups.support import inspect, state_in
 from tests.cluster.secure_upgrade import OldCluster, Workload, running
 from tests.cluster.transfers import run
 from tests.harness.waiting import wait_until
+
+pytestmark = pytest.mark.ci
 
 
 def assert_old_version_restores(cluster, workload, directory, *backup):

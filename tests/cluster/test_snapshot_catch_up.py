@@ -15,6 +15,8 @@ from tests.harness.processes import Server
 from tests.harness.wire import open_watch
 from vard_http.raft import Settings
 
+pytestmark = pytest.mark.ci
+
 MAX_BUFFERED_BYTES = Settings().max_inflight_bytes + Settings().max_append_bytes
 """The leader sends at most this much unacknowledged log to a paused follower's socket."""
 

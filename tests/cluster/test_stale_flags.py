@@ -36,6 +36,7 @@ def restart_without_quorum(server, flags):
     wait_for_log(server, STARTED, starts + 1)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("forced_by", [None, "0.9.0"])
 def test_a_force_that_stays_set_does_not_act_while_the_others_are_down(forced_by, tmp_path):
     with dynamic_cluster() as cluster:

@@ -11,6 +11,8 @@ import pytest
 from tests.cluster.client import peer_port, value_of, write
 from tests.harness.processes import Kind, Server, start_server
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[Server]:

@@ -15,6 +15,7 @@ from tests.harness.waiting import wait_until
 from vard_http.client import v3
 
 
+@pytest.mark.ci
 def test_a_member_repairs_itself_after_a_lost_disk():
     with running_cluster("vard", 3, [STABLE_LEADER, REJOIN]) as cluster:
         leader, _, victim = leader_first(cluster)
@@ -56,6 +57,7 @@ def test_a_compacted_deletion_can_be_undone_only_with_a_key_history(kind, restor
             assert restored or "compacted" in result.err
 
 
+@pytest.mark.ci
 def test_in_a_partial_partition_the_member_that_reaches_all_takes_over_and_all_serve():
     with proxied_cluster("vard", 3, ["--election-timeout=2000"]) as cluster:
         leader, connected, cut_off = leader_first(cluster)

@@ -116,6 +116,7 @@ def test_one_port_may_serve_both(authority: Authority) -> None:
         assert value_of(server, "a") == "1"
 
 
+@pytest.mark.ci
 def test_client_cert_auth_accepts_trusted_clients_and_alerts_the_others(
     authority: Authority, untrusted: Authority
 ) -> None:
@@ -144,6 +145,7 @@ def test_client_cert_auth_accepts_trusted_clients_and_alerts_the_others(
         assert not server.lines_with("Traceback")
 
 
+@pytest.mark.ci
 def test_the_common_name_of_a_certificate_is_a_user(authority: Authority) -> None:
     flags = [
         *authority.client_flags(authority.issue("server")),
@@ -166,6 +168,7 @@ def test_the_common_name_of_a_certificate_is_a_user(authority: Authority) -> Non
         assert https_status(server.tls_port, alice, "GET", "/v2/auth/users") == 401
 
 
+@pytest.mark.ci
 def test_a_renewed_certificate_is_used_without_a_restart(authority: Authority) -> None:
     old = authority.issue("server")
     new = authority.issue("renewed")
@@ -197,6 +200,7 @@ def test_plain_listeners_ignore_tls_files(kind: Kind, warning: str) -> None:
         assert warning in server.log()
 
 
+@pytest.mark.ci
 def test_auto_tls_generates_a_certificate_and_keeps_it() -> None:
     with secure_server("--auto-tls") as server:
         fixtures = server.directory / "data" / "fixtures" / "client"

@@ -54,6 +54,7 @@ def ttl_of(server: Server, key: str) -> int | None:
     return ttl
 
 
+@pytest.mark.ci
 def test_a_backup_of_three_members_is_restored_as_a_new_cluster(tmp_path: Path) -> None:
     with stable_cluster() as old:
         first = old.servers[0]
@@ -227,6 +228,7 @@ def target() -> Iterator[Server]:
         yield server
 
 
+@pytest.mark.ci
 def test_keys_are_imported_over_http(server: Server, target: Server) -> None:
     started = time.monotonic()
     with server.connect() as connection:

@@ -61,6 +61,7 @@ PUT = request_bytes("PUT", "/v2/keys/a", {"Content-Type": FORM}, b"value=1")
 CLOSING_GET = request_bytes("GET", "/v2/machines", {"Connection": "close"})
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
 def test_clients_are_served_and_the_socket_is_removed_at_shutdown(kind: Kind) -> None:
     with UnixSocketServer(kind) as server:

@@ -73,6 +73,7 @@ def test_a_read_interrupted_by_an_election_fails_with_leader_changed(cluster: Cl
         leader.resume()
 
 
+@pytest.mark.ci
 def test_a_snapshot_carries_keys_history_and_leases_to_a_lagging_follower(cluster: Cluster) -> None:
     leader, lagging, _ = leader_first(cluster)
     lagging.kill()
@@ -159,6 +160,7 @@ def test_a_follower_renews_a_lease_and_reports_its_ttl() -> None:
         assert "TTL" not in post_v3(follower, "lease/keepalive", ID=lease)["result"]
 
 
+@pytest.mark.ci
 def test_a_new_leader_resets_leases_to_their_full_ttl() -> None:
     ttl = 600
     with running_cluster("vard", 3) as cluster:
@@ -196,6 +198,7 @@ def test_a_backup_holds_keys_with_their_history_and_leases(tmp_path: Path) -> No
             assert put(server, "b", "1") == first + 2
 
 
+@pytest.mark.ci
 def test_nested_json_transactions_are_served_up_to_a_depth_limit() -> None:
     with running_cluster("vard", 1, ["--max-txn-ops=1000"]) as cluster:
         for levels, status in ((127, 200), (148, 200), (149, 400), (200, 400), (5000, 400)):

@@ -16,6 +16,7 @@ LARGE_PUT = pb.PutRequest(key=b"k", value=bytes(1_200_000))
 QUOTA = ["--quota-backend-bytes", str(16 << 20)]
 
 
+@pytest.mark.ci
 def test_deleted_keys_stay_deleted_after_a_compaction_and_a_restart():
     with stable_cluster() as cluster:
         follower = cluster.followers()[0]

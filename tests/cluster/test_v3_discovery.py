@@ -70,7 +70,7 @@ async def attempt_once(*flags: str) -> Members:
     return await Registry(load(flags, {}), 1, give_up).members()
 
 
-@pytest.mark.smoke
+@pytest.mark.ci
 def test_three_members_form_a_cluster_and_a_fourth_exits(service: Server) -> None:
     token = new_token(service, 3)
     flags = [*flags_for(token, f"127.0.0.1:{service.port}"), STABLE_LEADER]

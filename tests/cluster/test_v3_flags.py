@@ -6,6 +6,8 @@ tests/conformance.
 
 from __future__ import annotations
 
+import pytest
+
 from tests.cluster.client import get
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.harness.processes import start_server
@@ -49,12 +51,14 @@ def test_without_the_gateway_there_is_nothing_below_v3() -> None:
         assert connection.request("POST", "/v3/kv/range", None, b"{}").status == 404
 
 
+@pytest.mark.ci
 def test_the_claimed_version_is_reported() -> None:
     with start_server("vard", ["--claim-version=3.5.13"]) as server:
         assert post_v3(server, "maintenance/status")["version"] == "3.5.13"
         assert b'"etcdserver":"3.5.13"' in get(server, "/version").body
 
 
+@pytest.mark.ci
 def test_a_write_beyond_the_quota_raises_an_alarm_that_lasts_until_disarmed() -> None:
     with start_server("vard", ["--quota-backend-bytes=100000"]) as server:
         put(server, "k", "v" * 60_000)
@@ -84,6 +88,7 @@ def test_a_follower_that_exceeds_its_own_quota_stops_writes_on_all_members() -> 
         assert rejected["error"] == "etcdserver: mvcc: database space exceeded"
 
 
+@pytest.mark.ci
 def test_history_is_compacted_after_auto_compaction_retention() -> None:
     flags = ["--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"]
     with start_server("vard", flags) as server:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from tests.cluster.client import wait_converged
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.failover_client import REQUESTS_PER_SYNC
@@ -27,6 +29,7 @@ def change_members_v3(server: Server, path: str, **message: Any) -> dict[str, An
     return responses[-1]
 
 
+@pytest.mark.ci
 def test_a_learner_reads_until_it_is_promoted_and_then_votes() -> None:
     with dynamic_cluster() as cluster:
         first = cluster.bootstrap([NO_RECONFIG_CHECK])
@@ -58,6 +61,7 @@ def test_a_learner_reads_until_it_is_promoted_and_then_votes() -> None:
         assert rejected["error"] == "etcdserver: can only promote a learner member"
 
 
+@pytest.mark.ci
 def test_leadership_moves_to_the_member_that_is_named() -> None:
     with stable_cluster() as cluster:
         leader, follower, _ = leader_first(cluster)

@@ -56,6 +56,7 @@ def content(server: Server, revision: int) -> list[Any]:
     return [*ranges, [sorted(keys) for keys in held], users, hashes]
 
 
+@pytest.mark.ci
 def test_etcd_restores_a_snapshot_saved_from_vard(tmp_path: Path) -> None:
     file = tmp_path / "saved.db"
     with start_server("vard") as vard:
@@ -77,6 +78,7 @@ def test_etcd_restores_a_snapshot_saved_from_vard(tmp_path: Path) -> None:
         assert "error" in post_v3(etcd, "kv/put", token=token, key=to_base64("b"))
 
 
+@pytest.mark.ci
 def test_vard_restores_a_snapshot_saved_from_etcd(tmp_path: Path) -> None:
     file = tmp_path / "saved.db"
     with start_server("etcd") as etcd:
@@ -99,6 +101,7 @@ def test_a_stopped_etcd_is_imported_with_its_v3_keys_and_users(end: str) -> None
             assert content(only(new), middle) == expected
 
 
+@pytest.mark.ci
 def test_a_key_whose_lease_is_missing_in_etcd_is_imported(tmp_path: Path) -> None:
     with Server("etcd") as etcd, start_server("vard") as vard:
         restore_snapshot(write_file(tmp_path / "saved.db"), etcd.directory / "data")

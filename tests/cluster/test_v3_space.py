@@ -62,6 +62,7 @@ def files_of(server):
     return {file for file in files if "/data/" in file or file.endswith("(deleted)")}
 
 
+@pytest.mark.ci
 def test_the_file_shrinks_by_itself_after_a_deletion_and_a_compaction():
     with start_server("vard", LITTLE_RETAINED) as server, Rpc(server) as rpc:
         kept = pb.PutRequest(key=b"kept", value=os.urandom(100_000))

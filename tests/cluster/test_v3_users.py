@@ -19,6 +19,8 @@ from tests.harness.v3 import enable_auth, log_in, post_v3, to_base64
 from vard_http._base.pb.messages import PutRequest
 from vard_http._base.pb.protobuf import encode
 
+pytestmark = pytest.mark.ci
+
 DENIED = "etcdserver: permission denied"
 
 

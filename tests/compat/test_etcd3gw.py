@@ -11,6 +11,8 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._base.pb import messages as pb
 from vard_http._base.pb.jsonpb import to_json
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module", params=["builtin", "aiohttp"])
 def client(request):

@@ -30,7 +30,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.etcd
+pytestmark = [pytest.mark.etcd, pytest.mark.ci]
 
 TABLES = {"keys": KEYS, "watches": WATCHES, "auth": AUTH, "member": MEMBER}
 

@@ -15,7 +15,7 @@ from tests.compat.etcdctl import Command, Etcdctl, Watch, ctl
 from tests.compat.etcdctl_commands import UNREACHABLE
 from tests.compat.etcdctl_v3 import EtcdctlV3
 
-pytestmark = pytest.mark.etcd
+pytestmark = [pytest.mark.etcd, pytest.mark.ci]
 
 Subcommand = tuple[str, ...]
 """An example is ("user", "add"). The empty tuple stands for etcdctl itself."""

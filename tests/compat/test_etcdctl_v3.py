@@ -18,7 +18,7 @@ from tests.compat.etcdctl_v3_commands import STEPS, THREE_MEMBERS, txn
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import start_server
 
-pytestmark = pytest.mark.etcd
+pytestmark = [pytest.mark.etcd, pytest.mark.ci]
 
 THREE_MEMBER_FLAGS = (*STABLE_LEADER, NO_RECONFIG_CHECK)
 """By default etcd rejects a new member until the others have been connected for five seconds."""

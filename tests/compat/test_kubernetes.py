@@ -10,6 +10,8 @@ import pytest
 from tests.compat.kubernetes import PROGRESS_NOTIFY_FLAG, Informer, Storage, StoreError
 from tests.harness.processes import Server, start_server
 
+pytestmark = pytest.mark.ci
+
 PODS = "/registry/pods/"
 EVENTS = "/registry/events/"
 

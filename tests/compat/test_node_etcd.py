@@ -17,10 +17,13 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 
 PROGRAM = Path(__file__).with_name("node_etcd.js")
 
-pytestmark = pytest.mark.skipif(
-    not (shutil.which("node") and shutil.which("npm")),
-    reason="node and npm are not installed (Debian's nodejs and npm); CI requires them",
-)
+pytestmark = [
+    pytest.mark.skipif(
+        not (shutil.which("node") and shutil.which("npm")),
+        reason="node and npm are not installed (Debian's nodejs and npm); CI requires them",
+    ),
+    pytest.mark.ci,
+]
 
 
 @pytest.fixture(scope="module")

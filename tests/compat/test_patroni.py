@@ -6,6 +6,8 @@ import pytest
 
 from tests.compat import patroni_failover
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.mark.skipif(
     not patroni_failover.find_postgres_bin(),

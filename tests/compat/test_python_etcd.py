@@ -16,6 +16,8 @@ from tests.compat.python_etcd_scenarios import PythonEtcdScenarios
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module", params=["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
 def server(request: pytest.FixtureRequest) -> Iterator[Server]:

@@ -14,6 +14,8 @@ import etcd.client
 import etcd.lock
 import pytest
 
+pytestmark = pytest.mark.ci
+
 MODULES = (etcd, etcd.auth, etcd.client, etcd.lock)
 
 USED_INDIRECTLY = {

@@ -116,6 +116,7 @@ def accepts(port):
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
+@pytest.mark.ci
 @pytest.mark.etcd
 def test_etcdctl_writes_reads_and_watches(proxy):
     key = f"{proxy.name}/etcdctl"
@@ -136,6 +137,7 @@ def test_curl_gets_an_endpoint(proxy, version, path):
     assert body
 
 
+@pytest.mark.ci
 def test_curl_writes_and_watches_v2_keys(proxy):
     path = f"/v2/keys/{proxy.name}"
     _, status, body = curl("-XPUT", "-dvalue=1", *proxy.target(path))

@@ -13,6 +13,8 @@ from tests.conformance.aiohttp_replay import BlockingClient, V2Replay, V3Replay,
 from tests.conformance.clock import driven_clock
 from vard_http.httpapi import create_app
 
+pytestmark = pytest.mark.ci
+
 V2_DIFFERENCES: Mapping[str, Mapping[int, str]] = {
     "methods-keys": {
         10: "aiohttp's parser rejects a method that it does not know",
@@ -22,7 +24,7 @@ V2_DIFFERENCES: Mapping[str, Mapping[int, str]] = {
 """Lists the steps that differ because of aiohttp, with the reason."""
 
 SMOKE = {"keys-basic", "path-cleaning", "watch-live", "kv-basic", "watch-gateway", "gw-paths"}
-"""`make test` replays these scenarios, and `make test-all` the others too."""
+"""`make test` replays these scenarios, and CI the others too."""
 
 V3 = v3golden.load()
 TODAY = v3golden.load(v3golden.TODAY_GOLDEN_FILE)

@@ -19,6 +19,8 @@ from tests.harness.http1 import Response
 from tests.harness.processes import Server, start_server
 from tests.harness.wire import FORM, ConnectionEnded, request_bytes
 
+pytestmark = pytest.mark.ci
+
 _USERS = ("root", "u", "v", "_h", "é <x>", "missing")
 _ROLES = ("ra", "rb", "guest", "root", "_r", "missing")
 _PASSWORDS = ("rp", "p", "y" * 80, "ü:x")

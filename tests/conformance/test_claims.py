@@ -16,6 +16,8 @@ from tests.conformance.v3client import Client
 from tests.harness.processes import Server, start_server
 from tests.harness.v3 import enable_auth, log_in, post_v3, put
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module", params=[4, 5, 6])
 def minor(request: pytest.FixtureRequest) -> int:

@@ -8,6 +8,8 @@ from tests.conformance.differential import compare
 from tests.conformance.runner import format_difference
 from tests.harness.processes import Kind
 
+pytestmark = pytest.mark.ci
+
 STEPS = 100
 
 

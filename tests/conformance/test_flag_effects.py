@@ -15,7 +15,7 @@ from tests.harness.processes import Server
 from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM, ConnectionEnded, request_bytes
 
-pytestmark = pytest.mark.etcd
+pytestmark = [pytest.mark.etcd, pytest.mark.ci]
 
 
 @dataclass(frozen=True)

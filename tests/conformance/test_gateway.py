@@ -16,6 +16,8 @@ from tests.conformance.gateway import replay_through_gateway
 from tests.conformance.golden import Request, load
 from tests.harness.processes import Kind
 
+pytestmark = pytest.mark.ci
+
 UPSTREAM: Final[Kind] = "vard" if os.environ.get("GATEWAY_BEHIND") == "vard" else "etcd"
 
 KNOWN_DIFFERENCES: Final[Mapping[str, Set[int]]] = {

@@ -14,7 +14,7 @@ from tests.conformance.steps import MalformedRequest, OwnConnection, SingleReque
 from tests.harness.processes import start_server
 from tests.harness.wire import FORM, request_bytes
 
-pytestmark = [pytest.mark.etcd, pytest.mark.smoke]
+pytestmark = [pytest.mark.etcd, pytest.mark.ci]
 
 _METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS")
 

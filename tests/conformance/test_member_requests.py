@@ -8,7 +8,7 @@ import pytest
 
 from tests.harness.processes import Server, start_server
 
-pytestmark = pytest.mark.etcd
+pytestmark = [pytest.mark.etcd, pytest.mark.ci]
 
 JSON = "application/json"
 

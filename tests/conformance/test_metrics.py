@@ -14,7 +14,7 @@ from tests.conformance.v3client import Client
 from tests.harness.processes import Kind, Server, start_server
 from tests.harness.wire import FORM
 
-pytestmark = pytest.mark.etcd
+pytestmark = [pytest.mark.etcd, pytest.mark.ci]
 
 UNSUPPORTED_NAME_PARTS = (
     "_bbolt",

@@ -7,6 +7,8 @@ import pytest
 from tests.conformance.normaliser import body_difference, raw_difference, response_difference
 from tests.harness.http1 import Response, ResponseParser
 
+pytestmark = pytest.mark.ci
+
 
 def _response(
     body: str = "{}", head: str = "", status: str = "200 OK", length: int = -1

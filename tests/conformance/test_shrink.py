@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import pytest
+
 from tests.conformance.runner import Difference
 from tests.conformance.shrink import shrink
 from tests.conformance.steps import SingleRequest, Step
+
+pytestmark = pytest.mark.ci
 
 STEPS = tuple(SingleRequest("set", b"step %d" % number, "PUT") for number in range(40))
 

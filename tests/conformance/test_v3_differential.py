@@ -8,6 +8,8 @@ from tests.conformance import v3access
 from tests.conformance.v3differential import compare
 from tests.harness.processes import Kind
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.mark.etcd
 @pytest.mark.parametrize(

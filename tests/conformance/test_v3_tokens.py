@@ -15,7 +15,7 @@ from tests.harness.v3 import enable_auth, log_in, post_v3, to_base64
 from vard_http._apis.v3.backend.tokens import make_tokens
 from vard_http._base.config import ConfigError, load
 
-pytestmark = pytest.mark.etcd
+pytestmark = [pytest.mark.etcd, pytest.mark.ci]
 
 
 def write_keys(folder: Path, method: str) -> list[str]:

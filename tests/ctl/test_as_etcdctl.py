@@ -24,7 +24,7 @@ from tests.compat.etcdctl_commands import AUTH, KEYS, MEMBER, THREE_MEMBERS, UNR
 from tests.ctl.vardctl import Vardctl, VardctlProcess, comparable
 from tests.harness.processes import start_server
 
-pytestmark = pytest.mark.etcd
+pytestmark = [pytest.mark.etcd, pytest.mark.ci]
 
 # These steps exercise the parsing rules of Go's flag package and urfave/cli.
 FLAGS: list[Step] = [

@@ -10,6 +10,7 @@ def run(server, command, stdin=b""):
     return run_with_environment(["--endpoints", server.endpoint, *command.split()], {}, stdin=stdin)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("settings", "earlier"),
     [

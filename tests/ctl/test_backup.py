@@ -23,6 +23,7 @@ def server() -> Iterator[Server]:
         yield running
 
 
+@pytest.mark.ci
 def test_running_member_is_backed_up_to_a_file(server: Server, tmp_path: Path) -> None:
     run(server, "set", "k", "1")
     file = tmp_path / "backup"

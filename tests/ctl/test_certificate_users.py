@@ -62,6 +62,7 @@ def test_every_path_of_the_json_gateway_has_its_grpc_method():
     assert {path: method.path[1:] for path, method in METHODS.items()} == PATHS
 
 
+@pytest.mark.ci
 def test_commands_run_as_the_user_of_the_certificate(server, authority, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     root = tls_of(authority, "root")
@@ -139,6 +140,7 @@ def https_port(kind, flags):
         yield lease.port
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["builtin", "aiohttp", "proxy"])
 def test_only_a_site_that_cors_names_may_use_a_browsers_certificate(authority, kind):
     flags = authority.client_flags(authority.issue("server", "127.0.0.1"))

@@ -15,6 +15,8 @@ from vard_http._features.monitoring.diagnosis.findings import (
 from vard_http._features.monitoring.diagnosis.rules import run_checks
 from vard_http._programs.ctl.commands.monitoring.check import format_findings
 
+pytestmark = pytest.mark.ci
+
 OK = Finding(Level.OK, "health", "all 3 members are healthy")
 WARNING = Finding(Level.WARN, "quorum", "the next failure stops all writes", "Add members.")
 FAILURE = Finding(Level.FAIL, "health", "no response", "Start it.", "n3")

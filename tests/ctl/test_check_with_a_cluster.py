@@ -83,6 +83,7 @@ def all_are_healthy(cluster: Cluster) -> bool:
             return False
 
 
+@pytest.mark.ci
 def test_healthy_cluster_passes(cluster: Cluster) -> None:
     result = check(cluster, "-o", "json")
     assert problems(result) == set()
@@ -102,6 +103,7 @@ def test_paused_member_is_reported(cluster: Cluster) -> None:
     assert result.status == 2
 
 
+@pytest.mark.ci
 def test_dead_member_is_reported(cluster: Cluster) -> None:
     follower = cluster.followers()[0]
     with dead(cluster, follower):

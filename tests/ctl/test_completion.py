@@ -16,6 +16,8 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._programs.ctl.main import vardctl
 from vard_http.client import Client
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module")
 def member() -> Iterator[Server]:

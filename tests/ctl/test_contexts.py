@@ -9,6 +9,8 @@ import pytest
 
 from tests.ctl.in_process import RunResult, run_with_environment
 
+pytestmark = pytest.mark.ci
+
 OTHER = "http://other:1"
 
 

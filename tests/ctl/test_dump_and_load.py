@@ -17,7 +17,7 @@ from vard_http._features.backup.tree import Tree, TreeEntry, move_subtree
 from vard_http._programs.ctl.apis.subtree import read_subtree
 from vard_http.client import Client
 
-pytestmark = pytest.mark.smoke
+pytestmark = pytest.mark.ci
 
 
 @pytest.fixture(scope="module")
@@ -56,6 +56,7 @@ def _stored_tree(client: Client, key: bytes) -> Tree:
     }
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("name", ["dump.json", "dump.yaml"])
 def test_subtree_round_trips(server: Server, client: Client, tmp_path: Path, name: str) -> None:
     _fill(client)

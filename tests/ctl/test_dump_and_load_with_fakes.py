@@ -30,6 +30,8 @@ from vard_http.client import (
 )
 from vard_http.client.requests import Call
 
+pytestmark = pytest.mark.ci
+
 SECOND = 1_000_000_000  # in nanoseconds
 
 

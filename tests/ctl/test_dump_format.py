@@ -18,6 +18,8 @@ from vard_http._programs.ctl.apis.dump_format import (
     write_document,
 )
 
+pytestmark = pytest.mark.ci
+
 FORMATS: list[FileFormat] = ["json", "yaml"]
 
 _SEGMENTS = st.one_of(st.binary(min_size=1, max_size=8), st.text(min_size=1).map(str.encode))

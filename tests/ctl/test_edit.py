@@ -72,6 +72,7 @@ def editor(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> _
     return _Editor(server, tmp_path, monkeypatch)
 
 
+@pytest.mark.ci
 def test_edited_value_is_written(client: Client, editor: _Editor) -> None:
     before = client.get("/conf/app.yaml").node
 

@@ -7,6 +7,8 @@ import pytest
 from vard_http._programs.ctl.output.console import ExitCode, from_client_error
 from vard_http.client import ClientError, ClusterUnavailable, KeyNotFound, RaftInternal
 
+pytestmark = pytest.mark.ci
+
 FULL = RaftInternal(300, "Raft Internal Error", "etcdserver: mvcc: database space exceeded", 7)
 
 

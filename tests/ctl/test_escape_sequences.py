@@ -19,6 +19,8 @@ from vard_http._programs.ctl.main import main
 from vard_http._programs.ctl.output.console import console
 from vard_http.client import Client
 
+pytestmark = pytest.mark.ci
+
 HOSTILE = "\x1b]0;title\x07\x9b2J\u202e"
 """Sets the window's title, clears the screen by the 8-bit CSI, and reverses the text after it."""
 

@@ -13,6 +13,8 @@ from tests.ctl.in_process import run_with_environment
 from tests.harness.processes import start_server
 from vard_http._programs.ctl import main
 
+pytestmark = pytest.mark.ci
+
 EXAMPLES_FILE = Path(main.__file__).with_name("examples.txt")
 EXAMPLES = [line for line in EXAMPLES_FILE.read_text().splitlines() if not line.startswith("#")]
 # These commands would block, or need members or files that do not exist.

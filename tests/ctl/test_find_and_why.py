@@ -13,6 +13,8 @@ from tests.harness.processes import Server, start_server
 from vard_http.client import Client, v3
 from vard_http.client.v3.messages import rpc_call, to_base64
 
+pytestmark = pytest.mark.ci
+
 CONF = '{\n  "host": "db1",\n  "Port": 5432\n}'
 
 

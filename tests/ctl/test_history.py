@@ -31,6 +31,7 @@ def client(server: Server) -> Iterator[Client]:
         yield client
 
 
+@pytest.mark.ci
 def test_history_lists_changes_newest_first(server: Server, client: Client) -> None:
     indexes = [client.set("/list", value).node.modified_index for value in ("a", "b\nc")]
     client.delete("/list")
@@ -61,6 +62,7 @@ def test_documented_examples_match_the_output() -> None:
             )
 
 
+@pytest.mark.ci
 def test_restore_preserves_the_ttl(server: Server, client: Client) -> None:
     good = client.set("/brief", "good", ttl=1000).node.modified_index
     client.set("/brief", "bad", ttl=1000)
@@ -81,6 +83,7 @@ def test_restore_shows_the_diff_and_needs_confirmation(server: Server, client: C
     assert run(server, "diff", f"/port@{good}").out == ""
 
 
+@pytest.mark.ci
 def test_restore_recreates_a_deleted_directory(server: Server, client: Client) -> None:
     client.set("/app/a/b", "1")
     last = client.set("/app/c", "2").node.modified_index

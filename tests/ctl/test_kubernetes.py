@@ -112,6 +112,7 @@ def store():
         yield store
 
 
+@pytest.mark.ci
 def test_a_namespace_returns_in_a_safe_order_with_its_addresses(store, monkeypatch):
     monkeypatch.setattr(present, "_BATCH_PUTS", 1)
     store.delete_shop()

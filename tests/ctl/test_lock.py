@@ -39,6 +39,7 @@ def _queue(client: Client, name: str) -> list[Node]:
 _PRINT_INDEX_AND_PID = "echo $VARD_LOCK_INDEX $$; exec sleep 1000"
 
 
+@pytest.mark.ci
 def test_command_gets_the_fencing_index_and_sets_the_exit_status(
     server: Server, client: Client
 ) -> None:

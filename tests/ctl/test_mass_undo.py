@@ -60,6 +60,7 @@ def churn_and_compact(server):
         client.compact(revision, physical=True)
 
 
+@pytest.mark.ci
 def test_a_store_that_recovers_is_restored_at_once():
     with Server(quota_backend_bytes=QUOTA_BYTES, quota_mode="recover", **SMALL_HISTORY) as server:
         keys, revision = fill_and_delete(server)

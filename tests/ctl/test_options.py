@@ -13,6 +13,8 @@ from tests.ctl.in_process import run_with_environment
 from vard_http._programs.ctl.main import vardctl
 from vard_http._programs.ctl.session import DEFAULT_ENDPOINTS, Options, Session
 
+pytestmark = pytest.mark.ci
+
 ENDPOINT_VARIABLES = {
     name: f"http://{name}"
     for name in (

@@ -9,7 +9,10 @@ import pytest
 
 from tests.ctl.scenarios import run_scenario
 
-pytestmark = pytest.mark.skipif(shutil.which("tmux") is None, reason="tmux is not installed")
+pytestmark = [
+    pytest.mark.skipif(shutil.which("tmux") is None, reason="tmux is not installed"),
+    pytest.mark.ci,
+]
 
 
 def test_dead_member_is_named_with_advice() -> None:

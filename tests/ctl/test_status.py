@@ -66,6 +66,7 @@ def test_vard_commands_accept_host_port_lists(cluster: Cluster) -> None:
     assert run_with_environment(["status"], environ).out.count("follower") == 2
 
 
+@pytest.mark.ci
 def test_status_shows_every_member_and_marks_a_dead_one(cluster: Cluster) -> None:
     leader = cluster.leader()
     endpoint = cluster.servers[0]

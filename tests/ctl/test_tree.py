@@ -8,6 +8,8 @@ from vard_http._features.backup.tree import Tree, TreeEntry
 from vard_http._programs.ctl.commands.data.tree import draw
 from vard_http._programs.ctl.output.formatting import shorten
 
+pytestmark = pytest.mark.ci
+
 TREE: Tree = {
     b"/app": TreeEntry(None, ttl=30),
     b"/app/db": TreeEntry(None),

@@ -42,7 +42,7 @@ def raft(port: int) -> dict[str, object]:
     return status
 
 
-@pytest.mark.smoke
+@pytest.mark.ci
 def test_a_killed_leader_is_replaced(dev: Dev, ports: dict[int, int], leader: int) -> None:
     dev.send("kill leader")
     dev.wait_for(f"node{leader} ended by signal 9")

@@ -1,5 +1,9 @@
+import pytest
+
 from tests.dev.running import running
 from vard_http.client import v3
+
+pytestmark = pytest.mark.ci
 
 
 def test_a_standby_follows_the_cluster(tmp_path):

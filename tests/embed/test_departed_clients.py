@@ -10,6 +10,8 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._member.statemachine.v2 import Listing
 from vard_http.embed import Server
 
+pytestmark = pytest.mark.ci
+
 
 class SlowListing:
     def __init__(self):

@@ -9,6 +9,8 @@ import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 
+pytestmark = pytest.mark.ci
+
 IS_ISOLATED = """
 import urllib.request
 import pytest

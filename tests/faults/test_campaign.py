@@ -67,6 +67,7 @@ def library() -> Path:
     return path
 
 
+@pytest.mark.ci
 def test_acknowledged_writes_survive_power_cuts(library: Path) -> None:
     result = asyncio.run(cut_power(6, 1, library))
     assert not result.violations, describe_cuts(result, 1)

@@ -23,6 +23,8 @@ from tests.faults.v3 import revisions
 from tests.harness.v3 import to_base64
 from tests.verification.linearizability import Operation
 
+pytestmark = pytest.mark.ci
+
 
 def op(
     invoked: float, returned: float | None, request: Request, result: Result | None = None

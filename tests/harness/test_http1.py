@@ -6,6 +6,8 @@ import pytest
 
 from tests.harness.http1 import Framing, MalformedResponse, ResponseParser
 
+pytestmark = pytest.mark.smoke
+
 HEAD = b"HTTP/1.1 200 OK\r\n"
 
 

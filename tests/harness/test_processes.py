@@ -16,6 +16,8 @@ from tests.harness.processes import EtcdMissing, Server, StartFailed, start_serv
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM, ReadTimeout
 
+pytestmark = pytest.mark.ci
+
 ROOT = Path(__file__).parents[2]
 
 

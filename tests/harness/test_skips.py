@@ -9,6 +9,8 @@ import pytest
 from tests.harness.fork_server import ROOT
 from tests.harness.skips import ALLOWED_REASONS
 
+pytestmark = pytest.mark.ci
+
 TESTS = f"""
 import pytest
 

@@ -6,6 +6,8 @@ import pytest
 
 from tests.harness.waiting import wait_until
 
+pytestmark = pytest.mark.smoke
+
 
 def test_it_returns_the_first_true_result():
     assert wait_until(Mock(side_effect=[None, 0, 7])) == 7

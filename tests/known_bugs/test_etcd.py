@@ -37,6 +37,8 @@ from vard_http._member.statemachine.v2.event_history import MAX_HISTORY_EVENTS
 from vard_http._member.storage import Storage
 from vard_http.raft import AppendEntries, AppendEntriesReply, Entry, HardState
 
+pytestmark = pytest.mark.ci
+
 
 def busy_store(events: int) -> Store:
     """Returns a store with this many set and delete events below /1/q."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
+
 from tests.harness.waiting import until
 from tests.known_bugs.cores import Cores
 from tests.unit._member.replica.support import Network, make_replica, new_storage
@@ -13,6 +15,8 @@ from vard_http._member.storage import open_storage
 from vard_http.raft import AnyMessage, AppendEntries, Configuration, HardState, Settings
 from vard_http.raft.messages import RequestVote, RequestVoteReply
 from vard_http.raft.state import Role
+
+pytestmark = pytest.mark.ci
 
 FIVE = Configuration((1, 2, 3, 4, 5))
 

@@ -10,6 +10,8 @@ from tests.known_bugs.cores import Cores
 from tests.verification.mutation.faults.membership import change_at_any_time
 from vard_http.raft import NORMAL, Change, ChangeRejected, Configuration, Proposal, Settings
 
+pytestmark = pytest.mark.ci
+
 FOUR = Configuration((1, 2, 3, 4))
 SETTINGS = Settings(initial_election_advance=False, pre_vote=False)
 

@@ -37,6 +37,8 @@ from vard_http._member.storage import StorageError, open_storage
 from vard_http.raft import NORMAL, AnyMessage, AppendEntries, Entry, Raft
 from vard_http.raft.progress import MAX_INFLIGHT_MESSAGES
 
+pytestmark = pytest.mark.ci
+
 MIB = 1 << 20
 FRAME = 24 + 4096
 

@@ -38,6 +38,8 @@ from vard_http.raft import (
 )
 from vard_http.raft.messages import ReadIndex, RequestVote, RequestVoteReply
 
+pytestmark = pytest.mark.ci
+
 
 async def test_vard_an_empty_snapshot_stops_the_node(tmp_path: Path) -> None:
     """vard: a crash before the first byte of a snapshot leaves an empty file, which it cannot load.

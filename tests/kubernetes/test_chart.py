@@ -19,7 +19,10 @@ from vard_http._base.config import load
 from vard_http._features.resize.command import resize
 from vard_http._features.resize.rollout import Rollout
 
-pytestmark = pytest.mark.skipif(HELM is None, reason="needs helm; run `make helm`")
+pytestmark = [
+    pytest.mark.skipif(HELM is None, reason="needs helm; run `make helm`"),
+    pytest.mark.ci,
+]
 
 ISSUED = {"secureTransport": True, "issuerRef": {"name": "ca"}}
 EXISTING = {"secureTransport": True, "existingSecret": "own"}

@@ -62,6 +62,7 @@ def configuration_of_etcd_command(directory, arguments, variables):
     return load(flags.split(), dict(line.split("=", 1) for line in environment.splitlines()))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("arguments", "variables", "claim"),
     [
@@ -75,17 +76,20 @@ def test_the_etcd_command_has_a_default_claim(tmp_path, arguments, variables, cl
     assert configuration_of_etcd_command(tmp_path, arguments, variables).claim_version == claim
 
 
+@pytest.mark.ci
 def test_the_etcd_command_ignores_the_variables_of_the_image(tmp_path):
     in_image = configuration_of_etcd_command(tmp_path, [], image_variables())
     assert in_image == load([f"--claim-version={CLAIM}"], {})
 
 
+@pytest.mark.ci
 def test_the_etcd_command_keeps_the_variables_of_the_user(tmp_path):
     own = {"ETCD_DATA_DIR": "/data", "VARD_LISTEN_METRICS_URLS": "http://127.0.0.1:9000"}
     in_image = configuration_of_etcd_command(tmp_path, [], image_variables() | own)
     assert in_image == load([f"--claim-version={CLAIM}"], own)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["kubeadm.yaml", "static-pod.yaml", "statefulset.yaml"])
 def test_a_file_has_the_current_version_and_the_advised_claim(name):
     text = (MANIFESTS / name).read_text()

@@ -54,6 +54,7 @@ def other(api):
     return "v2" if api == "v3" else "v3"
 
 
+@pytest.mark.ci
 @each_api
 def test_a_quota_fills(api, tmp_path):
     low = f'VardQuotaLow,api="{api}"'
@@ -185,6 +186,7 @@ def test_a_disk_is_slow_and_an_idle_member_recovers(api, tmp_path, monkeypatch):
     drill.check_alerts()
 
 
+@pytest.mark.ci
 @each_api
 def test_members_die(api, tmp_path):
     one_down = ["VardMembersDown", "VardLostMessages"]
@@ -783,6 +785,7 @@ def test_a_member_starts_without_a_quorum():
         wait_until(lambda: "all 2 members are healthy" in check())
 
 
+@pytest.mark.ci
 def test_each_alert_and_each_finding_has_a_test():
     templates = tomllib.loads(Path(rules.__file__).with_name("findings.toml").read_text())
     problems = {

@@ -23,6 +23,8 @@ from vard_http._member.net.fairness.shares import Budget, SharePolicy, Shares
 from vard_http._member.statemachine.mvcc.keys.readers import Pause
 from vard_http.embed import Server
 
+pytestmark = pytest.mark.ci
+
 GREEDY = "127.0.0.2"
 
 needs_second_address = pytest.mark.skipif(sys.platform != "linux", reason="needs 127.0.0.2")

@@ -16,6 +16,8 @@ from tests.harness.processes import start_server
 from tests.packaging.distributions import ROOT
 from vard_http._base.config import check_bootstrap, load
 
+pytestmark = pytest.mark.ci
+
 DOCKERFILE = (ROOT / "Dockerfile").read_text().replace("\\\n", " ")
 COMPOSE = yaml.safe_load((ROOT / "config" / "compose.yaml").read_text())
 MEMBERS = ("node1", "node2", "node3")

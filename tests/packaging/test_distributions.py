@@ -19,6 +19,8 @@ from tests.packaging.distributions import (
 from tests.surface.surface import recorded
 from vard_http import __version__
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:

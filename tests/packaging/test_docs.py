@@ -55,6 +55,7 @@ def test_the_examples_of_a_page_print_the_documented_output(page: str) -> None:
             assert output_matches(example.output, output), report
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(shutil.which("etcdctl") is None, reason="needs etcdctl")
 def test_the_readme_writes_deletes_and_restores_a_key() -> None:
     text = (ROOT / "README.md").read_text()
@@ -74,6 +75,7 @@ def test_the_readme_writes_deletes_and_restores_a_key() -> None:
         assert etcdctl("get greeting") == "greeting\nhello\n"
 
 
+@pytest.mark.ci
 def test_only_the_documented_endpoints_are_open_without_credentials() -> None:
     text = (DOCS / "security.md").read_text()
     listed = re.search(r"^\| (.*) \| open, as in etcd \| open, as in etcd \|$", text, re.MULTILINE)

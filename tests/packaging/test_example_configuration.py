@@ -13,6 +13,8 @@ from vard_http._base.config.config_file import SECTIONS
 from vard_http._base.config.setting import Setting
 from vard_http._base.config.table import ETCD_SETTINGS
 
+pytestmark = pytest.mark.ci
+
 ACTIVE = [one for one in ETCD_SETTINGS.values() if not one.no_effect]
 
 

@@ -31,6 +31,7 @@ def installed_files():
     return {path.name: path.read_bytes() for path in CONFIG.parent.iterdir()}
 
 
+@pytest.mark.ci
 def test_the_service_can_read_its_files_and_write_only_its_data():
     assert install("site/a") == 0
     user, group = map(int, Path("root/etc/passwd").read_text().split(":")[2:4])

@@ -17,6 +17,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.harness.processes import start_server
 from tests.packaging.distributions import ROOT
 
+pytestmark = pytest.mark.ci
+
 ALERTS = ROOT / "config" / "prometheus" / "alerts.yml"
 DASHBOARD = ROOT / "config" / "grafana" / "dashboards" / "vard-http.json"
 DATASOURCE = ROOT / "config" / "grafana" / "provisioning" / "datasources" / "prometheus.yaml"

@@ -8,10 +8,14 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.ctl.in_process import run_with_environment
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM, Connection
 from tests.packaging.distributions import ROOT
+
+pytestmark = pytest.mark.ci
 
 
 def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:

@@ -14,6 +14,8 @@ import pytest
 from tests.packaging.distributions import ROOT
 from vard_http._base.config import load
 
+pytestmark = pytest.mark.ci
+
 UNIT = ROOT / "config" / "vard-http.service"
 EXAMPLE = ROOT / "config" / "vard-http.example.yaml"
 WORST_EXPOSURE = 15

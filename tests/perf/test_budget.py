@@ -4,6 +4,8 @@ import pytest
 
 from tests.perf import budget
 
+pytestmark = pytest.mark.ci
+
 TOLERANCE = {"rel": 0.02, "abs": 0.025}
 """Versions of Python differ slightly in what they report as a call."""
 

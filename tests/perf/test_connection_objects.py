@@ -12,6 +12,8 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Connection, open_watch
 from vard_http.embed import Server
 
+pytestmark = pytest.mark.ci
+
 CLIENTS = 10
 
 MAX_SHARED_KEYS = 29

@@ -21,6 +21,8 @@ from tests.harness.wire import FORM, Connection
 from vard_http._member.peer.incoming_streams import ACKNOWLEDGE_DELAY_SECONDS
 from vard_http.raft.state import Settings
 
+pytestmark = pytest.mark.ci
+
 REQUESTS: Final = 300
 
 SHORT_BYTES: Final = 64

@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 HERE = Path(__file__).parent
 
 
@@ -19,6 +21,7 @@ def assert_passes(*command, **variables):
     assert result.returncode == 0, result.stdout + result.stderr
 
 
+@pytest.mark.ci
 def test_the_main_uses_work_without_linuxs_names_and_proc():
     assert_passes("pytest", "-x", HERE / "on_macos.py", PYTHONPATH=str(HERE / "like_macos"))
 

@@ -15,6 +15,8 @@ from tests.releases import ARCHIVES, VERSIONS, source_of, unpack
 from tests.releases.content import FLAGS, summarize
 from vard_http import __version__
 
+pytestmark = pytest.mark.ci
+
 NOT_ARCHIVED = {"0.3.0", "0.4.0"}
 
 

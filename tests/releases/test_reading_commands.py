@@ -40,10 +40,12 @@ def image(directory):
     return {path: (path.stat().st_mtime_ns, path.is_file() and path.read_bytes()) for path in paths}
 
 
+@pytest.mark.ci
 def test_every_command_is_tried():
     assert {line.split()[0] for line in READING} == set(COMMANDS)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("ending", ["killed", "stopped"])
 @pytest.mark.parametrize("version", VERSIONS)
 def test_no_byte_changes_and_the_release_still_starts(version, ending, tmp_path, monkeypatch):

@@ -74,6 +74,7 @@ def test_the_source_serves_again_and_no_child_survives(etcd, ending):
         put(etcd, "k", "v")
 
 
+@pytest.mark.ci
 def test_no_fence_follows_a_vardctl_that_was_killed_during_the_preparation(etcd, monkeypatch):
     preparing = threading.Event()
     killed = threading.Event()

@@ -53,6 +53,7 @@ def test_an_undo_refuses_a_time_among_the_copied_changes(etcd):
         assert succeeds(etcd, "get", "--v3", "k") == "repaired\n"
 
 
+@pytest.mark.ci
 def test_clients_see_a_learner_with_a_history(etcd):
     with Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)

@@ -83,6 +83,7 @@ def overwrites(etcd):
         yield
 
 
+@pytest.mark.ci
 def test_a_snapshot_ends_before_it_fills_the_quota(remote, monkeypatch):
     etcd, link = remote
     monkeypatch.setattr(governor, "MIN_BACKOFF_SECONDS", 600)

@@ -106,6 +106,7 @@ def when_serving(server, command):
     return f"until {program} get k; do sleep 0.1; done; {program} {command}"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("site", [False, True], ids=["elsewhere", "same IDs"], indirect=True)
 def test_etcd_gets_everything_and_clients_log_in_again(site):
     post_v3(site.old, "lease/grant", ID=7, TTL=600)
@@ -238,6 +239,7 @@ def alarms_of(server):
     return post_v3(server, "maintenance/alarm").get("alarms", [])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_suspended", [False, True])
 def test_a_disarm_just_before_the_stop_loses_no_write(site, is_suspended):
     with waiting_for_the_stop(site) as process:

@@ -162,6 +162,7 @@ def test_nothing_is_promoted_while_the_source_may_serve(etcd, monkeypatch):
         await_equal(etcd, standby)
 
 
+@pytest.mark.ci
 @pytest.mark.etcd
 def test_a_change_of_the_standbys_own_password_under_the_fence_aborts_it(etcd):
     enable_auth(etcd)

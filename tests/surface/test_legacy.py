@@ -50,6 +50,8 @@ from vard_http.client.v3.messages import read_response, to_base64
 from vard_http.embed import Server
 from vard_http.httpapi import history_queries
 
+pytestmark = pytest.mark.smoke
+
 
 @pytest.fixture
 async def member():

@@ -18,6 +18,8 @@ from vard_http._compat.old_methods import OLD_METHODS
 from vard_http._compat.old_names import OLD_NAMES
 from vard_http._compat.old_paths import MOVED_PACKAGES, NEW_PATHS, present_path
 
+pytestmark = pytest.mark.smoke
+
 RELEASED = sorted(re.findall(r"(?m)^import vard_http\.([\w.]+)$", "\n".join(recorded())))
 MOVED = {
     f"vard_http.{old}": f"vard_http.{present_path(old)}"
@@ -38,6 +40,7 @@ def test_an_old_path_yields_the_very_module_of_the_new_one():
         assert import_module(old).__spec__.name == new
 
 
+@pytest.mark.ci
 def test_a_moved_module_and_its_old_names_can_be_imported_from_its_old_package():
     """Needs a new process, because importing a full path makes it an attribute of its package."""
     lines = [f"import {new}" for new in MOVED.values()]
@@ -72,6 +75,7 @@ def test_a_star_import_provides_the_old_names_and_the_present_ones():
         assert imported.keys() >= {*names, *present}, path
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("public", ["client", "client.v3", "embed", "raft"])
 def test_a_star_import_of_a_public_package_provides_all_that_it_did_in_0_10(public):
     command = [sys.executable, "-c", f"from vard_http.{public} import *; print(*vars())"]
@@ -79,6 +83,7 @@ def test_a_star_import_of_a_public_package_provides_all_that_it_did_in_0_10(publ
     assert set(old) <= set(subprocess.check_output(command, cwd=ROOT).split())
 
 
+@pytest.mark.ci
 def test_present_paths_load_no_legacy_code():
     present = {f"vard_http.{path}" for path in (*OLD_NAMES, *OLD_METHODS)}
     program = f"import sys, {', '.join(sorted(present))}; print(*sys.modules)"
@@ -106,11 +111,13 @@ def test_a_patch_through_an_old_path_reaches_a_module_and_a_package():
             assert getattr(sys.modules[f"vard_http.{present_path(module)}"], name) is patched
 
 
+@pytest.mark.ci
 def test_a_module_that_another_has_imported_is_an_attribute_under_its_old_path():
     program = "import vard_http.cli; vard_http.storage.log; vard_http.httpapi.metrics.family"
     subprocess.run([sys.executable, "-c", program], check=True)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["vard_http", "vard_http.ctl", "vard_http.ctl.__main__"])
 def test_python_m_runs_an_old_path(name):
     command = [sys.executable, "-W", "error", "-m", name, "--version"]

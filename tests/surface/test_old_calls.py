@@ -71,6 +71,9 @@ FIELDS_OF_0_7 = {
 FIELDS_OF_0_10 = {"raft.progress:Progress"}
 """0.10.0 put three new fields before `snapshot`. The positions of the earlier releases are kept."""
 
+SMOKE_VERSIONS = {"0.10.0", VERSIONS[-1]}
+"""0.10.0 was the last release without private folders, so it has frozen the most names."""
+
 STRUCT_BASES = ("msgspec.Struct", "Struct", "Message")
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -166,7 +169,12 @@ def broken_names(module, source):
 
 
 @pytest.mark.parametrize(
-    "version", [each for each in VERSIONS if version_key(each) >= ALL_PATHS_KEPT_SINCE]
+    "version",
+    [
+        pytest.param(each, marks=pytest.mark.smoke if each in SMOKE_VERSIONS else pytest.mark.ci)
+        for each in VERSIONS
+        if version_key(each) >= ALL_PATHS_KEPT_SINCE
+    ],
 )
 def test_the_constants_exist_and_the_calls_are_accepted(version):
     broken = {

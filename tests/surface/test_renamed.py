@@ -1,5 +1,6 @@
 """Uses the client's renamed classes, methods and keywords under their old names."""
 
+import pytest
 from vard_http.client.endpoints import Endpoints
 from vard_http.client.exchange import Reading
 from vard_http.client.queueing import patiently
@@ -8,6 +9,8 @@ from tests.client.steps import drive
 from vard_http.client import Client, faces, living
 from vard_http.client.requests import get_request
 from vard_http.client.v3.messages import Api, Refused
+
+pytestmark = pytest.mark.smoke
 
 
 def test_objects_are_instances_of_the_old_classes():

@@ -7,6 +7,8 @@ from msgspec.structs import replace
 from vard_http.rejoin.decision import Bootstrap, Join, Replace, decide, find_loss
 from vard_http.rejoin.report import ListedMember, Report
 
+pytestmark = pytest.mark.smoke
+
 MINE = ("http://me:1",)
 OTHERS = (ListedMember("b", ("http://b:1",), True), ListedMember("c", ("http://c:1",), True))
 STARTED = (ListedMember("a", MINE, True, acknowledged=9), *OTHERS)

@@ -7,6 +7,8 @@ import pytest
 from tests.releases import VERSIONS
 from tests.surface.surface import current, recorded, released
 
+pytestmark = pytest.mark.smoke
+
 
 @pytest.fixture(scope="module")
 def today() -> set[str]:

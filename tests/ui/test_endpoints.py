@@ -35,6 +35,8 @@ from vard_http._features.ui.static_files import FILES
 from vard_http._member.replica import ServerReplica
 from vard_http._server.routes import ui_routes
 
+pytestmark = pytest.mark.ci
+
 CSRF_HEADERS = {"X-Vard-UI": "1"}
 
 

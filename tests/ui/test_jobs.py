@@ -13,6 +13,8 @@ from tests.ui import jobs
 from tests.ui.steps import open_key, put, put_v3, value, value_v3
 from vard_http.client import Client, v3
 
+pytestmark = pytest.mark.ci
+
 
 def test_a_dead_member_is_reported_with_advice(browser: Browser, cluster: Cluster) -> None:
     list(jobs.check_health(browser, cluster))

@@ -163,6 +163,7 @@ def test_saving_keeps_the_ttl(cluster: Cluster, page: Page) -> None:
     assert 500 < saved["ttl"] <= 600
 
 
+@pytest.mark.ci
 def test_keys_are_created_and_deleted(cluster: Cluster, page: Page) -> None:
     server = cluster.servers[0]
     page.keyboard.press("n")
@@ -206,6 +207,7 @@ def test_a_key_is_edited_with_the_keyboard_alone(cluster: Cluster, page: Page) -
     assert value(cluster.servers[0], "/00/key") == "new"
 
 
+@pytest.mark.ci
 def test_markup_in_keys_and_values_stays_text(cluster: Cluster, page: Page) -> None:
     attack = "<img src=x onerror=window.hacked=1><script>window.hacked=1</script>"
     open_events(page)

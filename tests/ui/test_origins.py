@@ -11,6 +11,8 @@ from tests.harness.wire import FORM
 from vard_http._features.ui.origins import OriginPolicy
 from vard_http._member.statemachine import Member
 
+pytestmark = pytest.mark.ci
+
 MEMBERS = (
     Member(1, ("http://10.0.0.1:2380",), "a", ("http://10.0.0.1:2379", "http://127.0.0.1:2379")),
     Member(2, ("http://b.example:2380",), "b", ("https://b.example:443",)),

@@ -17,6 +17,7 @@ from tests.ui.browser import expect_healthy, failed_checks, open_page
 from tests.ui.steps import edit, node, open_key, open_v3, put, put_v3, row, tile, value
 
 
+@pytest.mark.ci
 def test_the_members_and_the_leader_are_shown(cluster: Cluster, page: Page) -> None:
     leader = cluster.leader().endpoint
     expect_healthy(page)

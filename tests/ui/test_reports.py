@@ -59,6 +59,7 @@ def page(server: Server, browser: Browser) -> Iterator[Page]:
         assert opened.locator("main img").count() == 0
 
 
+@pytest.mark.ci
 def test_the_first_screen_names_a_flooding_and_a_listing_client(server: Server, page: Page) -> None:
     send(server, MARKUP, "kv/put", [{"key": f"{FLOODED}{n}".encode()} for n in range(100)])
     send(server, "lister", "kv/range", [{"key": b"\0", "range_end": b"\0"}] * 10)

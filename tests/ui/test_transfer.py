@@ -76,6 +76,7 @@ def test_a_dump_of_the_root_is_imported_into_a_directory(
         assert lease_of(server, b"/copy/shop/port")["grantedTTL"] == "600"
 
 
+@pytest.mark.ci
 def test_v3_dumps_pass_between_the_ui_and_vardctl_with_their_leases(
     cluster: Cluster, page: Page, tmp_path: Path
 ) -> None:

@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from playwright.sync_api import expect
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
@@ -15,6 +16,7 @@ def changes_in(view):
     return view.get_by_role("list", name="History").get_by_role("listitem")
 
 
+@pytest.mark.ci
 def test_an_undo_keeps_live_leases_and_names_the_keys_of_ended_ones(cluster, page):
     with v3.Client(cluster.leader().endpoint.client_url, timeout=TIMEOUT_SECONDS) as client:
         live, ended = client.grant(3600), client.grant(3600)
@@ -43,6 +45,7 @@ def test_an_undo_keeps_live_leases_and_names_the_keys_of_ended_ones(cluster, pag
         client.revoke(live)
 
 
+@pytest.mark.ci
 def test_a_kubernetes_object_can_be_restored_but_not_edited(cluster, page):
     key = b"/registry/pods/undo/web"
     old, new = (kubernetes_object("Pod", "undo", "web", size) for size in (200, 300))

@@ -14,6 +14,8 @@ import pytest
 from tests.harness.processes import Server, start_server
 from tests.ui.steps import call_v3, put_v3
 
+pytestmark = pytest.mark.ci
+
 KEY = b"a/\xff"
 
 

@@ -29,6 +29,7 @@ from tests.ui.steps import (
 from vard_http import embed
 
 
+@pytest.mark.ci
 def test_a_change_is_shown_and_restored(cluster: Cluster, page: Page) -> None:
     server = cluster.servers[0]
     for value in (b"a\nb\nc", b"a\nB\nc", b"new"):

@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from vard_http._server.process import Stopped, stop_signal, unless_stopped
 
 INTERRUPT_DURING_IMPORT = """
@@ -25,6 +26,7 @@ sys.exit({command}())
 """
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("command", "argument", "module"),
     [
@@ -40,7 +42,7 @@ def test_ctrl_c_during_import_leaves_no_traceback(command: str, argument: str, m
     assert ended.returncode == -signal.SIGINT
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize("number", first_in_smoke([signal.SIGTERM, signal.SIGINT]))
 @pytest.mark.parametrize(
     ("command", "argument", "module", "is_server"),
     [

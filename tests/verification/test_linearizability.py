@@ -10,6 +10,8 @@ from hypothesis import strategies as st
 
 from tests.verification.linearizability import Operation, Undecided, check
 
+pytestmark = pytest.mark.ci
+
 Input = tuple[str, int] | tuple[str, int, int]
 Op = Operation[Input, int]
 READ: Input = ("read", 0)

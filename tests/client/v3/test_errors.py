@@ -19,6 +19,8 @@ from vard_http.client.v3.clients import V3KeyApi
 from vard_http.client.v3.messages import Api, AuthenticatedBodyReader, read_response
 from vard_http.client.v3.watching import Watcher
 
+pytestmark = pytest.mark.ci
+
 URL = "http://a:1"
 STALE = "etcdserver: invalid auth token"
 FORMS = {

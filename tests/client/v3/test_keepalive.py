@@ -5,9 +5,13 @@ from __future__ import annotations
 import contextlib
 import json
 
+import pytest
+
 from tests.client.steps import RESET, drive, make_response
 from vard_http.client.transport.exchange import Attempt, Listen, Outcome
 from vard_http.client.v3 import Client
+
+pytestmark = pytest.mark.ci
 
 
 def test_a_failed_rewrite_is_retried_at_the_next_refresh() -> None:

@@ -8,6 +8,8 @@ from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client.v3 import Client, Refused, accounts
 
+pytestmark = pytest.mark.ci
+
 
 def test_a_lease_is_renewed_and_inspected_until_it_is_revoked(client):
     lease = client.grant(600)

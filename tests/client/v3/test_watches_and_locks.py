@@ -10,6 +10,8 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import Leader
 from vard_http.client.v3 import Client, Compacted
 
+pytestmark = pytest.mark.ci
+
 
 def test_a_watch_delivers_each_event_once_from_its_start_revision(client: Client) -> None:
     with client.watch("/w/", prefix=True) as events:

@@ -14,6 +14,8 @@ from vard_http.client.v3 import Compacted, Refused
 from vard_http.client.v3.messages import Api, to_base64
 from vard_http.client.v3.watching import Watcher
 
+pytestmark = pytest.mark.ci
+
 A, B = "http://a:1", "http://b:1"
 SILENCE = Open(Response(200, {}, b""))
 """A watch stream that stays open and delivers nothing."""

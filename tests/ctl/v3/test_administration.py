@@ -9,6 +9,8 @@ import pytest
 from vard_http.client import v3
 from vard_http.client.v3.messages import rpc_call
 
+pytestmark = pytest.mark.ci
+
 
 def test_users_and_roles_control_access(vardctl):
     for line in [

@@ -22,6 +22,7 @@ def contents(client):
     return {kv.key: (kv.value, kv.lease) for kv in client.range("")}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("file_format", ["json", "yaml"])
 def test_binary_keys_and_shared_leases_round_trip(vardctl, client, file_format, tmp_path):
     shared, other = client.grant(600), client.grant(6000)

@@ -13,6 +13,8 @@ from tests.ctl.in_process import RunResult
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._programs.ctl import main
 
+pytestmark = pytest.mark.ci
+
 BINARY = b"k8s\x00\n\x1b[2J\xff\\x41\r\nold"
 
 

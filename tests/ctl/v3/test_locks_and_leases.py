@@ -69,6 +69,7 @@ def test_nothing_is_revoked_without_a_confirmation_or_a_lock(vardctl, client):
     assert client.leases() == [holder.lease]
 
 
+@pytest.mark.ci
 def test_a_lease_is_granted_shown_renewed_and_revoked(vardctl, client):
     lease = vardctl("lease grant 600").out.strip()
     assert vardctl(f"put --v3 --lease {lease} k v").status == 0

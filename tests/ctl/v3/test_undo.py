@@ -52,6 +52,7 @@ def test_every_key_is_as_it_was_or_is_listed(vardctl, client, seed):
             assert before[key][1] in leases
 
 
+@pytest.mark.ci
 def test_the_undo_of_a_key_leaves_the_keys_below_it(vardctl, client):
     revision = client.put("/app", "1")
     client.delete("/app")
@@ -61,6 +62,7 @@ def test_the_undo_of_a_key_leaves_the_keys_below_it(vardctl, client):
         assert [kv.value for kv in client.range("")] == [b"1", b"2"]
 
 
+@pytest.mark.ci
 def test_an_undo_leaves_a_lock_with_its_holder(vardctl, client):
     crashed, unlocked, holder = (client.grant(3600) for _ in range(3))
     client.put(f"lock/{crashed:x}", "", lease=crashed)
@@ -84,6 +86,7 @@ def test_an_undo_without_effect_says_so(vardctl, client):
     assert "Nothing to restore" in vardctl(f"restore --v3 typo@{client.put('k', 'v')}").err
 
 
+@pytest.mark.ci
 def test_a_kubernetes_object_is_not_edited_as_text(vardctl, client):
     revision = client.put("pod", kubernetes_value("Pod", "shop", "web", b"nginx:1.29"))
     result = vardctl("edit --v3 pod", EDITOR="sed -i s/1.29/1.29.1/")

@@ -11,6 +11,8 @@ from tests.simulation.members.rare_states import CASE_BY_STATE, REQUIRED, unreac
 from tests.simulation.members.run import NAME, play_case
 from tests.simulation.run import play
 
+pytestmark = pytest.mark.ci
+
 STEPS = 1000
 
 

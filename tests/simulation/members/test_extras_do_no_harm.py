@@ -181,6 +181,7 @@ def test_the_recover_mode_responds_as_the_alarm_mode_until_the_alarm(seed, monke
             assert recover.response == alarm.response
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(6))
 def test_deleted_keys_cost_no_write_on_a_small_disk(seed, monkeypatch):
     """The data and the margin for writes are an eighth of a real size."""

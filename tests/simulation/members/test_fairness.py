@@ -26,6 +26,8 @@ from vard_http._base.pb.messages import (
 from vard_http._member.net.fairness import costs, scheduler
 from vard_http._member.replica.requests.proposals import Proposals
 
+pytestmark = pytest.mark.ci
+
 PROFILE = f"members:size=3,{DEFAULTS},slow_disk"
 FLOODER = "127.0.9.2"
 VALUE = b"v" * 50_000

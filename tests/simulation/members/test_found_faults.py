@@ -20,6 +20,8 @@ from vard_http._base.pb import messages as pb
 from vard_http._features.rejoin import detection, repair
 from vard_http._member.statemachine.mvcc.keys.readers import Fetch, Pause
 
+pytestmark = pytest.mark.ci
+
 
 def test_reports_of_different_moments_do_not_advise_forcing(monkeypatch):
     survey = repair.survey

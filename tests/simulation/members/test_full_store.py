@@ -88,6 +88,7 @@ def test_only_the_oldest_revisions_are_compacted_also_with_authentication():
     simulate(scenario, "size=1")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("clients", [1, 20])
 def test_only_the_prefix_that_has_grown_is_stopped_until_it_is_deleted(clients):
     async def scenario(world):
@@ -150,6 +151,7 @@ def test_an_application_that_rewrites_its_keys_is_not_taken_for_the_runaway():
     simulate(scenario, "size=1")
 
 
+@pytest.mark.ci
 def test_a_runaway_that_grows_in_small_steps_stops_no_lock():
     async def scenario(world):
         for number in itertools.count():
@@ -188,6 +190,7 @@ def test_a_runaway_whose_keys_look_like_locks_leaves_the_reserve():
     simulate(scenario, "size=1", quota_backend_bytes=200_000)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "flags", [{"quota_backend_bytes": 30_000}, {"memory_limit_bytes": 190_000}]
 )

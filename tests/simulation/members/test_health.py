@@ -7,6 +7,8 @@ import pytest
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.mark.parametrize("seed", range(4))
 def test_a_new_cluster_is_healthy_from_its_first_response_on(seed):

@@ -5,6 +5,8 @@ import pytest
 from tests.simulation.members.liveness.run import ENUMERATED, NAME, run_liveness, situation_of
 from tests.simulation.members.liveness.situation import enumerated, parse, sampled
 
+pytestmark = pytest.mark.ci
+
 KNOWN_OUTAGES = (
     "size=5,cut-ac,cut-ad,hung-b",
     "cut-bc,slow-a",
@@ -45,7 +47,14 @@ RUNS = [
 ]
 
 
-@pytest.mark.parametrize(("profile", "seed"), RUNS, ids=[str(situation_of(*run)) for run in RUNS])
+def with_tier(profile, seed):
+    """CI plays the known outages."""
+    is_known = profile.removeprefix(f"{NAME}:") in KNOWN_OUTAGES
+    tier = pytest.mark.ci if is_known else pytest.mark.slow
+    return pytest.param(profile, seed, marks=tier, id=str(situation_of(profile, seed)))
+
+
+@pytest.mark.parametrize(("profile", "seed"), [with_tier(*run) for run in RUNS])
 def test_the_cluster_serves_while_the_faults_last(profile, seed):
     assert run_liveness(profile, seed).acknowledged
 

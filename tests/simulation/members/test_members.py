@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.simulation.__main__ import reach
 from tests.simulation.members import rare_states
 from tests.simulation.members.choices import Choices
@@ -31,8 +32,7 @@ NARROW_PROFILES = (
 """Each reaches a state that the batch meets only a few times, and so could miss after a change."""
 
 
-@pytest.mark.smoke
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_in_smoke(range(3)))
 def test_the_properties_hold(seed):
     assert play(
         "members:size=3,budget_percent=10,request_ms=100,burst=4", seed, SHORT_STEPS
@@ -56,6 +56,7 @@ def test_a_batch_of_seeds_holds_and_reaches_every_rare_state():
     assert rare_states.unreached(runs, rare_states.REQUIRED_WITHOUT_CASES) == []
 
 
+@pytest.mark.ci
 def test_the_batch_has_every_focus():
     assert rare_states.BATCH_SEEDS >= CYCLE_SEEDS
 
@@ -114,6 +115,7 @@ def test_a_member_that_never_yields_fails_the_run(monkeypatch):
         play("members:size=1,v3_keys", 0, SHORT_STEPS)
 
 
+@pytest.mark.ci
 def test_a_misspelt_profile_is_rejected():
     with pytest.raises(ValueError, match="unknown choices: kil, sizes"):
         play("members:sizes=3,kil", 0, STEPS)

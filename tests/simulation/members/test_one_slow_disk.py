@@ -115,6 +115,7 @@ def simulate(scenario, profile=PROFILE, seed=0):
         return run(scenario(world))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("api", REQUESTS)
 @pytest.mark.parametrize("role", [leader_of, follower_of])
 def test_one_slow_disk_at_most_doubles_the_latencies(role, api):
@@ -220,6 +221,7 @@ def test_slow_disks_elect_a_leader():
     simulate(scenario)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("api", REQUESTS)
 def test_no_request_fails_while_each_disk_hangs_in_turn(api):
     async def scenario(world):

@@ -7,6 +7,8 @@ import pytest
 from tests.simulation.members.nemesis import links_between
 from tests.simulation.members.test_one_slow_disk import leader_of, load, simulate, start
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.mark.parametrize("down_seconds", [0.2, 5])
 @pytest.mark.parametrize("seed", range(3))

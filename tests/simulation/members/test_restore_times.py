@@ -13,6 +13,8 @@ from vard_http._features.backup.places.transfer import Source
 from vard_http._features.backup.recovery.restore import read_place
 from vard_http._features.backup.recovery.target import Target
 
+pytestmark = pytest.mark.ci
+
 PROFILE = "members:size=3,backup_minutes=60,election_ms=500,skew_percent=0,budget_percent=0,kill"
 MARGIN = SECOND // 20
 

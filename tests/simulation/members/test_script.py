@@ -6,6 +6,8 @@ from tests.simulation.failure import SimulationFailed
 from tests.simulation.members.run import play_case
 from tests.simulation.members.script import Case, Script, until
 
+pytestmark = pytest.mark.ci
+
 PROFILE = "members:size=3,budget_percent=0,kill"
 
 

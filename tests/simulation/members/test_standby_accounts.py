@@ -1,10 +1,14 @@
 import asyncio
 
+import pytest
+
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
 from vard_http._features.standby.reconciler import Reconciler
+
+pytestmark = pytest.mark.ci
 
 PROFILE = "members:size=1,standby_size=1,budget_percent=0,skew_percent=0,kill"
 

@@ -1,9 +1,13 @@
 import asyncio
 import json
 
+import pytest
+
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 from vard_http._features.standby import session
+
+pytestmark = pytest.mark.ci
 
 PROFILE = "members:size=1,standby_size=3,budget_percent=0,skew_percent=0,counts_as_large=0,kill"
 

@@ -12,6 +12,8 @@ from loadtest.bench import Load, Sample, report
 from loadtest.cluster import NoLeader, find_leader, free_port
 from tests.harness.processes import Server, start_server
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:

@@ -12,6 +12,8 @@ from loadtest.report import SUMMARY_ROWS
 from loadtest.results import Results
 from loadtest.servers import ROOT, Server
 
+pytestmark = pytest.mark.ci
+
 
 class FakeGroups:
     """Stands in for all servers. `measured` lists what ran, and `error` is raised at `break_at`."""

@@ -9,6 +9,8 @@ from loadtest import servers
 from loadtest.cluster import Cluster, StartFailed
 from loadtest.servers import Server, ServerMissing
 
+pytestmark = pytest.mark.ci
+
 
 def fake_etcd(directory, version):
     directory.mkdir()

@@ -10,6 +10,8 @@ from loadtest import wrk
 from loadtest.wrk import WrkFailed, parse
 from tests.harness.processes import start_server
 
+pytestmark = pytest.mark.ci
+
 OUTPUT = """Running 5s test @ http://127.0.0.1:2379
   1 threads and 64 connections
   Thread Stats   Avg      Stdev     Max   +/- Stdev

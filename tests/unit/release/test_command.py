@@ -11,6 +11,8 @@ import pytest
 from scripts.release.command import main
 from scripts.release.model import Part, Step
 
+pytestmark = pytest.mark.ci
+
 
 class Project:
     """A repository whose steps leave their names in build/ran."""

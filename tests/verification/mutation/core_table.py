@@ -1,4 +1,4 @@
-"""Lists the mutants of the Raft core. CI runs the first check of each, usually the fastest."""
+"""Lists the mutants of the Raft core. A test runs the first check of each, usually the fastest."""
 
 from __future__ import annotations
 

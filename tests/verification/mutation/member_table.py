@@ -1,8 +1,9 @@
 """Lists the mutants of the storage, the replica, the v2 store, the lessor and self-repair.
 
 A mutant is a deliberate bug. `caught(bug, *checks)` names the checks that must detect it, of which
-CI runs the first: `unit` runs a unit test, `members`, `lease_faults` and `mistakes` simulate whole
-members and name the properties that may fail, and `campaign` injects a fault into real processes.
+a test runs the first: `unit` runs a unit test, `members`, `lease_faults` and `mistakes` simulate
+whole members and name the properties that may fail, and `campaign` injects a fault into real
+processes.
 """
 
 from __future__ import annotations

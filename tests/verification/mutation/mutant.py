@@ -13,7 +13,7 @@ InjectBug = Callable[[pytest.MonkeyPatch], None]
 
 
 class Mutant(msgspec.Struct, frozen=True):
-    """Pairs a bug with its checks. All of them must catch it, and CI runs the first."""
+    """Pairs a bug with its checks. All of them must catch it, and a test runs the first."""
 
     broken: InjectBug
     checks: tuple[Check, ...]

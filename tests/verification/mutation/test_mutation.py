@@ -21,12 +21,14 @@ def test_a_fault_is_caught(mutant: Mutant) -> None:
     assert catch.name in check.names, catch
 
 
+@pytest.mark.ci
 def test_every_model_checker_scope_has_a_mutant() -> None:
     """Only `python -m tests.verification.mutation` runs all of these checks."""
     checks = [check for mutant in MUTANTS for check in mutant.checks]
     assert {check.scope for check in checks if isinstance(check, ModelCheck)} == SCOPES.keys()
 
 
+@pytest.mark.ci
 def test_mutant_names_are_unique() -> None:
     names = [mutant.name for mutant in MUTANTS]
     assert len(set(names)) == len(names)

@@ -139,6 +139,7 @@ _writes = commands.filter(
 ).map(_in_seconds)
 
 
+@pytest.mark.ci
 @settings(deadline=None)
 @given(st.lists(_writes, max_size=25))
 def test_a_command_has_the_same_effect_as_in_a_v2_store(written: list[Command]) -> None:
@@ -157,6 +158,7 @@ def test_a_command_has_the_same_effect_as_in_a_v2_store(written: list[Command]) 
     assert tree(Gateway(gateway.etcd).mirror) == tree(gateway.mirror)
 
 
+@pytest.mark.ci
 @settings(deadline=None)
 @given(st.lists(st.tuples(_writes, st.booleans()), max_size=25))
 def test_a_plan_from_a_stale_mirror_commits_only_if_it_is_still_valid(
@@ -202,6 +204,7 @@ _KEYS = (
 _transactions = st.dictionaries(st.sampled_from(_KEYS), st.booleans(), min_size=1, max_size=4)
 
 
+@pytest.mark.ci
 @settings(deadline=None)
 @given(st.lists(_transactions, max_size=15))
 def test_all_gateways_show_the_same_tree_after_any_v3_writes(

@@ -116,6 +116,7 @@ async def leave_while_waiting(api, pipelines, encode, leave):
         assert count_waiting(api, WRITE) == len(pipelines)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("kind", "settings", "encode"),
     [
@@ -205,6 +206,7 @@ def test_the_name_of_a_key_does_not_make_a_write_a_read():
     assert is_write(b"POST", b"/v2/keys/v3/watch")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
 async def test_a_tls_client_may_close_without_having_read_anything(kind, aiohttp_client):
     """Any unread byte would make its kernel discard the part of the write that is not yet sent."""

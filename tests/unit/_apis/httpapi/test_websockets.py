@@ -51,6 +51,7 @@ async def watchers(api):
     return int(text.partition("\netcd_debugging_mvcc_watcher_total ")[2].split()[0])
 
 
+@pytest.mark.ci
 async def test_requests_can_follow_at_any_time(kind, aiohttp_client):
     async with serving(kind, aiohttp_client) as api:
         async with connect(api, "/v3/watch") as socket:

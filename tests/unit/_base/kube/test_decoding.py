@@ -88,6 +88,7 @@ MESSAGES = st.recursive(
 )
 
 
+@pytest.mark.ci
 @given(st.sampled_from(["Pod", "Secret", "Service", "Future"]), MESSAGES, MESSAGES)
 def test_any_content_is_shown(kind, first, second):
     value = protobuf(kind, (1, first), (2, second))
@@ -95,6 +96,7 @@ def test_any_content_is_shown(kind, first, second):
     assert changed_by(value, value) == ""
 
 
+@pytest.mark.ci
 @given(st.text() | st.text(" \n\t:#-'\"a1"))
 def test_any_text_survives_yaml(text):
     assert yaml.safe_load(to_yaml({text: text})) == {text: text}

@@ -10,6 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.faults.file_operations.member import SteppedMember, v3_values, value_of
+from tests.harness.tiers import first_in_smoke
 from tests.unit._features.backup.support import files, tree_json
 from vard_http._member.statemachine.v2 import Set, encode
 from vard_http._member.storage.drafts import PAGE_SIZE
@@ -175,6 +176,7 @@ def test_the_log_is_applied_past_a_damaged_entry_only_on_request(stopped, salvag
     assert salvage(stopped, "--allow-gaps").v3 == KEYS[:105] + KEYS[106:]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("damage", "message", "kept"),
     [
@@ -247,7 +249,7 @@ def damage_at_random(path, rng):
             overwrite(path, offset, bytes([content[offset] ^ 1 << rng.randrange(8)]))
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", first_in_smoke(range(SEEDS)))
 def test_random_damage_gives_an_earlier_state_and_no_silent_loss(stopped, killed, salvage, seed):
     rng = random.Random(seed)
     path = rng.choice([stopped / "vard.db"] * 3 + [killed / "vard.db", killed / "vard.db-wal"])

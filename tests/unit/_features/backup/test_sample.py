@@ -12,6 +12,7 @@ import pytest
 
 from tests.backups.support import inspect, new_key, restored
 from tests.cluster.transfers import run
+from tests.harness.tiers import first_in_smoke
 from vard_http._features.backup.stopped_member import read_member
 
 SAMPLES = Path(__file__).with_name("continuous-0.8.0")
@@ -40,7 +41,7 @@ def test_snapshot_status_describes_the_sample(place, capsys):
     assert rows.items() >= {"revision": "4", "keys": "3", "v2 keys": "1", "verified": "yes"}.items()
 
 
-@pytest.mark.parametrize("revision", [1, 2, 3, 4])
+@pytest.mark.parametrize("revision", first_in_smoke([1, 2, 3, 4]))
 def test_any_damage_names_its_piece_and_the_last_state(place, revision):
     rng = random.Random(revision)
     (file,) = place.glob(f"*-r{revision}-*")

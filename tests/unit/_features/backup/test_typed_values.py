@@ -131,6 +131,7 @@ main()
 """
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("command", "number"), [("inspect", signal.SIGTERM), ("restore", signal.SIGHUP)]
 )

@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from vard_http._features.rejoin.messages import exit_error, explain
 from vard_http._features.rejoin.report import EntryDigest, ListedMember, NoReport, Report, Silence
 from vard_http._features.rejoin.start import decide_start
@@ -143,7 +144,7 @@ def advice(outcome, *facts):
     return explain(outcome, *facts) if isinstance(outcome, Wait) else ""
 
 
-@pytest.mark.parametrize("flags", FLAGS)
+@pytest.mark.parametrize("flags", first_in_smoke(FLAGS))
 def test_a_healthy_member_is_never_discarded_and_starts_beside_its_own_cluster(flags):
     for (others, reports), first_run, serves in product(clusters(), (0, FIRST_RUN), BOTH):
         local = data(others, (3, 10), first_run, has_started_raft=serves, is_serving=serves)
@@ -157,7 +158,7 @@ def test_a_healthy_member_is_never_discarded_and_starts_beside_its_own_cluster(f
         assert "member remove" not in advice(outcome, local, flags, reports) or "diverged" in others
 
 
-@pytest.mark.parametrize("flags", FLAGS)
+@pytest.mark.parametrize("flags", first_in_smoke(FLAGS))
 def test_an_old_copy_is_given_up_only_on_proof_and_if_it_has_no_write_of_its_own(flags):
     for (others, reports), is_restored in product(clusters(), BOTH):
         outcome = decide_start(data(others, (2, 6), is_restored=is_restored), flags, reports)
@@ -171,7 +172,7 @@ def test_an_old_copy_is_given_up_only_on_proof_and_if_it_has_no_write_of_its_own
                 assert bool(outcome.survivor) != may_have_quorum(others), others
 
 
-@pytest.mark.parametrize("flags", FLAGS)
+@pytest.mark.parametrize("flags", first_in_smoke(FLAGS))
 @pytest.mark.parametrize("backups", [NoNewerBackup(), NewerBackup("", ()), BackupsUnknown("")])
 def test_a_member_without_data_gives_up_no_last_copy_and_names_a_possible_remedy(flags, backups):
     directories = [("1", None), (None, None), (None, OURS)]

@@ -1,5 +1,7 @@
 from itertools import product
 
+import pytest
+
 from vard_http._base.pb.messages import AlarmType
 from vard_http._features.standby.hand_back.decision import Endpoint, Release, Side, Undo, decide
 from vard_http._features.standby.hand_back.journal import Record, Step
@@ -15,6 +17,7 @@ ENDPOINTS = [Endpoint("url", side, "no quorum") for side in Side] + [
 ]
 
 
+@pytest.mark.ci
 def test_a_fence_is_removed_only_if_the_other_side_cannot_accept_writes():
     outcomes = set()
     for step, is_isolated, found in product(Step, (False, True), product(ENDPOINTS, repeat=3)):

@@ -9,6 +9,7 @@ from unittest import mock
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.simulation.system.process import Machine, Process, System
 from tests.simulation.system.seams import simulated_system
 from vard_http._apis.v2.listings import ListingQueue, Rendering
@@ -58,7 +59,7 @@ def keep_sending(flow, cost, served):
     submit(flow, cost, start)
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", first_in_smoke(range(30)))
 @in_virtual_time
 async def test_each_request_starts_once_and_in_order_and_leaves_nothing(seed):
     rng = Random(seed)
@@ -174,6 +175,7 @@ async def test_nobody_waits_below_the_capacity_however_small_its_window_is():
     assert not any(submit(flow, QUEUE_SECONDS / 10).is_waiting for _ in range(10))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("address", "cost", "interval", "is_modest"),
     [
@@ -198,7 +200,7 @@ async def test_the_queue_is_short_only_beside_a_modest_client(address, cost, int
     assert scheduler.capacity > QUEUE_SECONDS
 
 
-@pytest.mark.parametrize("utilization", [0.5, 0.6, 0.7])
+@pytest.mark.parametrize("utilization", first_in_smoke([0.5, 0.6, 0.7]))
 @pytest.mark.parametrize("burst", [0, 100, 1000])
 @in_virtual_time
 async def test_a_fixed_rate_that_needs_larger_batches_gets_them(utilization, burst):

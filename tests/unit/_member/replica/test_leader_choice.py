@@ -4,6 +4,7 @@ from itertools import combinations, product
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from vard_http._member.replica.cycle.peer_links import are_linked
 from vard_http._member.replica.leader_choice import Cause, Follower, Leader, choose_transfer
 from vard_http._member.replica.transfer_backoff import LASTING_SECONDS, TransferBackoff
@@ -67,7 +68,7 @@ def clusters(size):
                 yield dict(zip(members, disks, strict=True)), cut
 
 
-@pytest.mark.parametrize("size", [3, 5])
+@pytest.mark.parametrize("size", first_in_smoke([3, 5]))
 def test_a_leader_gives_way_to_a_working_majority_and_otherwise_cuts_nobody_off(size):
     for disks, cut in clusters(size):
         leader = leader_of(disks, cut, preferred={2})

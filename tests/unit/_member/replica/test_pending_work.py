@@ -75,6 +75,7 @@ async def test_storage_jobs_do_not_postpone_a_snapshot(storage):
     await replica.stop()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("stored_keys", [0, 200])
 async def test_the_log_stays_small_while_every_cycle_appends_megabytes(
     storage, stored_keys, monkeypatch

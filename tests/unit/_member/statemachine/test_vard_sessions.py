@@ -211,6 +211,7 @@ def test_each_client_has_numbers_of_its_own() -> None:
     assert execute(machine, "put", b"k", b"y", client=BOB).old == b"x"
 
 
+@pytest.mark.ci
 @settings(deadline=None)
 @given(st.lists(REQUESTS, max_size=20), st.data())
 def test_repeating_applied_requests_changes_nothing(

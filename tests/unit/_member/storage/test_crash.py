@@ -71,6 +71,7 @@ except StorageFailed as error:
 needs_strace = pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
 
 
+@pytest.mark.ci
 def test_every_acknowledged_append_survives_a_kill(tmp_path: Path) -> None:
     for cycle in range(12):
         command = [sys.executable, "-c", APPEND_FOREVER, str(tmp_path)]
@@ -115,6 +116,7 @@ def run_traced(data_dir: Path, *options: str) -> Traced:
     return Traced(result.stdout.splitlines(), syncs.findall(opening), syncs.findall(appending))
 
 
+@pytest.mark.ci
 @needs_strace
 def test_each_append_is_synced(tmp_path: Path) -> None:
     traced = run_traced(tmp_path / "data")
@@ -122,6 +124,7 @@ def test_each_append_is_synced(tmp_path: Path) -> None:
     assert len(traced.syncs_to_append) == 10
 
 
+@pytest.mark.ci
 @needs_strace
 def test_a_failed_sync_is_final(tmp_path: Path) -> None:
     data_dir = tmp_path / "data"

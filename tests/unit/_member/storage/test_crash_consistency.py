@@ -13,6 +13,7 @@ from contextlib import contextmanager
 import pytest
 from msgspec import msgpack
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.storage.in_memory import (
     MemoryDatabase,
     discard_unwritten_rows_immediately,
@@ -242,7 +243,7 @@ def run(seed, monkeypatch):
     return model, member
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", first_in_smoke(range(SEEDS)))
 def test_the_log_can_be_replayed_after_every_transaction(seed, monkeypatch):
     model, member = run(seed, monkeypatch)
     revisions = member.applier.store.revisions
@@ -257,6 +258,7 @@ def test_the_log_can_be_replayed_after_every_transaction(seed, monkeypatch):
     assert revisions.size == sum(row.size for row in rows if row not in history)
 
 
+@pytest.mark.ci
 def test_the_check_detects_a_deletion_row_dropped_before_its_older_rows(monkeypatch):
     def run_all():
         for seed in range(SEEDS):

@@ -12,6 +12,7 @@ from random import Random
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.storage.builders import IDENTITY, Content, populate, read_all
 from vard_http._member.storage import StorageError, open_storage
 from vard_http._member.storage.database import Database
@@ -68,7 +69,7 @@ def test_a_truncated_database_is_rejected(tmp_path: Path, closed: tuple[bytes, C
         assert (tmp_path / "vard.db").read_bytes() == database[:size]
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_in_smoke(range(3)))
 def test_a_flipped_bit_in_the_database_is_rejected_or_does_not_matter(
     tmp_path: Path, closed: tuple[bytes, Content], seed: int
 ) -> None:
@@ -95,6 +96,7 @@ def commits(wal: bytes) -> list[int]:
     ]
 
 
+@pytest.mark.ci
 def test_a_flipped_bit_in_the_wal_is_rejected_if_durable_writes_follow(
     tmp_path: Path, crashed: tuple[Path, bytes, Content]
 ) -> None:

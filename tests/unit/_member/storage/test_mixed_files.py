@@ -14,6 +14,7 @@ import msgspec
 import pytest
 
 from tests.faults.file_operations.member import TERM, SteppedMember
+from tests.harness.tiers import first_in_smoke
 from tests.harness.waiting import wait_until
 from tests.unit._features.backup.support import files
 from vard_http._features.rejoin.detection import LossDetector
@@ -195,7 +196,7 @@ def test_any_earlier_wal_is_dropped_beside_a_stopped_members_file(moments, stopp
         assert started_keys(directory) == set(moments[stopped].keys)
 
 
-@pytest.mark.parametrize("damage", [cut, zeroed])
+@pytest.mark.parametrize("damage", first_in_smoke([cut, zeroed]))
 def test_a_wal_without_its_end_is_rejected_and_can_be_put_back(moments, damage, tmp_path, capsys):
     late = moments["late"]
     for seed in range(5):
@@ -278,6 +279,7 @@ def test_an_unreadable_record_can_be_deleted(moments, tmp_path):
     assert started_keys(directory) == set(moments["late"].keys)
 
 
+@pytest.mark.ci
 def test_every_whole_mix_has_the_recorded_writes_or_is_rejected(moments, tmp_path):
     """The latest record that a mix satisfies demands the most, so the search goes backwards."""
     for names in itertools.product(moments, repeat=2):
@@ -293,6 +295,7 @@ def test_every_whole_mix_has_the_recorded_writes_or_is_rejected(moments, tmp_pat
             break
 
 
+@pytest.mark.ci
 def test_a_noted_loss_stops_exactly_the_files_of_earlier_moments(moments, tmp_path):
     for names in itertools.product(moments, repeat=2):
         data, noted = (moments[name] for name in names)
@@ -305,7 +308,7 @@ def test_a_noted_loss_stops_exactly_the_files_of_earlier_moments(moments, tmp_pa
             assert started_keys(directory) == set(data.keys)
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", first_in_smoke(range(SEEDS)))
 def test_no_reader_of_a_damaged_mix_loses_a_write_in_silence(moments, seed, tmp_path, capsys):
     rng = random.Random(seed)
     choices = list(moments.values())

@@ -160,6 +160,7 @@ def test_a_database_open_in_another_program_is_rejected(data_dir: Path) -> None:
         other.execute("ROLLBACK")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("statement", "message"),
     [

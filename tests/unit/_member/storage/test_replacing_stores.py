@@ -14,6 +14,7 @@ from itertools import chain
 import pytest
 from msgspec.structs import astuple
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from tests.unit._member.storage.full_disk import FillableDisk
 from tests.unit._member.storage.in_memory import use_tiny_slices
@@ -164,7 +165,7 @@ def damage_index(follower, rng):
     follower.sql(f"{change} WHERE id % 3 = {rng.randrange(3)}")
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", first_in_smoke(range(SEEDS)))
 def test_every_way_to_build_a_store_gives_the_same(follower, monkeypatch, seed):
     rng = random.Random(seed)
     use_tiny_slices(monkeypatch, rng)
@@ -216,7 +217,7 @@ def leader(follower):
     return leader
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", first_in_smoke(range(4)))
 def test_a_start_reads_no_row_once_a_damaged_index_is_rebuilt(follower, leader, monkeypatch, seed):
     damage_index(follower, random.Random(seed))
     follower.restart()
@@ -264,7 +265,8 @@ def test_erasure_removes_deleted_keys_from_the_index(follower, leader):
 
 
 @pytest.mark.parametrize(
-    "damage", ["DELETE FROM generation", "UPDATE generation SET is_current = 1 - is_current"]
+    "damage",
+    first_in_smoke(["DELETE FROM generation", "UPDATE generation SET is_current = 1 - is_current"]),
 )
 def test_a_store_is_never_guessed_except_by_salvage(follower, leader, tmp_path, damage):
     expected = visible(leader.v3)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from tests.unit._member.storage.builders import CACHE_BYTES, IDENTITY, row, write
@@ -224,6 +225,7 @@ def test_rows_can_be_read_while_a_transaction_is_open(opened):
         assert stored.kvs([item.number for item in rows]) == [item.kv for item in rows]
 
 
+@pytest.mark.ci
 def test_readers_see_every_row_beside_writes_deletions_and_checkpoints(opened):
     stored = SqliteRevisions(opened, CACHE_BYTES)
     rows = [row(number, number + 1, size=number % 9 * 100 + 1) for number in range(1, 1501)]
@@ -273,7 +275,7 @@ def test_a_full_disk_only_delays_a_truncation(storage, kept):
     assert stored.kvs([each.number for each in rows]) == [each.kv for each in rows]
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", first_in_smoke(range(30)))
 def test_stored_metadata_describes_the_stored_rows_and_nothing_held(opened, seed):
     """Changes before the first release are those of a start, which replays the stored log."""
     rng = random.Random(seed)

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.storage.builders import CACHE_BYTES, row, write
 from vard_http._member.statemachine.mvcc.keys.rows import Row
 from vard_http._member.storage import StorageError, revisions, row_table
@@ -46,7 +47,7 @@ def test_small_rows_share_a_page_and_a_large_value_is_stored_apart(opened: Datab
     assert_stored(opened, rows)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_in_smoke(range(10)))
 def test_rows_can_be_dropped_in_any_order(opened: Database, seed: int) -> None:
     rng = random.Random(seed)
     rows = [row(n, n + 1, size=rng.choice((1, 20, 500))) for n in range(1, 300)]

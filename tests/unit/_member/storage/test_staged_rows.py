@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from vard_http._member.statemachine.mvcc.keys import revisions as revisions_module
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
@@ -64,7 +65,7 @@ def built_from(first, *others):
     return builder.store
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", first_in_smoke(range(8)))
 def test_readers_see_only_whole_states(seed, tmp_path, monkeypatch):
     monkeypatch.setattr(revisions_module, "_COMMIT_SLICE_ROWS", 3)
     monkeypatch.setattr(revisions_module, "_DISCARD_SLICE_ROWS", 3)

@@ -77,6 +77,7 @@ def flipped(content, position):
     return bytes(changed)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("leave", [leave_nothing, leave_commits_of_an_earlier_wal])
 def test_a_torn_transaction_is_dropped_whatever_it_overwrites(database, tmp_path_factory, leave):
     leave(database)
@@ -92,6 +93,7 @@ def test_a_torn_transaction_is_dropped_whatever_it_overwrites(database, tmp_path
             assert reopened.read("SELECT * FROM value") == rows, lost_sectors
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_last_complete", [True, False])
 def test_bit_rot_is_found_before_a_commit_at_any_offset(database, is_last_complete):
     """The damaged transaction is the last but one, which leaves the least evidence."""

@@ -25,6 +25,8 @@ from vard_http._programs.deploy.handshakes import check_against_installed
 from vard_http._programs.deploy.plan import DeployError, Plan
 from vard_http._programs.deploy.site import changing_site
 
+pytestmark = pytest.mark.ci
+
 SITE = Path("site")
 HOSTS = {"a": "10.0.0.1", "no": "fd00::", "010": "db.example"}
 """YAML would read two of these names as a Boolean and a number."""

@@ -158,6 +158,7 @@ async def test_a_silent_leader_causes_backpressure_on_the_client(stream):
     assert stream.sent < 20_000
 
 
+@pytest.mark.ci
 async def test_a_client_that_does_not_read_is_stopped_and_later_gets_everything(stream):
     total = 25_000
     for _ in range(60):

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.net.tls.support import handshake, issue, revoke, serials, trusting_context
 from vard_http._base.dial import pem
 from vard_http._member.net.tls import TlsContexts, TlsSettings
@@ -39,7 +40,7 @@ FORMS = {
 }
 
 
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", first_in_smoke(FORMS))
 def test_every_kind_of_file_is_read_in_this_form(form, ca, untrusted_ca, tmp_path):
     # Each file but the key has two blocks, and the second one is needed.
     chain = issue(ca.create_child_ca(), tmp_path, "chain")

@@ -11,6 +11,7 @@ from functools import partial
 import pytest
 from structlog.testing import capture_logs
 
+from tests.harness.tiers import first_in_smoke
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import until
 from tests.unit._member.replica.support import (
@@ -178,7 +179,7 @@ async def test_a_leader_with_a_full_disk_steps_down_and_catches_up_later(tmp_pat
     await asyncio.gather(*(replica.stop() for replica in replicas))
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", first_in_smoke(range(6)))
 async def test_a_follower_survives_a_full_disk_at_any_write(tmp_path, monkeypatch, seed):
     """Covers appends, row slices, history, checkpoints, and local and received snapshots."""
     monkeypatch.setattr(revisions, "FLUSH_THRESHOLD_ROWS", 3)

@@ -132,6 +132,7 @@ def test_apply_propagates_a_store_error() -> None:
         apply(Store(), Delete(NOW, b"/1/none"))
 
 
+@pytest.mark.ci
 @settings(deadline=None)
 @given(st.lists(commands, max_size=30))
 def test_replicas_that_apply_the_same_commands_converge(log: list[Command]) -> None:

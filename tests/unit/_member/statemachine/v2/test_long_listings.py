@@ -123,6 +123,7 @@ class Name(bytes):
         return super().__lt__(other)
 
 
+@pytest.mark.ci
 def test_the_work_per_slice_of_a_sorted_listing_is_bounded() -> None:
     store = Store()
     store.set(b"/1/d", b"", directory=True, now=NOW)

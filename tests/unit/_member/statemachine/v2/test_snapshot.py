@@ -61,6 +61,7 @@ def test_a_restored_store_equals_the_original(log: list[Command]) -> None:
     assert loaded.get(b"/1", recursive=True, now=NOW).to_json() == listing
 
 
+@pytest.mark.ci
 @settings(deadline=None)
 @given(logs, logs)
 def test_a_restored_store_applies_later_commands_like_the_original(

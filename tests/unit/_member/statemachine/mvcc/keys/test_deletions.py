@@ -5,6 +5,7 @@ import string
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from vard_http._member.statemachine.mvcc.keys.key_history import DeletionLimits, HistoryRules
 from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
@@ -61,7 +62,7 @@ class Store:
         return len(list(self.revisions.changes(key, self.revisions.revision + 1))) >= 2
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", first_in_smoke(range(5)))
 @pytest.mark.parametrize("backlog", [0, 3, 20])
 def test_a_queue_of_any_shape_keeps_five_backlogs_at_most(seed, backlog):
     store = Store(seed)
@@ -71,7 +72,7 @@ def test_a_queue_of_any_shape_keeps_five_backlogs_at_most(seed, backlog):
     assert store.revisions.obsolete.protected_bytes <= 5 * (backlog + 1) * ROW_BYTES
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", first_in_smoke(range(20)))
 def test_an_accident_outlasts_queues_growth_and_restarts(seed):
     store = Store(seed)
     backlog = store.rng.choice((0, 5))
@@ -87,7 +88,7 @@ def test_an_accident_outlasts_queues_growth_and_restarts(seed):
     assert all(map(store.has_last_value, keys))
 
 
-@pytest.mark.parametrize("step", [1, 100])
+@pytest.mark.parametrize("step", first_in_smoke([1, 100]))
 @pytest.mark.parametrize("batch", [20, 60, 300])
 def test_an_accident_outlasts_a_queue_that_deletes_in_batches(step, batch):
     store = Store(0)
@@ -125,7 +126,7 @@ def test_two_accidents_outlast_a_queue():
     assert all(store.has_last_value(key) for keys in accidents for key in keys)
 
 
-@pytest.mark.parametrize("step", [1, 50])
+@pytest.mark.parametrize("step", first_in_smoke([1, 50]))
 @pytest.mark.parametrize("max_keys", [60, 1000])
 def test_keys_that_are_restored_and_deleted_again_are_kept(max_keys, step):
     store = Store(0, max_bytes=max_keys * ROW_BYTES)
@@ -139,7 +140,7 @@ def test_keys_that_are_restored_and_deleted_again_are_kept(max_keys, step):
         assert all(map(store.has_last_value, keys))
 
 
-@pytest.mark.parametrize("updates", [1, 10])
+@pytest.mark.parametrize("updates", first_in_smoke([1, 10]))
 def test_updates_before_its_deletion_do_not_make_a_key_short_lived(updates):
     store = Store(0)
     keys = [b"/app/%03d" % number for number in range(50)]
@@ -153,7 +154,7 @@ def test_updates_before_its_deletion_do_not_make_a_key_short_lived(updates):
     assert all(map(store.has_last_value, keys))
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", first_in_smoke(range(20)))
 def test_a_queue_pushes_out_no_key_of_another_directory_however_young(seed):
     store = Store(seed)
     rng = store.rng
@@ -168,7 +169,7 @@ def test_a_queue_pushes_out_no_key_of_another_directory_however_young(seed):
         assert all(map(store.has_last_value, keys))
 
 
-@pytest.mark.parametrize("step", [1, 50])
+@pytest.mark.parametrize("step", first_in_smoke([1, 50]))
 def test_the_latest_deletion_stays_beside_any_number_of_longer_lived_ones(step):
     store = Store(0)
     for version, jobs in enumerate((400, 400, 400, 400, 400, 0)):

@@ -8,6 +8,7 @@ import random
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.outcomes import finished
 from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from vard_http._base.pb.messages import KeyValue, RangeRequest
@@ -67,7 +68,7 @@ def fingerprint(revisions: Revisions) -> str:
     return digest.hexdigest()
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", first_in_smoke(range(30)))
 def test_every_revision_is_readable_until_it_is_compacted(seed: int) -> None:
     rng = random.Random(seed)
     rows = MemoryRows()
@@ -188,7 +189,9 @@ def test_deleted_values_have_limits_of_their_own(limits, hours, kept):
     assert revisions.obsolete.deletion_gaps.last_below(b"") == (0 if len(kept) == 3 else 5)
 
 
-@pytest.mark.parametrize("job", [b"/q/%d", b"/app/q/%d", b"/jobs/%d/log", b"/%032x/log", b"q%d"])
+@pytest.mark.parametrize(
+    "job", first_in_smoke([b"/q/%d", b"/app/q/%d", b"/jobs/%d/log", b"/%032x/log", b"q%d"])
+)
 @pytest.mark.parametrize("backlog", [0, 10])
 @pytest.mark.parametrize("keys_per_deletion", [1, 50])
 def test_a_queue_pushes_out_only_its_own_keys(job, backlog, keys_per_deletion):

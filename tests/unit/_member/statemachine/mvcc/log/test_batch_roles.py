@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.log.test_batches import (
     FakeWatchClient,
     WatchedMember,
@@ -22,7 +23,7 @@ from vard_http._member.statemachine.mvcc.watch.watch_hub import MAX_MERGED_BYTES
 from vard_http._member.statemachine.mvcc.watch.watch_stream import WatchStream
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", first_in_smoke(range(20)))
 def test_the_proposer_and_the_other_members_reach_the_same_state(seed):
     rng = random.Random(seed)
     members = [WatchedMember() for _ in range(3)]

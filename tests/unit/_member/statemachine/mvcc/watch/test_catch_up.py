@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.rows import ColdRows
 from tests.unit._member.statemachine.mvcc.support import FakeWatchClient, create_watch
 from vard_http._base.pb import messages as pb
@@ -164,7 +165,7 @@ def test_progress_is_sent_although_every_write_has_an_uncached_prev_kv(member):
     assert stream.client.responses[-1].watch_id == -1
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", first_in_smoke(range(30)))
 def test_tiny_slices_keep_events_and_progress_in_order(member, seed, monkeypatch):
     rng = random.Random(seed)
     monkeypatch.setattr(delivery, "MAX_BUFFERED_ROWS", rng.choice((1, 3, 50)))

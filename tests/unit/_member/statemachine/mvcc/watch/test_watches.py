@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from tests.unit._member.statemachine.mvcc.support import FakeWatchClient, create_watch
 from vard_http._base.pb.messages import (
@@ -39,7 +40,7 @@ def put(store: MvccStore, hub: WatchHub, key: bytes) -> None:
     hub.publish(store.changes)
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", first_in_smoke(range(40)))
 def test_every_watcher_gets_its_events_once_and_in_order(seed: int) -> None:
     rng = random.Random(seed)
     store = MvccStore(MemoryRows())
