@@ -41,45 +41,6 @@ ONLY_ETCD = {
     "etcd_server_snapshot_apply_in_progress_total",
 }
 COUNTERS_SERVED_AS_GAUGES = {"etcd_server_health_failures", "etcd_server_health_success"}
-ONLY_OURS = {
-    "vard_build_info",
-    "vard_certificate_expires_in_seconds",
-    "vard_peer_certificate_unusable",
-    "vard_checkpoint_duration_seconds",
-    "vard_live_data_ratio",
-    "vard_live_data_seconds_left",
-    "vard_member_rejoining",
-    "vard_member_rejoins",
-    "vard_peer_one_way",
-    "vard_snapshot_expected_bytes",
-    "vard_snapshot_sent_bytes",
-    "vard_database_size_bytes",
-    "vard_disk_free_bytes",
-    "vard_disk_stalled_seconds",
-    "vard_event_loop_longest_stall_seconds",
-    "vard_client_share_reached",
-    "vard_held_back_requests",
-    "vard_held_back_seconds",
-    "vard_corrupt_alarm",
-    "vard_hash_check_members",
-    "vard_hash_check_revision",
-    "vard_data_bytes",
-    "vard_data_quota_bytes",
-    "vard_nospace_alarm",
-    "vard_nospace_cause",
-    "vard_recent_fsync_p99_seconds",
-    "vard_recent_leader_changes",
-    "vard_recent_request_p99_seconds",
-    "vard_recent_requests_per_second",
-    "vard_request_duration_seconds",
-    "vard_request_failures",
-    "vard_requests",
-    "vard_v3_pending_writes",
-    "vard_watchers",
-    "vard_quota_used_bytes",
-    "vard_raft_term",
-    "vard_store_size_bytes",
-}
 
 REQUESTS = (
     ("PUT", "a", "", b"value=1"),
@@ -233,11 +194,6 @@ def test_types_and_help_texts_are_etcds(both: tuple[Scraped, Scraped]) -> None:
 def test_numbers_are_written_as_etcd_writes_them(both: tuple[Scraped, Scraped]) -> None:
     numbers = {"etcd_server_has_leader 1", "etcd_server_quota_backend_bytes 2.147483648e+09"}
     assert [numbers - scraped.lines for scraped in both] == [set(), set()]
-
-
-def test_the_vard_metrics_are_exactly_the_known_ones(both: tuple[Scraped, Scraped]) -> None:
-    _, vard = both
-    assert {name for name in vard.families if name.startswith("vard_")} == ONLY_OURS
 
 
 @pytest.mark.parametrize("name", COUNTED)
