@@ -44,6 +44,7 @@ help:
 	@echo "make test-all      lint and all tests; PYTHONS='3.13 3.14' repeats it on those"
 	@echo "make test-pythons  run lint, test and test-ci on Python 3.13 and 3.14 (needs micromamba)"
 	@echo "make lint          check style, types, imports and the JavaScript"
+	@echo "make generate      update the generated files after changing a flag, metric, name or table"
 	@echo "make unit          run the unit tests of all tiers"
 	@echo "make coverage      measure the line coverage of all tests"
 	@echo "make system-deps   install the Debian packages that 'make test-all' needs (root or sudo)"
@@ -121,9 +122,11 @@ seaweedfs:
 	    || micromamba create -qy -p "$$PWD/build/seaweedfs" -c conda-forge seaweedfs \
 	    || test -z "$(CI)"
 
+HAS_HELM := command -v helm >/dev/null || test -x build/helm/bin/helm
+
 .PHONY: helm
 helm:
-	@command -v helm >/dev/null || test -x build/helm/bin/helm \
+	@$(HAS_HELM) \
 	    || micromamba create -qy -p "$$PWD/build/helm" -c conda-forge kubernetes-helm \
 	    || test -z "$(CI)"
 
@@ -219,6 +222,17 @@ tools: etcd system-deps
 test-unit: unit
 test-reckoning: test-verification
 test-rest: test-e2e
+
+# The record of the public names comes last, because it lists those of generated modules.
+.PHONY: generate
+generate: $(VENV)/.dev
+	@$(BIN)/python -m scripts.configuration_reference
+	@$(BIN)/python -m scripts.embed_settings
+	@$(BIN)/python -m scripts.metrics_reference
+	@$(BIN)/python -m scripts.schema_script
+	@if $(HAS_HELM); then $(BIN)/python -m scripts.statefulset_manifest; \
+	else echo "Helm is missing. If you have changed the chart, run 'make helm generate'."; fi
+	@$(BIN)/python -m tests.surface
 
 screenshots: system-deps
 	@$(BIN)/python -m scripts.screenshots

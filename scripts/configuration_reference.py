@@ -1,4 +1,4 @@
-"""`python -m scripts.configuration_reference` writes docs/configuration.md.
+"""`make generate` writes docs/configuration.md.
 
 The text is in configuration_reference.md, and the tables come from the server's own definitions.
 """

@@ -1,6 +1,6 @@
 """Writes vard_http/embed/settings.py from the table of settings.
 
-Run `python -m scripts.embed_settings` after adding a setting. A test checks that it was run.
+Run `make generate` after adding a setting. A test checks that it was run.
 """
 
 from pathlib import Path
@@ -13,7 +13,7 @@ PATH = Path(__file__).parents[1] / "vard_http" / "embed" / "settings.py"
 _HEAD = '''\
 """The keyword arguments of `Server` and `Cluster` for type checkers.
 
-`python -m scripts.embed_settings` generates it from config/settings.toml.
+`make generate` writes it from config/settings.toml.
 """
 
 from collections.abc import Sequence

@@ -1,7 +1,7 @@
 """Writes docs/metrics.md from the definitions of the metrics.
 
-Run `python -m scripts.metrics_reference` after changing vard_http/_apis/httpapi/metrics.txt. A test
-checks that it was run.
+Run `make generate` after changing vard_http/_apis/httpapi/metrics.txt. A test checks that it was
+run.
 """
 
 import ast
@@ -14,7 +14,7 @@ PATH = ROOT / "docs" / "metrics.md"
 _HEAD = """\
 # Metrics reference
 
-<!-- `python -m scripts.metrics_reference` generates this page. -->
+<!-- `make generate` writes this page. -->
 
 A member serves these metrics at `/metrics`, besides the `process_*` and `python_*` metrics of
 Prometheus's Python client. [Monitoring](monitoring.md) describes the alerts and the dashboard.

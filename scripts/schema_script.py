@@ -1,6 +1,6 @@
 """Writes vard_http/_member/storage/schema.sql, the result of the migrations in schema.py.
 
-Run `python -m scripts.schema_script` after changing schema.py. A test checks that it was run.
+Run `make generate` after changing schema.py. A test checks that it was run.
 """
 
 import sqlite3

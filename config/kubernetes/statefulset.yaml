@@ -3,7 +3,7 @@
 #   kubectl apply --namespace NAMESPACE -f statefulset.yaml
 #
 # Change the image's registry first. Clients connect to http://vard-http:2379.
-# `python -m scripts.statefulset_manifest` writes it from the chart in config/helm.
+# `make generate` writes it from the chart in config/helm.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -31,7 +31,7 @@ def test_nothing_that_a_release_had_is_missing(today: set[str]) -> None:
 
 def test_additions_are_recorded(today: set[str]) -> None:
     added = sorted(line for line in today - recorded() if not labelled_family(line))
-    assert not added, "run `python -m tests.surface` to record:\n" + "\n".join(added)
+    assert not added, "run `make generate` to record:\n" + "\n".join(added)
 
 
 @pytest.mark.slow

@@ -1,6 +1,6 @@
 """The keyword arguments of `Server` and `Cluster` for type checkers.
 
-`python -m scripts.embed_settings` generates it from config/settings.toml.
+`make generate` writes it from config/settings.toml.
 """
 
 from collections.abc import Sequence

@@ -54,4 +54,4 @@ def test_a_cluster_rejects_what_it_cannot_do():
 
 def test_the_declared_keywords_are_the_settings():
     is_current = embed_settings.PATH.read_text() == embed_settings.generate()
-    assert is_current, "run `python -m scripts.embed_settings`"
+    assert is_current, "run `make generate`"

@@ -13,7 +13,7 @@ from vard_http._member.storage import open_storage, schema, schema_script
 @pytest.fixture
 def scripted():
     with closing(sqlite3.connect(":memory:")) as connection:
-        assert schema_script.create_tables(connection), "run `python -m scripts.schema_script`"
+        assert schema_script.create_tables(connection), "run `make generate`"
         yield connection
 
 
