@@ -149,12 +149,13 @@ system-deps: $(VENV)/.dev seaweedfs helm
 	test -z "$$missing" || $(call debian,$$missing) || test -z "$(CI)"
 	@$(call unpack,promtool,prometheus) || test -z "$(CI)"
 
-# tests/conftest.py explains the tiers. In-process tests get one worker a core. End-to-end tests
-# mostly wait for servers, so they get more. Each file stays on one worker to share its servers;
-# in `make test` a few files hold most of the work, so idle workers take tests from the others.
+# tests/conftest.py explains the tiers. In-process tests sometimes wait, so they get a spare worker.
+# End-to-end tests mostly wait for servers, so they get two a core. Each file stays on one worker to
+# share its servers; in `make test` a few files hold most of the work, so idle workers take tests
+# from the others.
 CORES := $(shell nproc)
 PYTEST = $(BIN)/pytest --durations 10 $(FLAGS)
-IN_PROCESS = $(PYTEST) -n $(CORES) --dist worksteal
+IN_PROCESS = $(PYTEST) -n $$(($(CORES) + 1)) --dist worksteal
 END_TO_END = $(PYTEST) -n $$((2 * $(CORES))) --dist loadfile --no-loadscope-reorder
 IF_ETCD = $$(command -v etcd >/dev/null || echo and not etcd)
 

@@ -11,6 +11,7 @@ from tests.cluster.client import write
 from tests.cluster.transfers import run
 from tests.harness.fork_server import ROOT
 from tests.harness.processes import Server
+from tests.harness.tiers import first_in_smoke
 from tests.releases import ARCHIVES, VERSIONS, source_of, unpack
 from tests.releases.content import FLAGS, summarize
 from vard_http import __version__
@@ -26,8 +27,7 @@ def test_every_earlier_release_is_archived():
     assert set(listed) - {*VERSIONS, __version__} == NOT_ARCHIVED
 
 
-@pytest.mark.smoke
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("version", first_in_smoke(reversed(VERSIONS)))
 def test_a_directory_has_the_content_and_hash_that_its_release_reported(version):
     expected = json.loads((ARCHIVES / version / "expected.json").read_text())["content"]
     with Server("vard", extra_flags=FLAGS) as server:

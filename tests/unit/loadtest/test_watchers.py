@@ -35,6 +35,7 @@ def rejecting_server() -> Iterator[int]:
         thread.join(TIMEOUT_SECONDS)
 
 
+@pytest.mark.ci
 def test_every_watcher_receives_the_event_of_a_put() -> None:
     with start_server("vard") as server, open_watchers(server.port, "/v2/keys/w", 25) as clients:
         before = time.perf_counter()

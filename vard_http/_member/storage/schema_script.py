@@ -1,8 +1,8 @@
 """Creates and recognizes the latest schema without running its migrations.
 
 Importing sqlite-utils and running the migrations takes a quarter of a server's start. So their
-result is recorded in schema.sql, by `make generate`. sqlite-utils is then needed
-only for a database that is older, newer or damaged.
+result is recorded in schema.sql, by `make generate`. sqlite-utils is then needed only for a
+database that is older, newer or damaged.
 
 The script starts with a checksum of schema.py. If that does not match, the script is not used.
 """

@@ -92,6 +92,7 @@ async def test_a_slow_client_receives_the_whole_backup(client: Client, service: 
     assert len(response.body) > 1000
 
 
+@pytest.mark.ci
 async def test_a_backup_requires_v3_root_once_v3_has_users(
     client: Client, service: Service
 ) -> None:

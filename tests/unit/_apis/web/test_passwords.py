@@ -11,6 +11,7 @@ from itertools import count, repeat
 import bcrypt
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._apis.web import passwords as module
 from vard_http._apis.web.passwords import (
@@ -212,7 +213,9 @@ async def test_a_password_may_have_any_bytes_and_only_72_count(
     assert await _check(passwords, _user(password), presented) == right
 
 
-@pytest.mark.parametrize("stored", [b"", b"x", b"$2a$10$short", b"$1$md5$abc", b"\xff" * 60])
+@pytest.mark.parametrize(
+    "stored", first_in_smoke([b"", b"x", b"$2a$10$short", b"$1$md5$abc", b"\xff" * 60])
+)
 async def test_a_malformed_hash_matches_no_password(
     passwords: PasswordChecker, stored: bytes
 ) -> None:

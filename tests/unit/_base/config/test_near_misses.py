@@ -93,6 +93,7 @@ def load_file(directory, text):
     return load([f"--config-file={directory / 'file'}"], {})
 
 
+@pytest.mark.ci
 def test_a_near_miss_is_understood_or_named(load_setting):
     silent = []
     for name, setting in SETTINGS.items():

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -111,6 +112,7 @@ def _holds(content: Tree, wanted: Tree) -> bool:
     )
 
 
+@pytest.mark.ci
 @settings(deadline=None, max_examples=100)
 @given(wanted=_TREES, there=_TREES, data=st.data())
 def test_replace_leaves_exactly_the_wanted_tree(
@@ -123,6 +125,7 @@ def test_replace_leaves_exactly_the_wanted_tree(
     assert after.keys() == _with_parents(wanted)
 
 
+@pytest.mark.ci
 @settings(deadline=None, max_examples=100)
 @given(wanted=_TREES, there=_TREES, data=st.data())
 def test_overwrite_writes_the_wanted_tree_and_keeps_other_nodes(
@@ -138,6 +141,7 @@ def test_overwrite_writes_the_wanted_tree_and_keeps_other_nodes(
         assert after == before
 
 
+@pytest.mark.ci
 @settings(deadline=None, max_examples=100)
 @given(wanted=_TREES, there=_TREES, data=st.data())
 def test_create_changes_no_existing_node(wanted: Tree, there: Tree, data: st.DataObject) -> None:

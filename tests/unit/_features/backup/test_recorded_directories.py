@@ -92,6 +92,7 @@ def test_a_damaged_snapshot_is_rejected(tmp_path: Path) -> None:
         read_data_directory(tmp_path)
 
 
+@pytest.mark.ci
 def test_a_flipped_bit_in_the_log_is_rejected_or_truncates_the_log(tmp_path: Path) -> None:
     """Some flips go undetected: a length that points past the end looks like a torn write."""
     (log,) = unpack("log-only", tmp_path).glob("member/wal/*.wal")

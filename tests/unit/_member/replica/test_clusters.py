@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.harness.waiting import until
 from tests.unit._member.replica.support import (
     SLOW_ELECTIONS,
@@ -259,6 +260,7 @@ class ChunkLimitedNetwork(Network):
             super()._arrive(source, target, message)
 
 
+@pytest.mark.ci
 async def test_a_snapshot_is_sent_faster_than_the_log_grows(tmp_path):
     network = ChunkLimitedNetwork()
     replicas = await start_with_short_logs(tmp_path, network)
@@ -289,7 +291,9 @@ async def test_a_snapshot_is_sent_faster_than_the_log_grows(tmp_path):
         await replica.stop()
 
 
-@pytest.mark.parametrize("chunks", [1, 0], ids=["retained", "compacted if the follower is down"])
+@pytest.mark.parametrize(
+    "chunks", first_in_smoke([1, 0]), ids=["retained", "compacted if the follower is down"]
+)
 async def test_the_log_is_retained_on_disk_during_a_snapshot_transfer(tmp_path, chunks):
     network = ChunkLimitedNetwork()
     network.chunks = chunks

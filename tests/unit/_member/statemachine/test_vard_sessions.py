@@ -227,6 +227,7 @@ def test_repeating_applied_requests_changes_nothing(
         assert repeated.clients.entries() == once.clients.entries()
 
 
+@pytest.mark.ci
 @settings(deadline=None)
 @given(st.lists(REQUESTS, max_size=20), st.lists(REQUESTS, max_size=20))
 def test_the_client_cache_survives_a_snapshot(

@@ -5,6 +5,7 @@ import contextlib
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.harness.waiting import until
 from tests.unit._apis.v3.replicas import put, write
 from tests.unit._member.replica.support import (
@@ -145,12 +146,14 @@ NESTED_COPY = pb.RequestOp(request_txn=pb.TxnRequest(success=[pb.RequestOp(reque
 
 @pytest.mark.parametrize(
     "make_request",
-    [
-        lambda _: COPY,
-        lambda _: pb.TxnRequest(success=[NESTED_COPY]),
-        lambda number: pb.PutRequest(b"%d" % number, bytes(100)),
-        lambda number: pb.LeaseGrantRequest(60, number),
-    ],
+    first_in_smoke(
+        [
+            lambda _: COPY,
+            lambda _: pb.TxnRequest(success=[NESTED_COPY]),
+            lambda number: pb.PutRequest(b"%d" % number, bytes(100)),
+            lambda number: pb.LeaseGrantRequest(60, number),
+        ]
+    ),
     ids=["ignore_value", "nested ignore_value", "put", "lease"],
 )
 async def test_concurrent_writes_fill_the_quota_without_exceeding_it(members, make_request):
@@ -162,7 +165,7 @@ async def test_concurrent_writes_fill_the_quota_without_exceeding_it(members, ma
     assert await members.alarms()
 
 
-@pytest.mark.parametrize("compares", [0, 1025], ids=["small Txn", "large Txn"])
+@pytest.mark.parametrize("compares", first_in_smoke([0, 1025]), ids=["small Txn", "large Txn"])
 async def test_writes_that_waited_for_their_permission_do_not_exceed_the_quota(members, compares):
     for request in (
         admin.AuthUserAddRequest(name="root"),

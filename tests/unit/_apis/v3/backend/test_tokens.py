@@ -133,6 +133,7 @@ def test_a_key_for_another_method_is_rejected(
         jwt_tokens(monkeypatch, tmp_path, f"sign-method={method}", "priv-key=key")
 
 
+@pytest.mark.ci
 def test_the_jwt_library_is_imported_only_when_configured() -> None:
     script = "import sys, vard_http._programs.cli; print('jwt' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", script]) == b"False\n"

@@ -338,6 +338,7 @@ async def test_after_a_long_check_compactions_wait_nine_times_as_long(
     assert cluster.checker.is_due()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("body", "status"),
     [

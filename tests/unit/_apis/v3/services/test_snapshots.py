@@ -152,6 +152,7 @@ async def test_writes_during_a_download_are_not_in_the_snapshot(replica: ServerR
     assert b"finishedCompactRev" not in dict(file.bucket(b"meta"))
 
 
+@pytest.mark.ci
 async def test_a_partly_applied_revocation_is_omitted_entirely(tmp_path: Path) -> None:
     replica = stored_replica(new_storage(tmp_path / "idle"))
     applier = replica.v3

@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.log.test_batches import WatchedMember, random_request
 from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from tests.unit._member.statemachine.mvcc.support import batch_of
@@ -68,7 +69,7 @@ def test_conflicts_within_a_txn_are_found_alike(monkeypatch):
     assert set(verdicts) == {True, False}
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", first_in_smoke(range(5)))
 def test_simple_txns_have_the_same_responses_rows_and_events(seed, monkeypatch):
     rng = random.Random(seed)
     txns = filter(is_valid, (random_txn(rng) for _ in range(400)))

@@ -76,6 +76,7 @@ def test_a_restored_store_applies_later_commands_like_the_original(
     assert _bodies(loaded) == _bodies(store)
 
 
+@pytest.mark.ci
 @settings(deadline=None)
 @given(logs, logs)
 def test_a_snapshot_is_unaffected_by_later_writes(

@@ -226,7 +226,7 @@ def test_a_queue_pushes_out_only_its_own_keys(job, backlog, keys_per_deletion):
     assert len(revisions.rows) <= 2 * (70 + len(small_jobs)) + backlog + 1
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", first_in_smoke(range(20)))
 def test_no_deleted_key_is_missing_without_a_gap_and_all_expire(seed):
     rng = random.Random(seed)
     revisions = Revisions(MemoryRows())
