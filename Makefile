@@ -159,6 +159,12 @@ IN_PROCESS = $(PYTEST) -n $$(($(CORES) + 1)) --dist worksteal
 END_TO_END = $(PYTEST) -n $$((2 * $(CORES))) --dist loadfile --no-loadscope-reorder
 IF_ETCD = $$(command -v etcd >/dev/null || echo and not etcd)
 
+# These tests run a second time, one tier later, on members with --http-server=aiohttp.
+HTTP_TESTS := tests/conformance tests/client tests/compat tests/ui tests/cluster/test_limits.py \
+    tests/cluster/test_hostile_clients.py tests/cluster/test_listeners.py \
+    tests/monitoring/test_shares.py tests/monitoring/test_drills.py
+ON_AIOHTTP = $(END_TO_END) --http-server=aiohttp $(HTTP_TESTS) -m "e2e $(IF_ETCD)"
+
 # `make test` runs on a bare Debian, so even with CI set it may skip a test that needs a program.
 # As a part of `make test-all` it may not.
 SKIPS := --allow-skips
@@ -173,6 +179,7 @@ test: etcd
 test-ci: etcd system-deps
 	@$(IN_PROCESS) --tier ci -m "not e2e $(IF_ETCD)"
 	@$(END_TO_END) --tier ci -m "e2e $(IF_ETCD)"
+	@$(ON_AIOHTTP) --tier smoke
 
 test-slow: test-slow-in-process test-slow-e2e
 
@@ -181,6 +188,7 @@ test-slow-in-process: etcd system-deps
 
 test-slow-e2e: etcd system-deps
 	@$(END_TO_END) --tier slow -m "e2e $(IF_ETCD)"
+	@$(ON_AIOHTTP) --tier ci --tier slow
 
 test-all: system-deps lint test test-ci test-slow
 	@$(call on_pythons,$(PYTHONS),test-all)

@@ -4,9 +4,9 @@ It applies to the processes of `processes.Server` and to embedded members. A tes
 server itself keeps its choice, because the last flag counts.
 """
 
-import pytest
+from importlib import import_module
 
-from vard_http.embed import keywords
+import pytest
 
 CHOICES = ("builtin", "aiohttp")
 
@@ -30,6 +30,7 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     if name := config.getoption("http_server"):
         choose(name)
+        keywords = import_module("vard_http.embed.keywords")
         load = keywords.load
         patch = pytest.MonkeyPatch()
         patch.setattr(keywords, "load", lambda argv, environ: load([*_flags, *argv], environ))
