@@ -1,15 +1,17 @@
 """A member whose files have lost acknowledged writes says so, and a leftover WAL undoes none."""
 
+import re
 import shutil
+from pathlib import Path
 
 import pytest
 
 from tests.cluster.client import get, list_keys, write, write_with_retry
 from tests.cluster.clusters import leader_first
-from tests.cluster.repairs import REJOIN, assert_healthy, wait_for_log
+from tests.cluster.repairs import REJOIN, assert_healthy, failure_of, wait_for_log
 from tests.cluster.transfers import cluster_created_by, only, run
 from tests.harness.cluster import running_cluster
-from tests.harness.processes import start_server
+from tests.harness.processes import Server, start_server
 from tests.harness.waiting import wait_until
 from tests.releases import source_of
 from vard_http._member.storage.commit_record import read_record
@@ -102,3 +104,33 @@ def test_a_release_that_ignores_the_record_can_run_in_between():
             server.source = source
             server.restart()
         wait_until(lambda: numbers_of(server) == list(range(len(sources))), "all keys")
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("later_writes", [1, 30])
+def test_a_record_that_a_rollback_has_left_over_is_named(later_writes):
+    """The earlier release goes on from its own files, and ends in an earlier term."""
+    with Server("vard") as server:
+        data = server.directory / "data"
+        server.source = source_of("0.10.0")
+        server.start()
+        server.terminate()
+        saved = shutil.copytree(data, server.directory / "saved")
+        server.source = None
+        for _ in range(3):
+            server.start()
+            write_with_retry(server, "abandoned")
+            server.terminate()
+        shutil.copytree(saved, data, dirs_exist_ok=True)
+        server.source = source_of("0.10.0")
+        server.start()
+        write_keys(server, range(later_writes))
+        server.terminate()
+
+        server.source = None
+        message = failure_of(server)
+        assert "damaged" not in message
+        (leftover,) = re.findall(r"(\S+) is left over from the newer ones: delete it", message)
+        Path(leftover).unlink()
+        server.start()
+        wait_until(lambda: numbers_of(server) == list(range(later_writes)), "all keys")

@@ -46,6 +46,8 @@ from vard_http._member.replica.maintenance.history_erasure import HistoryEraser
 from vard_http._member.replica.start import load_replica
 from vard_http._member.storage import Identity, exists
 from vard_http._member.storage.errors import is_damage
+from vard_http._member.storage.notes import Notes
+from vard_http._member.storage.sql import require_sqlite
 from vard_http._server import features
 from vard_http._server.backups import check_backup_settings
 from vard_http._server.discovery import discover_cluster
@@ -113,6 +115,8 @@ class Member:
         self._is_loaded = False
         self._former_peers: Sequence[Sequence[str]] | None = None
         """Set if the data must not be used. These are the peer URLs that it had."""
+        self._former_notes: Notes | None = None
+        """Stands in for the notes of the unusable data, if those are what is damaged."""
         self._identity: Identity | None = None
         self._jobs: list[BackgroundJob] = []
         self._tasks: list[asyncio.Task[object]] = []
@@ -161,9 +165,10 @@ class Member:
     def bind(self) -> None:
         """Reads the certificates and keys, and binds all ports.
 
-        Raises OSError, ConfigError or TlsError.
+        Raises OSError, ConfigError, StorageError or TlsError.
         """
         config = self.config
+        require_sqlite()
         check_backup_settings(config)
         check_standby_settings(config)
         self.peer_tls = TlsContexts(peer_settings(config))
@@ -208,7 +213,9 @@ class Member:
         if config.auto_resize:
             request = partial(request_addition, config, self.peer_tls.client_context)
         peers = self._former_peers or ()
-        repair = Repair(config, self.peer_tls, peers, request, backup_search(config))
+        repair = Repair(
+            config, self.peer_tls, peers, request, backup_search(config), self._former_notes
+        )
         self._identity = await repair.run(self.sockets["peer"])
         if repair.is_first_start and config.initial_restore:
             await restore_as_only_member(config)
@@ -291,6 +298,8 @@ class Member:
         log.error("this member's data cannot be used; it will rejoin the cluster", cause=cause)
         successor = Member(config)
         successor._former_peers = peers
+        if self._is_loaded:
+            successor._former_notes = Notes(self.replica.history_guard.claim().history)
         return successor
 
     def halt(self) -> None:

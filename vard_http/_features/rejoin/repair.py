@@ -41,7 +41,9 @@ from vard_http._member.replica.cluster.incarnation import random_id
 from vard_http._member.replica.cluster.succession import rejoining
 from vard_http._member.replica.start import resolve_address
 from vard_http._member.storage import Identity, exists, set_aside
-from vard_http._member.storage.notes import read_notes
+from vard_http._member.storage.errors import StorageDamaged, StorageError
+from vard_http._member.storage.notes import Notes, read_notes
+from vard_http.raft.incarnation import Incarnation
 
 log = Logger("rejoin")
 
@@ -80,13 +82,14 @@ class Repair:
         known_peers: Iterable[Sequence[str]],
         request_addition: Callable[[], Awaitable[str]] | None = None,
         find_newer_backup: Callable[[str], Backups] | None = None,
+        known_notes: Notes | None = None,
     ) -> None:
         """Checks the bootstrap flags, and collects the peers to ask.
 
         `known_peers` are from the lost data. Raises ConfigError. `request_addition` returns the
         leader's refusal, if any. It is called only if this member can join, since a learner that
         never starts keeps all others out. `find_newer_backup` gets the ID of the new cluster, and
-        may block.
+        may block. `known_notes` are derived from the database, if that could be loaded.
         """
         check_bootstrap(config, resolve=resolve_address)
         self._config = config
@@ -94,6 +97,7 @@ class Repair:
         self._find_newer_backup = find_newer_backup
         self._backups: Backups = NoNewerBackup()
         self._tls = tls
+        self._known_notes = known_notes
         self._request_addition = request_addition
         self._data_dir = Path(config.data_dir)
         self._own_urls = config.initial_cluster[config.name]
@@ -152,7 +156,7 @@ class Repair:
             local = NoData(
                 new_cluster_id=port.report.cluster_id if port.report.is_pristine else None,
                 own_urls=await self._learn_urls(reports),
-                history=read_notes(self._data_dir).history if exists(self._data_dir) else None,
+                history=self._former_incarnation(),
                 backups=self._backups,
                 is_dialed=is_dialed,
                 trusts_minority=self._has_waited(reports) and not has_had_data,
@@ -189,6 +193,18 @@ class Repair:
                     raise exit_error(outcome, local, flags, reports)
             previous = outcome
             await asyncio.sleep(RETRY_SECONDS)
+
+    def _former_incarnation(self) -> Incarnation | None:
+        """Returns the incarnation of the old files, if there are any. Raises StorageError."""
+        if not exists(self._data_dir):
+            return None
+        try:
+            return read_notes(self._data_dir).history
+        except StorageDamaged as error:
+            if self._known_notes is None:
+                # The files must not give way to an unknown cluster, so no repair can help.
+                raise StorageError(str(error)) from error
+            return self._known_notes.history
 
     async def _wait(self, cause: Cause, reason: str) -> None:
         request = self._request_addition

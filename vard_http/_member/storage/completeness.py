@@ -11,7 +11,13 @@ from pathlib import Path
 from vard_http._member.storage import log_batches
 from vard_http._member.storage.codec import unsigned
 from vard_http._member.storage.commit_record import COMMIT_RECORD, Position, read_record
-from vard_http._member.storage.errors import COPY_ADVICE, damaged, translate
+from vard_http._member.storage.errors import (
+    COPY_ADVICE,
+    StorageDamaged,
+    damaged,
+    loss_advice,
+    translate,
+)
 from vard_http._member.storage.sql import connect_without_writing
 
 _LAST_BATCH = (
@@ -37,10 +43,13 @@ def require_recorded_writes(path: Path, uses_wal: bool) -> None:
     except (TypeError, UnicodeError) as error:
         raise damaged(path, f"its tables are unreadable ({error})") from error
     if not end.reaches(record.position):
-        raise damaged(
-            path,
-            f"its latest writes are missing: the log ends at {end}, but {COMMIT_RECORD} shows that"
-            f" it had reached {record.position} ({COPY_ADVICE})",
+        # A version that ignores the record may have run on older files, which are then intact.
+        raise StorageDamaged(
+            f"{path} does not match {COMMIT_RECORD}: its log ends at {end}, but that file shows"
+            f" {record.position}. If you have put back older files of all members on purpose, as"
+            f" for a rollback, {path.with_name(COMMIT_RECORD)} is left over from the newer ones:"
+            f" delete it, and start again. If not, its latest writes are missing ({COPY_ADVICE});"
+            f" {loss_advice(path.parent)}"
         )
 
 

@@ -73,6 +73,8 @@ FULL_CHECK_BYTES = 256 << 20
 _BULK_TABLES = ("value", "row_batch", "index_segment")
 """In a larger file it skips these tables, which are checked as they are read and by the scrub."""
 
+_STATISTICS_TABLES = "SELECT name FROM sqlite_master WHERE name GLOB 'sqlite_stat[1-4]'"
+
 _MAX_MERGE_ATTEMPTS = 1000
 """A checkpoint is repeated if a read has blocked it, which one read can do only once."""
 
@@ -184,6 +186,7 @@ class Database:
             with suppress(StorageFull):
                 self._prepare_write()
             _update_tables(self._connection, path, migrations)
+            self._drop_statistics()
             self._wait_for_locks()
             # A crash during `rewrite` leaves a draft behind.
             remove_draft(path)
@@ -251,6 +254,16 @@ class Database:
             if report != [("ok",)]:
                 first_error = str(report[0][0]).splitlines()[:2]
                 raise damaged(self.path, " ".join(first_error))
+
+    def _drop_statistics(self) -> None:
+        """Drops the tables that ANALYZE has added, unless the disk is full.
+
+        Their counts are soon outdated and could make SQLite scan a table. Also, versions up to 0.11
+        take them for damage.
+        """
+        for (name,) in self.query(_STATISTICS_TABLES):
+            with suppress(StorageFull), self.transaction() as connection:
+                connection.execute(f"DROP TABLE {name}")
 
     def _enable_auto_vacuum(self) -> None:
         """Converts a file of version 0.6 or older, so that `vacuum` can shrink it.

@@ -71,12 +71,17 @@ def is_full(error: sqlite3.Error | OSError) -> bool:
 
 def damaged(path: Path, what: str) -> StorageError:
     """Returns the error for a file whose content cannot be trusted."""
-    return StorageDamaged(
-        f"{path} is damaged: {what}; if the other members have a quorum, remove this member from"
-        " the cluster and add it again with an empty data directory; otherwise create a new cluster"
-        " with `vard-http restore`, from a backup or from the result of `vard-http salvage"
-        f" --data-dir {shlex.quote(str(path.parent))} FILE`; never start a member from an old copy"
-        " of its directory"
+    return StorageDamaged(f"{path} is damaged: {what}; {loss_advice(path.parent)}")
+
+
+def loss_advice(data_dir: Path) -> str:
+    """Says how to recover from the loss of a member's data."""
+    return (
+        "if the other members have a quorum, remove this member from the cluster and add it again"
+        " with an empty data directory; otherwise create a new cluster with `vard-http restore`,"
+        " from a backup or from the result of `vard-http salvage --data-dir"
+        f" {shlex.quote(str(data_dir))} FILE`; never start a member from an old copy of its"
+        " directory"
     )
 
 
@@ -167,6 +172,8 @@ def translate(error: sqlite3.Error | OSError, path: Path) -> StorageError:
             )
         case sqlite3.SQLITE_CANTOPEN | sqlite3.SQLITE_READONLY | sqlite3.SQLITE_PERM:
             return StorageError(f"{path}: {error}; {_access_advice(path.parent)}")
+        case sqlite3.SQLITE_NOLFS | sqlite3.SQLITE_PROTOCOL:
+            return StorageError(f"{path}: {error}; use a local file system that allows large files")
         case _:
             # The statements are fixed, so any other failure is caused by the file's content.
             return as_fatal(damaged(path, str(error)))

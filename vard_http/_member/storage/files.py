@@ -39,6 +39,9 @@ log = Logger("storage")
 APPLICATION_ID = 0x76617264
 """This is "vard" in ASCII. `PRAGMA application_id` marks the file as this program's with it."""
 
+_COMPANION_SUFFIXES = ("-commit", "-notes")
+"""Only this program writes these files (commit_record.py, notes.py) beside a database."""
+
 OLD_MARK = slice(60, 64)
 """Versions up to 0.7 set this field, `PRAGMA user_version`, while the file needed its WAL."""
 
@@ -46,6 +49,9 @@ OLD_MARK = slice(60, 64)
 _MAGIC = b"SQLite format 3\0"
 _HEADER_BYTES = 100
 _PAGE_SIZE = slice(16, 18)
+_WRITE_VERSION = 18
+_WRITE_VERSIONS = (0, 1, 2)
+"""With any other value, SQLite only reports that the database is read-only."""
 _CHANGE_COUNTER = slice(24, 28)
 """In WAL mode SQLite raises this counter about once per connection, and never lowers it."""
 _PAGE_COUNT = slice(28, 32)
@@ -130,7 +136,11 @@ def check_files(path: Path, check_content: ContentCheck | None = None) -> None:
         raise damaged(path, "it is empty")
     if not header.startswith(_MAGIC) or len(header) < _HEADER_BYTES:
         raise damaged(path, "it is not an SQLite database")
+    if header[_WRITE_VERSION] not in _WRITE_VERSIONS:
+        raise damaged(path, "its header is invalid")
     if int.from_bytes(header[_APPLICATION_ID], "big") != APPLICATION_ID:
+        if any(is_present(path.with_name(path.name + suffix)) for suffix in _COMPANION_SUFFIXES):
+            raise damaged(path, "it is marked as another program's SQLite database")
         raise StorageError(
             f"{path} is another program's SQLite database (application_id "
             f"{header[_APPLICATION_ID].hex()}); give this member a data directory of its own"

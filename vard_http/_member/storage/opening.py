@@ -15,6 +15,7 @@ from vard_http._member.storage.durable import INSERT_HARD_STATE, Identity, hard_
 from vard_http._member.storage.errors import StorageError, damaged, unusable
 from vard_http._member.storage.lock import DirectoryLock
 from vard_http._member.storage.notes import NOTES
+from vard_http._member.storage.sql import require_sqlite
 from vard_http._member.storage.storage import Storage
 from vard_http.raft.messages import HardState
 
@@ -57,6 +58,7 @@ def open_storage(
     newer schema. Tests pass `migrations` to act as another version. With `quick`, the bulk of a
     large file is not checked, so the caller has to run `Storage.verify_slice` later.
     """
+    require_sqlite()
     reject_etcd_directory(data_dir)
     try:
         if identity is None:

@@ -119,7 +119,8 @@ def migrate(connection: sqlite3.Connection, migrations: Migrations) -> None:
 def _tables(connection: sqlite3.Connection, migrations: Migrations) -> dict[str, object]:
     """Returns each table's columns and strictness. The SQL text varies with sqlite-utils."""
     db = wrap(connection)
-    names = set(db.table_names()) - {migrations.migrations_table}
+    names = {name for name in db.table_names() if not name.startswith("sqlite_")}
+    names.discard(migrations.migrations_table)
     return {name: (db.table(name).columns, db.table(name).strict) for name in names}
 
 
@@ -144,6 +145,12 @@ def check_tables(connection: sqlite3.Connection, path: Path, migrations: Migrati
         migrate(fresh, migrations)
         expected = _tables(fresh, migrations)
     actual = _tables(connection, migrations)
+    if actual.keys() > expected.keys() and all(actual[name] == expected[name] for name in expected):
+        added = ", ".join(map(repr, sorted(actual.keys() - expected.keys())))
+        raise StorageError(
+            f"{path} has tables that another program has added: {added}; remove them with DROP"
+            " TABLE, and start again"
+        )
     if actual != expected:
         names = expected.keys() | actual.keys()
         wrong = sorted(name for name in names if actual.get(name) != expected.get(name))

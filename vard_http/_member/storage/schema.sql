@@ -1,4 +1,4 @@
--- Generated from schema.py, whose CRC-32 was 090e076b.
+-- Generated from schema.py, whose CRC-32 was 70c635d2.
 BEGIN;
 CREATE TABLE "_sqlite_migrations" (
    "id" INTEGER PRIMARY KEY,

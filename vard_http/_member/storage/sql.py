@@ -7,6 +7,10 @@ from pathlib import Path
 from typing import Any
 
 from vard_http._base.util import system
+from vard_http._member.storage.errors import StorageError
+
+MIN_SQLITE_VERSION = (3, 37, 0)
+"""This version has introduced STRICT tables. To an earlier one, every database looks damaged."""
 
 BUSY_TIMEOUT_MS = 60_000
 """A connection waits this long for a lock. Only the pool's connections take one, for an instant."""
@@ -18,8 +22,21 @@ Query = Callable[[str, Sequence[object]], list[tuple[Any, ...]]]
 """A Query runs SQL with parameters: it is `Database.query` or `Database.read`."""
 
 
+def require_sqlite() -> None:
+    """Raises StorageError if Python's SQLite is too old."""
+    if sqlite3.sqlite_version_info < MIN_SQLITE_VERSION:
+        found = ".".join(map(str, sqlite3.sqlite_version_info))
+        needed = ".".join(map(str, MIN_SQLITE_VERSION))
+        raise StorageError(
+            f"this Python uses SQLite {found}, but vard-http needs {needed} or newer; no data was"
+            " changed. Upgrade the system's SQLite library, or install vard-http with a Python"
+            " that brings its own, as those of uv and conda-forge do"
+        )
+
+
 def connect(path: Path) -> sqlite3.Connection:
     """Opens an existing file, without the implicit transactions of the sqlite3 module."""
+    require_sqlite()
     # With mode=rw, SQLite fails instead of creating a missing file. The VFS unix-excl locks out
     # other processes and keeps the WAL's index in memory, so there is no -shm file.
     uri = f"{path.absolute().as_uri()}?mode=rw&vfs=unix-excl"
@@ -44,6 +61,7 @@ def connect_for_reading(path: Path) -> sqlite3.Connection:
 
 def connect_without_writing(path: Path, *, uses_wal: bool) -> sqlite3.Connection:
     """Opens a database that no member uses. It neither changes nor creates any file."""
+    require_sqlite()
     mode = "mode=ro&vfs=unix-none" if uses_wal else "immutable=1"
     connection = sqlite3.connect(f"{path.absolute().as_uri()}?{mode}", uri=True)
     try:

@@ -165,7 +165,7 @@ def test_a_database_open_in_another_program_is_rejected(data_dir: Path) -> None:
     ("statement", "message"),
     [
         ("DROP TABLE hard_state", "tables missing, unknown or altered: hard_state"),
-        ("CREATE TABLE extra (a)", "tables missing, unknown or altered: extra"),
+        ("ALTER TABLE log RENAME TO lag", "tables missing, unknown or altered: lag, log"),
         ("ALTER TABLE log RENAME COLUMN crc TO sum", "unknown or altered: log"),
         ("DROP TABLE _sqlite_migrations", "the record of its schema is missing"),
         ("DELETE FROM _sqlite_migrations", "the record of its schema is missing"),

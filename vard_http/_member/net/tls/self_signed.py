@@ -8,9 +8,15 @@ from pathlib import Path
 from typing import Final
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from vard_http._base.util import clocks
@@ -25,14 +31,16 @@ MAX_YEARS: Final = 7000
 
 
 def self_signed(directory: Path, hosts: Iterable[str], years: int = 1) -> tuple[Path, Path]:
-    """Returns the certificate and key files in `directory`, creating them unless both exist.
+    """Returns the certificate and key files in `directory`, creating them unless both are intact.
 
     A new certificate is valid for `hosts` and for `years`. Raises OSError.
     """
     cert_file = directory / "cert.pem"
     key_file = directory / "key.pem"
     if cert_file.exists() and key_file.exists():
-        return cert_file, key_file
+        if _is_intact(cert_file, key_file):
+            return cert_file, key_file
+        log.warning("replacing a damaged self-signed certificate", path=str(cert_file))
     create_directory(directory, parents_mode=0o700)
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = _certificate(key, hosts, YEAR * min(years, MAX_YEARS))
@@ -47,6 +55,18 @@ def self_signed(directory: Path, hosts: Iterable[str], years: int = 1) -> tuple[
         expires=certificate.not_valid_after_utc.isoformat(),
     )
     return cert_file, key_file
+
+
+def _is_intact(cert_file: Path, key_file: Path) -> bool:
+    """Returns whether both files can be parsed, and belong together. Raises OSError."""
+    try:
+        certificate = x509.load_pem_x509_certificate(cert_file.read_bytes())
+        key = load_pem_private_key(key_file.read_bytes(), password=None)
+        return certificate.public_key() == key.public_key()
+    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+        return False
+    except TypeError:  # An operator has put an encrypted key there, which loading it will report.
+        return True
 
 
 def _certificate(

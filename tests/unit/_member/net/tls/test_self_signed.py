@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import ssl
 from datetime import timedelta
 from pathlib import Path
 
+import pytest
 from cryptography import x509
 
 from vard_http._base.config import load
@@ -66,3 +68,18 @@ def test_configured_certificates_override_auto_tls(tmp_path: Path) -> None:
     settings = client_settings(load(flags, {}))
     assert (settings.cert_file, settings.unverified) == ("c", False)
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("name", ["cert.pem", "key.pem"])
+def test_a_pair_with_a_damaged_file_is_replaced(name, tmp_path):
+    path = tmp_path / name
+    self_signed(tmp_path, ["127.0.0.1"])
+    for offset in range(0, len(path.read_bytes()), 13):
+        content = path.read_bytes()
+        offset = min(offset, len(content) - 1)  # A new signature may be shorter.
+        flipped = content[:offset] + bytes([content[offset] ^ 2]) + content[offset + 1 :]
+        for damaged in (content[:offset], flipped):
+            path.write_bytes(damaged)
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(
+                *self_signed(tmp_path, ["127.0.0.1"])
+            )
