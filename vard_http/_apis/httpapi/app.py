@@ -141,10 +141,10 @@ async def apply_rules(request: web.Request, handler: Handler) -> web.StreamRespo
         )
         del body  # Only the handler may keep it.
         return await handler(request)
-    except ConnectionError:
-        # The client has left, so this response only keeps aiohttp from logging an error.
-        return await respond(request, routing.internal_error())
-    except Exception:
+    except Exception as error:
+        if isinstance(error, ConnectionError) and (transport is None or transport.is_closing()):
+            # The client has left, so this response only keeps aiohttp from logging an error.
+            return await respond(request, routing.internal_error())
         return await respond(request, routing.unexpected_error(request.app[SERVICE]))
 
 

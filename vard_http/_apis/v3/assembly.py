@@ -39,7 +39,7 @@ from vard_http._apis.v3.rpc.local_stream import LocalStream
 from vard_http._apis.v3.rpc.metering import CallMeter
 from vard_http._apis.v3.rpc.metrics import call_metrics, duration_metrics, store_metrics
 from vard_http._apis.v3.services.auth import AuthService
-from vard_http._apis.v3.services.catalog import PATHS
+from vard_http._apis.v3.services.catalog import PATHS, WAITING_PATHS
 from vard_http._apis.v3.services.cluster import ClusterService
 from vard_http._apis.v3.services.health import HealthService
 from vard_http._apis.v3.services.interceptors import intercept
@@ -149,6 +149,7 @@ class V3Api:
             for path, name in PATHS.items()
         }
         """Maps the paths of the JSON gateway to gRPC paths."""
+        self._waiting_methods = {f"/{PATHS[path]}".encode() for path in WAITING_PATHS}
         self.max_body = max_json_bytes(config.max_request_bytes, config.max_txn_ops)
 
     def _build_methods(
@@ -269,8 +270,8 @@ class V3Api:
             return await self._gateway_limit.serve(request.address, call)
         return await self._call_gateway(path, request)
 
-    def _call_gateway(self, path: bytes, request: Request) -> Awaitable[Response]:
-        return json_gateway.handle_request(
+    async def _call_gateway(self, path: bytes, request: Request) -> Response:
+        response = await json_gateway.handle_request(
             self._methods[path],
             request.headers,
             request.body,
@@ -284,6 +285,9 @@ class V3Api:
             read_part=request.read_part,
             max_request_bytes=self.max_body,
         )
+        if response.lines is not None and path not in self._waiting_methods:
+            response.finite = True  # It ends with its requests, so a half-close must not cut it.
+        return response
 
     async def serve_websocket(self, request: Request, socket: WebSocket) -> None:
         """Serves a WebSocket on the gateway's path of a streaming method."""

@@ -157,6 +157,9 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self._charge = self._limiter.memory.abandoned.add(self._request_bytes)
         if self.ticket is not None:
             self.ticket.abandon()
+        self._eof = True
+        if self._input_arrived is not None:
+            self._input_arrived.set()
         self._notify_drained()
         self._cancel()
 

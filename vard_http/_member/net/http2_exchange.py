@@ -509,6 +509,8 @@ class Http2Exchange:
     def _leave_connection(self) -> None:
         self._closed = True
         self._receiving = False
+        if self._input_arrived is not None:
+            self._input_arrived.set()
         self._connection.remove_call(self._stream)
         if not self._stream.response_started:
             size = CALL_OVERHEAD_BYTES + self._held_bytes - self._incomplete_bytes

@@ -4,6 +4,8 @@ import asyncio
 import contextlib
 import itertools
 import json
+import socket
+import struct
 
 import h2.connection
 import h2.events
@@ -161,6 +163,43 @@ async def test_each_request_gets_its_response_before_the_body_ends(served):
         await stream.send(b'{"cancel_request":{}}')
         assert (await stream.line())["result"]["canceled"]
     await until(lambda: api.member.memory._reserved_bytes == 0)
+
+
+async def test_a_keepalive_stream_ends_when_its_client_leaves(served):
+    api, open_stream = served
+    before = asyncio.all_tasks()
+    async with open_stream("lease/keepalive") as stream:
+        await stream.send(RENEWAL)
+        assert "result" in await stream.line()
+        no_linger = struct.pack("ii", 1, 0)  # Closing then sends a reset.
+        client = stream.writer.get_extra_info("socket")
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, no_linger)
+    await until(lambda: not any("JsonStream" in repr(t) for t in asyncio.all_tasks() - before))
+    await until(lambda: api.member.memory._reserved_bytes == 0)
+
+
+@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
+@pytest.mark.parametrize("is_chunked", [False, True])
+async def test_a_half_close_cuts_no_stream_that_ends_by_itself(kind, is_chunked, aiohttp_client):
+    async def lines_of(path, body):
+        stream = Chunked(*await asyncio.open_connection(api.origin.host, api.origin.port))
+        stream._parser = ResponseParser("POST")
+        headers = {"Transfer-Encoding": "chunked"} if is_chunked else {}
+        body = chunk(body) + LAST_CHUNK if is_chunked else body
+        stream.writer.write(request_bytes("POST", path, headers, body))
+        stream.writer.write_eof()
+        lines = []
+        while line := await stream.line():
+            lines.append(line["result"])
+        stream.writer.close()
+        return lines
+
+    async with serving(kind, aiohttp_client) as api:
+        await api.post_v3("lease/grant", {"ID": 7, "TTL": 1000})
+        await api.post_v3("kv/put", {"key": "YQ==", "value": "AAAA" * 300_000})
+        assert len(await lines_of("/v3/lease/keepalive", RENEWAL * 300)) == 300
+        *_, last = await lines_of("/v3/maintenance/snapshot", b"{}")
+        assert "remaining_bytes" not in last
 
 
 async def test_invalid_requests_end_the_stream_as_in_a_whole_body(served):
