@@ -238,6 +238,20 @@ async def test_the_old_methods_and_arguments_of_living_classes_work(member):
     await PeerClient(replica=member.replica, make_context=lambda: None).close()
 
 
+def test_a_constructor_with_make_context_takes_no_further_arguments():
+    relay = pkgutil.resolve_name("vard_http.ui.peer_relay:PeerRelay")
+    relay(None, None)
+    with pytest.raises(TypeError):
+        relay(1, 2, 3)
+
+
+@pytest.mark.parametrize(
+    "path", ["backup.continuous.shipper:NotListed", "peer.handshake:HistoryClaim"]
+)
+def test_a_class_is_still_found_where_0_10_had_imported_it(path):
+    assert isinstance(pkgutil.resolve_name(f"vard_http.{path}"), type)
+
+
 async def test_the_middlewares_of_0_11_still_serve_the_application(aiohttp_client):
     old = pkgutil.resolve_name("vard_http.httpapi.app:")
     names = ("hide_errors", "check_host", "allow_origins", "check_route", "authorize")

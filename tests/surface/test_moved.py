@@ -6,6 +6,7 @@ import runpy
 import subprocess
 import sys
 from importlib import import_module
+from types import FunctionType
 from unittest import mock
 
 import pytest
@@ -157,3 +158,41 @@ def test_our_own_source_uses_no_old_path():
     # One has an example in a docstring, and the other runs on earlier releases too.
     exempt = {"vard_http._compat.old_paths", "tests.perf.stepped_server"}
     assert not {(module, path) for module, path in uses if module not in exempt}
+
+
+IMPORT_IN_THREADS = """
+import sys, threading
+from concurrent.futures import ThreadPoolExecutor
+import vard_http
+
+together = threading.Barrier(4)
+
+def load(_):
+    together.wait()
+    exec(sys.argv[1], {})
+
+with ThreadPoolExecutor(4) as threads:
+    list(threads.map(load, range(4)))
+"""
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "from vard_http.config import Config",
+        "from vard_http.net.http1 import parse_head",
+        "import vard_http.storage.log as log; log.LogTable",
+        "from vard_http.util.logger import *; Logger",
+    ],
+)
+def test_several_threads_can_import_an_old_path_at_once(statement):
+    subprocess.run([sys.executable, "-c", IMPORT_IN_THREADS, statement], check=True)
+
+
+def test_an_old_method_is_an_ordinary_attribute_of_its_class():
+    """Tools such as `mock.create_autospec` look into the class itself."""
+    for path, methods in OLD_METHODS.items():
+        for dotted_name in methods:
+            owner, name = dotted_name.split(".")
+            found = vars(getattr(import_module(f"vard_http.{path}"), owner))[name]
+            assert isinstance(found, FunctionType | property), dotted_name

@@ -12,7 +12,7 @@ from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 from typing import TYPE_CHECKING, Final
 
-from vard_http._compat.old_methods import OLD_CONSTRUCTORS, OLD_METHODS, restore_classes
+from vard_http._compat.old_methods import OLD_METHODS, restore_classes
 from vard_http._compat.old_names import OLD_EXPORTS, OLD_NAMES
 from vard_http._compat.old_paths import (
     MOVED_PACKAGES,
@@ -32,7 +32,7 @@ _PREFIX: Final = "vard_http."
 _WITHOUT_SOURCE: Final = "client.legacy"
 """This package and its modules consist only of their `OLD_NAMES`."""
 
-_AMENDED: Final = {*OLD_NAMES, *OLD_EXPORTS, *OLD_METHODS, *OLD_CONSTRUCTORS}
+_AMENDED: Final = {*OLD_NAMES, *OLD_EXPORTS, *OLD_METHODS}
 """These present modules get something back when they are loaded."""
 
 
@@ -83,7 +83,9 @@ class MovedModules(Loader):
         else:
             old_path = without_layer(asked)
             actual = old_path if old_path in MOVED_PACKAGES else present
-            sys.modules[module.__name__] = import_module(f"{_PREFIX}{actual}")
+            real = sys.modules[module.__name__] = import_module(f"{_PREFIX}{actual}")
+            # A thread that has waited for this import gets the empty module, and not the real one.
+            vars(module)["__getattr__"] = partial(getattr, real)
 
     def get_code(self, name: str) -> CodeType | None:
         """Returns the code that `python -m` runs for an old path."""

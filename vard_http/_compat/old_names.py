@@ -66,7 +66,8 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "Verdict": "_features.backup.background.verifier:Integrity"
     },
     "_features.backup.continuous.shipper": {
-        "SURVEY_INTERVAL_SECONDS": "_features.backup.continuous.shipper:AUDIT_INTERVAL_SECONDS"
+        "SURVEY_INTERVAL_SECONDS": "_features.backup.continuous.shipper:AUDIT_INTERVAL_SECONDS",
+        "NotListed": "_features.backup.background.verifier:NotListed",
     },
     "_features.backup.download": {"back_up_member": "_compat.legacy.files:back_up_member"},
     "_features.backup.etcd.bbolt": {"DatabaseWriter": "_base.gocompat.bbolt:DatabaseWriter"},
@@ -115,7 +116,10 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "ReloadingContext": "_base.dial.reloading_context:ReloadingContext",
         "describe_error": "_base.dial.errors:describe_error",
     },
-    "_member.peer.handshake": {"ACCEPTED": "_compat.legacy.constants:ACCEPTED"},
+    "_member.peer.handshake": {
+        "ACCEPTED": "_compat.legacy.constants:ACCEPTED",
+        "HistoryClaim": "raft.incarnation:IncarnationClaim",
+    },
     "_member.peer.outbound": {
         "CONNECT_TIMEOUT_SECONDS": "_member.peer.dialer:CONNECT_TIMEOUT_SECONDS",
         "TCP_CONNECT_TIMEOUT_SECONDS": "_member.peer.dialer:TCP_CONNECT_TIMEOUT_SECONDS",

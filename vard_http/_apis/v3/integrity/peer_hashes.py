@@ -72,7 +72,8 @@ class Unsupported(NoReply):
 class PeerHashes:
     """Serves hash queries for this member, and sends them to other members."""
 
-    def __init__(self, replica: ServerReplica) -> None:
+    def __init__(self, replica: ServerReplica, make_context: object = None) -> None:
+        """Takes `make_context` only for the callers of earlier releases, and does not use it."""
         self._replica = replica
         self._hashing = asyncio.Lock()
 

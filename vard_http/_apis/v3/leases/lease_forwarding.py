@@ -255,7 +255,8 @@ class LeaseForwarder:
 class PeerClient:
     """Posts lease queries to other members."""
 
-    def __init__(self, replica: ServerReplica) -> None:
+    def __init__(self, replica: ServerReplica, make_context: object = None) -> None:
+        """Takes `make_context` only for the callers of earlier releases, and does not use it."""
         self._replica = replica
 
     async def send_queries(self, member_id: int, queries: Sequence[LeaseQuery]) -> list[int] | None:

@@ -1,16 +1,21 @@
-"""Methods and properties of earlier releases, which old_methods.py adds to their classes."""
+"""Methods and properties of earlier releases, which old_methods.py adds to their classes.
 
-from vard_http._apis.httpapi.peers import confirm
-from vard_http._apis.web.request import Response
-from vard_http._compat.legacy.demand import Demand
-from vard_http._features.monitoring.reports.peers import PartCollector
-from vard_http._member.net.listeners import bound_urls
-from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
-from vard_http._member.statemachine.mvcc.keys.rows import Row
-from vard_http._member.statemachine.mvcc.keys.stamps import is_deletion
-from vard_http._member.statemachine.mvcc.log.apply import V3Applier
-from vard_http._programs.ctl.apis.keyspace import Keyspace, Moment
-from vard_http._server.member import Member
+This module is loaded together with those classes, so it imports the others only when it is used.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from vard_http._apis.web.request import Response
+    from vard_http._compat.legacy.demand import Demand
+    from vard_http._features.monitoring.reports.peers import PartCollector
+    from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
+    from vard_http._member.statemachine.mvcc.keys.rows import Row
+    from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+    from vard_http._programs.ctl.apis.keyspace import Keyspace, Moment
+    from vard_http._server.member import Member
 
 
 async def close_nothing(self: object) -> None:
@@ -19,6 +24,8 @@ async def close_nothing(self: object) -> None:
 
 async def confirm_part(self: PartCollector, body: bytes) -> Response:
     """Serves CONFIRM_PATH, as `PeerHandler` does."""
+    from vard_http._apis.httpapi.peers import confirm
+
     return await confirm(self._service.replica, body)
 
 
@@ -28,6 +35,8 @@ def set_exclusive(self: object, is_exclusive: bool) -> None:
 
 def value_before(self: Revisions, row: Row) -> bytes | None:
     """Returns the KeyValue of `Revisions.previous`, if any."""
+    from vard_http._member.statemachine.mvcc.keys.stamps import is_deletion
+
     if row.revision <= self.compacted:
         return None
     stamp = self.previous(row)
@@ -48,9 +57,18 @@ def _is_sweep_blocked(self: V3Applier) -> bool:
 
 def _grpc_urls(self: Member) -> list[str]:
     """Returns the URLs that serve nothing but gRPC, or else `client_urls`."""
+    from vard_http._member.net.listeners import bound_urls
+
     return bound_urls(self.sockets["grpc"] or self.sockets["client"])
 
 
-demand = property(lambda _: Demand())
+def _demand(self: object) -> Demand:
+    """Returns a demand that says nothing, because members now exchange their usage."""
+    from vard_http._compat.legacy.demand import Demand
+
+    return Demand()
+
+
+demand = property(_demand)
 grpc_urls = property(_grpc_urls)
 is_sweep_blocked = property(_is_sweep_blocked)
