@@ -3,7 +3,8 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-INSTALL := $(BIN)/pip install -q --constraint constraints.txt
+CONSTRAINTS := constraints.txt
+INSTALL := $(BIN)/pip install -q --constraint $(CONSTRAINTS)
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start many processes, each of which would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -43,6 +44,7 @@ help:
 	@echo "make test-slow     all tests that those two leave out"
 	@echo "make test-all      lint and all tests; PYTHONS='3.13 3.14' repeats it on those"
 	@echo "make test-pythons  run lint, test and test-ci on Python 3.13 and 3.14 (needs micromamba)"
+	@echo "make test-lowest   run 'make test' with the lowest declared version of each dependency"
 	@echo "make lint          check style, types, imports and the JavaScript"
 	@echo "make generate      update the generated files after changing a flag, metric, name or table"
 	@echo "make unit          run the unit tests of all tiers"
@@ -195,6 +197,12 @@ test-all: system-deps lint test test-ci test-slow
 
 test-pythons:
 	@$(call on_pythons,$(or $(PYTHONS),3.13 3.14),lint test test-ci)
+
+.PHONY: test-lowest
+test-lowest:
+	@mkdir -p build
+	@$(PYTHON) -m scripts.lowest_versions >build/lowest-versions.txt
+	@$(MAKE) test VENV=.venv-lowest CONSTRAINTS=build/lowest-versions.txt
 
 # $(call on_pythons,VERSIONS,TARGETS): make TARGETS with each of these Pythons from conda-forge.
 define on_pythons

@@ -179,5 +179,6 @@ STEPS: Final = (
             for version in PYTHONS
         ],
     ),
+    Step("lowest", [Part("make test-lowest")]),
     Step("bare", [Part(".ci/bare", _missing_for_bare_root)]),
 )

@@ -203,7 +203,7 @@ def test_a_wal_without_its_end_is_rejected_and_can_be_put_back(moments, damage, 
         damages = (whole, damage, whole)
         directory = build(tmp_path / str(seed), [late] * 3, damages, random.Random(seed))
         before = data_files(directory)
-        with pytest.raises(StorageError, match="latest writes are missing|is damaged"):
+        with pytest.raises(StorageError, match=r"latest writes are missing|is damaged"):
             started_keys(directory)
         assert data_files(directory) == before
         salvaged, report = saved_keys("salvage", directory, capsys)
