@@ -161,32 +161,30 @@ def test_our_own_source_uses_no_old_path():
 
 
 IMPORT_IN_THREADS = """
-import sys, threading
-from concurrent.futures import ThreadPoolExecutor
+import sys, threading, time
 import vard_http
 
-together = threading.Barrier(4)
-
-def load(_):
-    together.wait()
-    exec(sys.argv[1], {})
-
-with ThreadPoolExecutor(4) as threads:
-    list(threads.map(load, range(4)))
+path, statement = sys.argv[1:]
+sys.setswitchinterval(1e-6)
+first = threading.Thread(target=__import__, args=[path])
+first.start()
+while path not in sys.modules:  # Now the first thread has begun to execute the module.
+    time.sleep(0)
+exec(statement.format(path))
 """
 
 
 @pytest.mark.parametrize(
-    "statement",
+    ("path", "statement"),
     [
-        "from vard_http.config import Config",
-        "from vard_http.net.http1 import parse_head",
-        "import vard_http.storage.log as log; log.LogTable",
-        "from vard_http.util.logger import *; Logger",
+        ("vard_http.config", "from {} import Config"),
+        ("vard_http.storage.log", "from {} import LogTable"),
+        ("vard_http.storage.log", "import {} as log; log.LogTable"),
+        ("vard_http.storage.log", "from {} import *; LogTable"),
     ],
 )
-def test_several_threads_can_import_an_old_path_at_once(statement):
-    subprocess.run([sys.executable, "-c", IMPORT_IN_THREADS, statement], check=True)
+def test_two_threads_can_import_an_old_path_at_once(path, statement):
+    subprocess.run([sys.executable, "-c", IMPORT_IN_THREADS, path, statement], check=True)
 
 
 def test_an_old_method_is_an_ordinary_attribute_of_its_class():
