@@ -441,7 +441,8 @@ class Member:
         make_protocol = partial(make_protocol, reverse)
         self._peer_cleanup.callback(limiter.close)
         self._peer_cleanup.callback(guard.close)
-        for listener in await serve(self.sockets["peer"], make_protocol, self.peer_tls):
+        sockets = self.sockets["peer"]
+        for listener in await serve(sockets, make_protocol, self.peer_tls, one_at_a_time=True):
             self._peer_cleanup.callback(listener.close)
         for url in self.peer_urls:
             log.info(f"listening for peers on {url}")

@@ -23,7 +23,9 @@ async def add_gates(
     for listening in (http, sockets["metrics"]):
         for position, bound in enumerate(listening):
             gate = Gate(answer_while_starting, min(BACKLOG, share + 1))
-            (listener,) = await serve((bound,), gate.make_protocol, client_tls)
+            (listener,) = await serve(
+                (bound,), gate.make_protocol, client_tls, one_at_a_time=listening is not http
+            )
             on_stop(gate.close)
             on_stop(listener.close)
             listening[position] = bound._replace(early=(gate, listener))

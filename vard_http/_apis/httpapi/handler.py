@@ -241,6 +241,9 @@ async def serve_clients(
     handler = ClientHandler(service, monitoring=monitoring, http2_factory=http2_factory)
     stack = AsyncExitStack()
     stack.callback(limiter.close)
-    for listener in await serve(listening, partial(Http1Connection, handler, limiter), security):
+    make_protocol = partial(Http1Connection, handler, limiter)
+    for listener in await serve(
+        listening, make_protocol, security, one_at_a_time=limiter.evict_oldest
+    ):
         stack.callback(listener.close)
     return stack

@@ -66,6 +66,7 @@ class WaitingPort(RequestHandler):
         with ExitStack() as stack:
             stack.callback(limiter.close)
             duplicates = [bound._replace(socket=bound.socket.dup()) for bound in sockets]
-            for listener in await serve(duplicates, partial(Http1Connection, self, limiter), tls):
+            make_protocol = partial(Http1Connection, self, limiter)
+            for listener in await serve(duplicates, make_protocol, tls, one_at_a_time=True):
                 stack.callback(listener.close)
             yield

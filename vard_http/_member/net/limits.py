@@ -60,7 +60,7 @@ class ConnectionLimiter:
         self.fairness = fairness or FairScheduler()
         self.max_streams = max_streams
         self._limit = limit
-        self._evict_oldest = evict_oldest
+        self.evict_oldest = evict_oldest
         self.outbox = Outbox()
         self._connections: dict[Abortable, str] = {}
         """Has the address of each."""
@@ -76,9 +76,9 @@ class ConnectionLimiter:
             if not self._full:
                 # Log once when the limit is reached, not for every connection.
                 self._full = True
-                action = "closing the oldest" if self._evict_oldest else "rejecting new ones"
+                action = "closing the oldest" if self.evict_oldest else "rejecting new ones"
                 log.warning(f"too many client connections: {action}", limit=self._limit)
-            if self._evict_oldest:
+            if self.evict_oldest:
                 oldest = next(iter(self._connections))
                 self.remove(oldest)
                 oldest.abort()

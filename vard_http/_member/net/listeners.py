@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from vard_http._base.config.urls import UNIX_SCHEMES, address_of, scheme_of, split_host_port
 from vard_http._base.dial import dialing
 from vard_http._base.util import system
+from vard_http._member.net.acceptor import PlainServer
 from vard_http._member.net.gate import Gate
 from vard_http._member.net.tls import TlsContexts, TlsServer
 
@@ -195,13 +196,22 @@ async def serve(
     listening: Iterable[BoundSocket],
     make_protocol: Callable[[], asyncio.Protocol],
     security: TlsContexts,
+    *,
+    one_at_a_time: bool = False,
 ) -> list[Listener]:
-    """Starts accepting connections on all sockets, using `security` for the TLS ones."""
-    return [await _start_listener(bound, make_protocol, security) for bound in listening]
+    """Starts accepting connections on all sockets, using `security` for the TLS ones.
+
+    A port that closes its oldest connections to make room needs `one_at_a_time`. A flood would
+    otherwise displace a new connection before its first bytes are read.
+    """
+    return [_start_listener(bound, make_protocol, security, one_at_a_time) for bound in listening]
 
 
-async def _start_listener(
-    bound: BoundSocket, make_protocol: Callable[[], asyncio.Protocol], security: TlsContexts
+def _start_listener(
+    bound: BoundSocket,
+    make_protocol: Callable[[], asyncio.Protocol],
+    security: TlsContexts,
+    one_at_a_time: bool,
 ) -> Listener:
     if bound.early is not None:
         gate, early_listener = bound.early
@@ -210,10 +220,11 @@ async def _start_listener(
     path = bound.socket.getsockname() if bound.socket.family == socket.AF_UNIX else None
     listener: Listener
     if bound.secure:
-        listener = TlsServer(bound.socket, make_protocol, security, plain=bound.plain)
+        listener = TlsServer(
+            bound.socket, make_protocol, security, plain=bound.plain, one_at_a_time=one_at_a_time
+        )
     else:
-        loop = asyncio.get_running_loop()
-        listener = await loop.create_server(make_protocol, sock=bound.socket, backlog=BACKLOG)
+        listener = PlainServer(bound.socket, make_protocol, one_at_a_time=one_at_a_time)
     return listener if path is None else _UnixListener(listener, Path(path))
 
 

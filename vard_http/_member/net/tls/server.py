@@ -4,14 +4,15 @@ import asyncio
 import contextlib
 import resource
 import socket
-from collections.abc import Callable, Coroutine
-from typing import Final, cast
+from collections.abc import Callable
+from typing import Any, Final, cast
 from weakref import WeakKeyDictionary
 
 from vard_http._base.dial.hostnames import describe_certificate
 from vard_http._base.gocompat.govalues import quote
 from vard_http._base.util import system
 from vard_http._base.util.logger import Logger
+from vard_http._member.net.acceptor import Acceptor
 from vard_http._member.net.addresses import ip_and_port, join_host_port
 from vard_http._member.net.tls.contexts import HandshakeFailed
 from vard_http._member.net.tls.names import certificate_matches_address
@@ -21,11 +22,12 @@ log = Logger("tls")
 
 HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
 ALERT_LINGER_SECONDS: Final = 0.5
-ACCEPT_RETRY_SECONDS: Final = 1.0
 MIN_HANDSHAKES: Final = 128
 FILES_PER_HANDSHAKE: Final = 16
 """A handshake uses two file descriptors, so all of them together get an eighth of the limit."""
 MAX_HANDSHAKES: Final = 4096
+HANDSHAKES_PER_SLICE: Final = 32
+"""Each takes milliseconds in later iterations of the event loop, which a slice's time omits."""
 
 UNIX_PEER_ADDRESS: Final = ("unix", 0)
 """Replaces the address in log lines for a client on a Unix socket."""
@@ -55,7 +57,8 @@ class TlsServer:
     """Accepts connections on `listening`, and gives each a protocol after its handshake.
 
     The protocol's transport carries decrypted bytes. With `plain`, a connection that does not start
-    with a TLS record is served unencrypted.
+    with a TLS record is served unencrypted. With `one_at_a_time`, it accepts one connection in each
+    iteration of the event loop.
     """
 
     def __init__(
@@ -65,47 +68,45 @@ class TlsServer:
         security: TlsContexts,
         *,
         plain: bool = False,
+        one_at_a_time: bool = False,
     ) -> None:
-        self._listening = listening
+        self._one_at_a_time = one_at_a_time
         self._make_protocol = make_protocol
         self._security = security
         self._plain = plain
         self._rejections = RejectionLog()
         self._tasks: set[asyncio.Task[None]] = set()
         self._handshakes = _handshakes_by_loop.setdefault(asyncio.get_running_loop(), {})
-        self._start(self._accept())
+        self._acceptor = Acceptor(listening, self._on_accept, self._max_new_handshakes)
 
     def close(self) -> None:
         """Stops listening. Connections that have completed their handshake stay open."""
         for task in self._tasks:
             task.cancel()
-        self._listening.close()
+        self._acceptor.close()
 
-    def _start(self, coroutine: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(coroutine)
+    def _max_new_handshakes(self) -> int:
+        if self._one_at_a_time:
+            return 1
+        # Well before the limit, further clients wait in the kernel instead of displacing others.
+        return min(HANDSHAKES_PER_SLICE, max_handshakes() // 2 - len(self._handshakes))
+
+    def _on_accept(self, connection: socket.socket, address: Any) -> None:
+        task = asyncio.get_running_loop().create_task(
+            self._handle_connection(connection, ip_and_port(address) or UNIX_PEER_ADDRESS)
+        )
         self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+        self._handshakes[task] = None
+        task.add_done_callback(self._on_handshake_ended)
+        if len(self._handshakes) > max_handshakes():
+            oldest = next(iter(self._handshakes))
+            # Remove it now: cancellation is asynchronous, and it must not be picked twice.
+            del self._handshakes[oldest]
+            oldest.cancel()
 
-    async def _accept(self) -> None:
-        loop = asyncio.get_running_loop()
-        while True:
-            try:
-                connection, address = await loop.sock_accept(self._listening)
-            except OSError as error:
-                log.error("cannot accept connections", error=str(error))
-                await asyncio.sleep(ACCEPT_RETRY_SECONDS)
-            else:
-                task = self._start(
-                    self._handle_connection(connection, ip_and_port(address) or UNIX_PEER_ADDRESS)
-                )
-                self._handshakes[task] = None
-                task.add_done_callback(lambda task: self._handshakes.pop(task, None))
-                if len(self._handshakes) > max_handshakes():
-                    oldest = next(iter(self._handshakes))
-                    # Remove it now: cancellation is asynchronous, and it must not be picked twice.
-                    del self._handshakes[oldest]
-                    oldest.cancel()
+    def _on_handshake_ended(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        self._handshakes.pop(task, None)
 
     async def _handle_connection(self, connection: socket.socket, address: tuple[str, int]) -> None:
         try:
