@@ -42,7 +42,11 @@ _SLICED_READS = {
     "BATCH_ROWS": (1, 3),
     "PART_BYTES": (1000,),
 }
-_SMALL_CHUNKS = {"SNAPSHOT_CHUNK_BYTES": (500,), "_CHUNK_BYTES": (500,)}
+_SMALL_CHUNKS = {
+    "SNAPSHOT_CHUNK_BYTES": (500,),
+    "_CHUNK_BYTES": (500,),
+    "_MIN_WRITTEN_CHUNK_BYTES": (250,),
+}
 
 _LAGGING_MEMBERS = _script("lagging_members", append_bytes=(100, 1000))
 _INSTALLED_SNAPSHOTS = _script(

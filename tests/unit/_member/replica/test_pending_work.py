@@ -4,15 +4,18 @@ import asyncio
 import math
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.waiting import until
 from tests.unit._member.replica.support import (
+    FAST_ELECTIONS,
     make_replica,
     make_snapshotter,
     propose,
     put,
     wait_until_ready,
 )
+from vard_http._base.util.memory_limit import catch_up_factor
 from vard_http._member.replica.cycle import periodic
 from vard_http._member.replica.disk.snapshotter import RETAINED_LOG_BYTES
 from vard_http._member.statemachine.v2 import Update
@@ -32,7 +35,7 @@ async def test_entries_and_snapshots_left_by_a_crash_are_deleted_after_a_restart
         await propose(replica)
     await replica.stop()
     storage = open_storage(tmp_path / "data", None)
-    storage.begin_snapshot(replica.raft.applied_position()).write(b"unfinished")
+    storage.begin_snapshot(replica.raft.applied_position()).write(bytes(64 << 10))  # unfinished
     complete = storage.begin_snapshot(replica.raft.applied_position())
     for chunk in replica.machine.freeze():
         complete.write(chunk)
@@ -95,3 +98,22 @@ async def test_the_log_stays_small_while_every_cycle_appends_megabytes(
     ((log_bytes,),) = await replica.run_storage_job(lambda: storage._database.query(sql))
     await replica.stop()
     assert log_bytes < 4 * RETAINED_LOG_BYTES
+
+
+@pytest.mark.parametrize("slow_disk_factor", [1.0, 2.5, 7.0])
+@pytest.mark.parametrize("memory_mib", [256, 1024, 0])
+async def test_a_slow_disk_takes_fewer_snapshots_if_the_memory_limit_allows(
+    storage, slow_disk_factor, memory_mib
+):
+    settings = replace(FAST_ELECTIONS, catch_up_factor=catch_up_factor(memory_mib << 20))
+    replica = make_replica(storage, settings=settings)
+    replica.start()
+    await wait_until_ready(replica)
+    snapshotter = make_snapshotter(replica, replica.quota)
+    await replica.stop()
+    storage._database.slow_disk_factor = slow_disk_factor
+    affordable_mib = {256: 16, 1024: 32, 0: 64}[memory_mib]
+    due_mib = min(int(16 * slow_disk_factor), affordable_mib)
+    for log_mib in (due_mib - 1, due_mib + 1):
+        storage.appended_bytes = log_mib << 20
+        assert snapshotter._snapshot_due() == (log_mib > due_mib)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -12,6 +13,8 @@ from vard_http._member.storage import Durable, SnapshotWriter, Storage, open_sto
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 
 CHUNKS = [b"one", b"two" * 9999, b""]
+LARGE_CHUNK = bytes(32 << 10)
+"""A chunk of this size is stored at once."""
 
 
 @pytest.fixture
@@ -69,7 +72,7 @@ def test_an_unfinished_snapshot_is_discarded_at_the_next_open(
     filled: Storage, tmp_path: Path
 ) -> None:
     snapshot(filled, 10, [b"whole"])
-    filled.begin_snapshot(meta(15)).write(b"half")
+    filled.begin_snapshot(meta(15)).write(LARGE_CHUNK)
     filled.receive_chunk(meta(30), 0, b"half")
     filled.close()
     reopened = open_storage(tmp_path / "data", IDENTITY)
@@ -85,12 +88,24 @@ def test_an_unfinished_snapshot_is_discarded_at_the_next_open(
 
 def test_an_aborted_snapshot_is_released(filled: Storage) -> None:
     writer = filled.begin_snapshot(meta(15))
-    writer.write(b"half")
+    writer.write(LARGE_CHUNK)
     release_all(filled)
     assert rows(filled) == (1, 1)
     writer.abort()
     release_all(filled)
     assert rows(filled) == (0, 0)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_small_chunks_share_transactions_and_keep_their_order(filled: Storage, seed: int) -> None:
+    rng = Random(seed)
+    sizes = rng.choices((0, 10, 5000, len(LARGE_CHUNK)), k=rng.randrange(12))
+    chunks = [rng.randbytes(size) for size in sizes]
+    statements: list[str] = []
+    filled._database._connection.set_trace_callback(statements.append)
+    snapshot(filled, 10, chunks)
+    assert statements.count("COMMIT") <= 1 + sum(sizes) // len(LARGE_CHUNK)
+    assert list(filled.read_snapshot(meta(10))) == chunks
 
 
 @pytest.mark.parametrize("end", [SnapshotWriter.commit, SnapshotWriter.abort])
