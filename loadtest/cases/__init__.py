@@ -8,6 +8,7 @@ from dataclasses import replace
 from loadtest.case import Group, Row, Suite
 from loadtest.cases import (
     backup,
+    distance,
     floods,
     json_gateway,
     large,
@@ -23,6 +24,7 @@ from loadtest.cases import (
 
 GROUPS: tuple[Group, ...] = (
     *v3.GROUPS,
+    *distance.GROUPS,
     *floods.GROUPS,
     *neighbours.GROUPS,
     *nodes.GROUPS,

@@ -41,8 +41,8 @@ from vard_http._member.net.http2_output import Output, Stream
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
-STREAM_WINDOW_BYTES: Final = 1 << 20
-"""A client may send this much on a stream in one round trip, as with Go's HTTP server."""
+STREAM_WINDOW_BYTES: Final = 2 << 20
+"""A client may send this much on a stream in one round trip. The default largest request fits."""
 
 CONNECTION_WINDOW_BYTES: Final = 4 << 20
 """A client may send this much on all streams in one round trip, unless memory is short."""

@@ -21,7 +21,7 @@ from vard_http._member.peer import log_phrases
 from vard_http._member.peer.codec import FrameDecoder, FrameError, SharedFrames, encode_frame
 from vard_http._member.peer.connection import Connection
 from vard_http._member.peer.dialer import CONNECT_ERRORS, Dialer, Route
-from vard_http._member.peer.stream import OutgoingStream
+from vard_http._member.peer.stream import Bursts, OutgoingStream
 from vard_http.raft.messages import AnyMessage, AppendEntries, InstallSnapshot, Propose
 
 log = Logger("transport")
@@ -86,6 +86,7 @@ class Peer:
     dialer: Dialer
     on_removed: Callable[[], None]
     on_message: Callable[[AnyMessage], None]
+    bursts: Bursts | None = None
 
     def __post_init__(self) -> None:
         self.active_since: float | None = None
@@ -166,6 +167,11 @@ class Peer:
         """Drops the entries and snapshot chunks that still wait for the link."""
         if self._stream is not None:
             self._stream.discard_unsent()
+
+    @property
+    def stream(self) -> OutgoingStream | None:
+        """Returns the stream of the bulk connection, if that is open and has one."""
+        return None if self._transports is None else self._stream
 
     @property
     def room(self) -> int:
@@ -273,9 +279,9 @@ class Peer:
     def _continue_stream(self, acceptance: hs.Acceptance, round_trip: float) -> None:
         if self._stream is None or self._stream.id != acceptance.stream:
             # Nothing is sent again: the peer may have handled a proposal before it restarted.
-            self._stream = (
-                OutgoingStream(acceptance.stream, round_trip) if acceptance.stream else None
-            )
+            self._stream = None
+            if acceptance.stream:
+                self._stream = OutgoingStream(acceptance.stream, round_trip, self.bursts)
         elif not self._stream.rewind(acceptance.offset, round_trip):
             self._stream = None
             raise ConnectionError("the peer continues the stream at an impossible offset")

@@ -5,11 +5,16 @@ queues. So the receiver acknowledges the bytes that it has read, and the sender 
 in flight as the link delivers in a round trip plus TARGET_DELAY_SECONDS. The unit is the byte,
 because a single entry can occupy a slow link for many election timeouts.
 
+That window shrinks while there is little to send, and a large value would need several round trips
+to open it again. So a stream may also send a *burst*: as much as its link has delivered in time
+before. The link may have become slower since, so `Bursts` limits those of all streams together.
+
 The sender retains what is unacknowledged. A new connection continues the stream at the offset that
 the receiver names in the handshake, so that no frame is lost or repeated.
 """
 
 from collections import deque
+from collections.abc import Callable, Collection
 from typing import Final
 
 MIN_WINDOW_BYTES: Final = 16 << 10
@@ -32,12 +37,44 @@ MEASURE_INTERVAL_SECONDS: Final = 5.0
 IDLE_SECONDS: Final = 1.0
 """After this long without traffic the link may have changed, and the window starts over."""
 
+SLOWED_LINK_BYTES_PER_SECOND: Final = 1_250_000
+"""Bursts cause no election if a link suddenly drops to this rate, which is 10 Mbit/s."""
+
+
+class Bursts:
+    """Limits what the streams of one member send beyond their windows.
+
+    They may all share one link, on which heartbeats wait behind the bytes of every stream.
+    """
+
+    def __init__(self, streams: Callable[[], Collection["OutgoingStream"]]) -> None:
+        self._streams = streams
+        self._max_bytes = 0
+
+    def set_max_delay(self, seconds: float) -> None:
+        """Sets for how long bursts may occupy a slowed link. Until then, there are none."""
+        self._max_bytes = int(seconds * SLOWED_LINK_BYTES_PER_SECOND)
+
+    def limit(self, sender: "OutgoingStream", *, is_forwarding: bool) -> int:
+        """Returns how many bytes `sender` may have in flight during a burst. It may be negative.
+
+        A follower that forwards proposals gets only its share of the leader's link, because the
+        other followers may do the same at any moment.
+        """
+        streams = self._streams()
+        if is_forwarding:
+            return MIN_WINDOW_BYTES + self._max_bytes // max(1, len(streams))
+        claimed = sum(other.claimed_bytes for other in streams if other is not sender)
+        return MIN_WINDOW_BYTES + self._max_bytes - claimed
+
 
 class Window:
     """Derives how many bytes may be in flight from the times of the acknowledgements."""
 
     def __init__(self, round_trip: float) -> None:
         self.size = MIN_WINDOW_BYTES
+        self.burst_size = 0
+        """The largest size since an acknowledgement was last late."""
         self._round_trip = round_trip
         self._min_round_trip = round_trip
         self._started_at = 0.0
@@ -67,6 +104,8 @@ class Window:
         period = max(allowed, now - sent_at)
         rate = (offset - self._offset_at(now - period)) / period
         self.size = MIN_WINDOW_BYTES + int(rate * allowed)
+        is_late = now - sent_at > allowed
+        self.burst_size = 0 if is_late else max(self.burst_size, self.size)
 
     def must_drain(self, now: float) -> bool:
         return now - self._started_at > MEASURE_INTERVAL_SECONDS
@@ -87,15 +126,18 @@ class OutgoingStream:
     """Holds frames until the window admits them, and then until they are acknowledged.
 
     Offsets count the bytes since the start of the stream. The receiver has chosen its `id`.
-    `round_trip` is the number of seconds that the handshake took.
+    `round_trip` is the number of seconds that the handshake took. Without `bursts`, it sends none.
     """
 
-    def __init__(self, id: str, round_trip: float) -> None:
+    def __init__(self, id: str, round_trip: float, bursts: Bursts | None = None) -> None:
         self.id = id
         self.acknowledged = 0
         self._sent = 0
         self._end = 0
         self._window = Window(round_trip)
+        self._bursts = bursts
+        self._is_forwarding = False
+        """True if the latest frame was not discardable, which means that it has proposals."""
         self._unsent: deque[tuple[memoryview, bool]] = deque()
         """Frames or their remainders, each with whether `discard_unsent` may drop it."""
         self._in_flight: deque[tuple[memoryview, float]] = deque()
@@ -105,6 +147,15 @@ class OutgoingStream:
     def backlog(self) -> int:
         """Returns the number of bytes that are unacknowledged, whether or not they were sent."""
         return self._end - self.acknowledged
+
+    @property
+    def in_flight_bytes(self) -> int:
+        return self._sent - self.acknowledged
+
+    @property
+    def claimed_bytes(self) -> int:
+        """Returns what is in flight or may be sent at any moment, beyond the smallest window."""
+        return max(self.in_flight_bytes, self._window.size) - MIN_WINDOW_BYTES
 
     @property
     def is_limited(self) -> bool:
@@ -119,6 +170,7 @@ class OutgoingStream:
     def add(self, frame: bytes | bytearray, *, discardable: bool = False) -> None:
         self._unsent.append((memoryview(frame), discardable))
         self._end += len(frame)
+        self._is_forwarding = not discardable
 
     def take(self, now: float) -> list[memoryview]:
         """Returns the bytes that the caller must write to the connection now."""
@@ -131,6 +183,9 @@ class OutgoingStream:
         elif window.must_drain(now) and self.backlog > window.size:
             return []
         limit = self.acknowledged + window.size
+        if limit < self._end and self._bursts is not None:
+            allowed = self._bursts.limit(self, is_forwarding=self._is_forwarding)
+            limit = max(limit, self.acknowledged + min(window.burst_size, allowed))
         pieces = []
         while unsent and (free := limit - self._sent) > 0:
             piece, _ = unsent.popleft()

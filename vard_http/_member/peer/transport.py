@@ -13,8 +13,10 @@ from vard_http._member.peer.http_client import PeerHttpClient
 from vard_http._member.peer.incoming_streams import MAX_UNREAD_BYTES
 from vard_http._member.peer.outbound import MAX_BUFFER_BYTES, Peer
 from vard_http._member.peer.reverse import ReverseConnections
+from vard_http._member.peer.stream import Bursts, OutgoingStream
 from vard_http.raft.incarnation import IncarnationClaim
 from vard_http.raft.messages import (
+    NOBODY,
     AnyMessage,
     AppendEntriesReply,
     InstallSnapshotReply,
@@ -72,6 +74,12 @@ class Transport:
         """Maps the ids of the other members to their outbound connections."""
         self.received_bytes: dict[int, int] = {}
         """Maps member ids to the bytes received from them, over all connections."""
+        self.bursts = Bursts(self._streams)
+        self.first_recipient = NOBODY
+        """The next `send` begins with this member, which thus gets the room for a burst.
+
+        A follower that has forwarded a proposal needs the entry itself before it can respond.
+        """
         self._closing: set[asyncio.Task[None]] = set()
 
     def register_callbacks(
@@ -148,7 +156,11 @@ class Transport:
             self._dialer,
             lambda: self._on_removed(),
             lambda message: self._on_reply(member, message),
+            self.bursts,
         )
+
+    def _streams(self) -> list[OutgoingStream]:
+        return [peer.stream for peer in self.peers.values() if peer.stream is not None]
 
     def _handshake_for(self, target: int) -> Handshake:
         urls = self._members.get(self._me) or self._introduced.get(self._me, ())
@@ -162,6 +174,10 @@ class Transport:
     def send(self, messages: Sequence[tuple[int, AnyMessage]]) -> int:
         """Sends (member id, message) pairs, and returns the number of bytes sent."""
         batches: dict[int, list[AnyMessage]] = {}
+        if self.first_recipient != NOBODY:
+            if any(member == self.first_recipient for member, _ in messages):
+                batches[self.first_recipient] = []
+            self.first_recipient = NOBODY
         for member, message in messages:
             batches.setdefault(member, []).append(message)
         shared = SharedFrames() if len(batches) > 1 else None

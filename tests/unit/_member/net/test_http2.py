@@ -13,6 +13,7 @@ import h2.settings
 import hpack
 import pytest
 
+from vard_http._base.config import load
 from vard_http._member.net import http2, http2_frames
 from vard_http._member.net.http2 import (
     PREFACE,
@@ -280,11 +281,11 @@ def test_a_client_may_change_the_initial_window_any_number_of_times() -> None:
     assert request.stream.window == 999
 
 
-def test_a_client_may_send_a_megabyte_without_waiting_for_a_window_update() -> None:
+def test_a_client_may_send_the_largest_request_without_waiting_for_a_window_update() -> None:
     client = h2_client()
     client.receive_data(Echo().receive(client.data_to_send()))
     client.send_headers(1, HEAD)
-    assert client.local_flow_control_window(1) == 1 << 20
+    assert client.local_flow_control_window(1) > load([], {}).max_request_bytes
 
 
 def test_the_window_shrinks_to_the_default_while_memory_is_short() -> None:
