@@ -48,12 +48,16 @@ def step_down_if_removed(state: State) -> None:
     state.become_follower(state.current_term, NOBODY)
 
 
-def check_quorum(state: State) -> None:
-    """Steps down if no quorum has responded for an election timeout (thesis 6.2)."""
+def quorum_contact(state: State) -> int:
+    """Returns the latest time since which a quorum has responded to this leader."""
     contacts = {node: progress.last_contact for node, progress in state.progress.items()}
     contacts[state.me] = state.now
-    quorum_contact = quorum_value(state.configuration, contacts)
-    if state.now - quorum_contact > state.settings.election_timeout:
+    return quorum_value(state.configuration, contacts)
+
+
+def check_quorum(state: State) -> None:
+    """Steps down if no quorum has responded for an election timeout (thesis 6.2)."""
+    if state.now - quorum_contact(state) > state.settings.election_timeout:
         state.become_follower(state.current_term, NOBODY)
 
 

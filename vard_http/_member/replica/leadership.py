@@ -38,8 +38,10 @@ class Leadership:
         """The same moment in nanoseconds since 1970."""
         self.cannot_commit = False
         """It leads, and an entry has waited a request timeout for a quorum of disks."""
+        self.is_suspended = False
+        """It leads, but may have been replaced during a pause; see cycle/pauses.py."""
         self.is_log_full = False
-        """A leader should append nothing in this cycle, until the disks have caught up.
+        """A leader should append nothing in this cycle: the disks lag, or it is suspended.
 
         It is decided once for each cycle, so that all who wait for the log get their turn together.
         """
@@ -85,6 +87,7 @@ class Leadership:
         raft = self._raft
         previous = self.leader
         self.leader = raft.leader_id
+        self.is_suspended = False
         if previous == self._me:
             self._transport.discard_unsent()
         now = self._clock.time_ns()

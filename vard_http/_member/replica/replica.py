@@ -105,6 +105,10 @@ class Replica(Generic[M]):
             context, disk, requests, membership, applied, self.applies_need_storage
         )
         self._raft_loop = RaftLoop(context, disk, requests, membership, self._handler)
+        # A burst can start just before a heartbeat is due. The second interval is a margin.
+        timing = raft.state.settings
+        burst_ms = timing.election_timeout - 2 * timing.heartbeat_interval
+        transport.bursts.set_max_delay(burst_ms / 1000)
         transport.register_callbacks(
             on_reply=self._raft_loop.receive, on_removed=membership.presence.on_removed
         )
@@ -215,8 +219,12 @@ class Replica(Generic[M]):
 
     @property
     def is_current_leader(self) -> bool:
-        """Returns whether this member leads, and has applied the entries of all earlier terms."""
-        return self.is_leader and self.raft.state.log.term_at(self.applied) == self.term
+        """Returns whether this member leads, and has applied the entries of all earlier terms.
+
+        It is false for a suspended leader.
+        """
+        is_leading = self.is_leader and not self.leadership.is_suspended
+        return is_leading and self.raft.state.log.term_at(self.applied) == self.term
 
     @property
     def is_ready_leader(self) -> bool:

@@ -28,6 +28,7 @@ from vard_http._member.replica.cluster.components import Membership
 from vard_http._member.replica.context import ReplicaContext
 from vard_http._member.replica.cycle.full_disk import FullDiskHandler
 from vard_http._member.replica.cycle.leader_placement import LeaderPlacement
+from vard_http._member.replica.cycle.pauses import Pauses
 from vard_http._member.replica.cycle.periodic import PeriodicWork
 from vard_http._member.replica.cycle.ready import finish_ready, process_ready
 from vard_http._member.replica.cycle.ready_handler import ReplicaReadyHandler
@@ -49,9 +50,6 @@ from vard_http.raft import (
 
 READ_RETRY_SECONDS: Final = 0.5
 """A ReadIndex request is repeated if it has had no reply for this long."""
-
-STALL_THRESHOLD_SECONDS: Final = 0.1
-"""The time that a cycle takes beyond this does not count on the Raft core's clock."""
 
 CYCLE_BUDGET_SECONDS: Final = 0.02
 """A cycle that has run for this long yields to the event loop before its next Ready."""
@@ -103,8 +101,7 @@ class RaftLoop:
         self._timer = DeadlineTimer(context.clock, context.scheduler.schedule)
         self._cycle_started = context.clock.monotonic()
         self._late_heartbeat_seconds = 2 * context.raft.state.settings.heartbeat_interval / 1000
-        self._stalled_seconds = 0.0
-        """The total time in which no message could be received; see `raft_time_ms`."""
+        self._pauses = Pauses(context, requests)
 
         context.scheduler.register_cycle(self._run_cycle)
         handler.register_written_callback(self._on_written)
@@ -125,12 +122,9 @@ class RaftLoop:
         self._timer.cancel()
 
     def raft_time_ms(self) -> int:
-        """Returns the time of the Raft core's clock, which pauses during long cycles.
-
-        Messages arrive only between cycles. Without the pause, a member would start an election
-        after a long cycle, as if the leader had been silent.
-        """
-        return int((self._clock.monotonic() - self._stalled_seconds) * 1000)
+        """Returns the time of the Raft core's clock, which does not count pauses."""
+        now = min(self._clock.monotonic(), self._cycle_started + self._pauses.max_gap_seconds)
+        return int((now - self._pauses.total_seconds) * 1000)
 
     # The stages of a cycle, in order.
 
@@ -145,16 +139,22 @@ class RaftLoop:
             return
         self._scheduler.scheduled = False
         self._scheduler.is_committing = False
-        previous_start = self._cycle_started
-        self._cycle_started = now = self._clock.monotonic()
+        now = self._clock.monotonic()
+        gap = now - self._cycle_started
+        self._cycle_started = now
         # A leader runs a cycle for each heartbeat, so a long gap means that one is late.
-        if now - previous_start > self._late_heartbeat_seconds and self._raft.is_leader:
+        if gap > self._late_heartbeat_seconds and self._raft.is_leader:
             self._metrics.late_heartbeats += len(self._machine.cluster.members) - 1
         try:
             if self._full_disk.active:
                 self._run_full_disk_cycle(now)
                 return
-            self._raft.tick(int((now - self._stalled_seconds) * 1000))
+            pauses = self._pauses
+            if gap > pauses.max_gap_seconds:
+                pauses.record(gap - pauses.counted_gap_seconds)
+            self._raft.tick(int((now - pauses.total_seconds) * 1000))
+            if pauses.needs_check:
+                pauses.check_leader()
             if written is not None:
                 finish_ready(self._raft, written, self._handler)
             self._step_inputs(now)
@@ -208,11 +208,14 @@ class RaftLoop:
     def _step_proposals(self, now: float) -> None:
         self._scheduler.holds_proposals = False
         leadership = self._leadership
-        leadership.is_log_full = leadership.cannot_commit or self._raft.state.is_backlogged
+        leadership.is_log_full = (
+            leadership.cannot_commit or leadership.is_suspended or self._raft.state.is_backlogged
+        )
         admission = self._admission
         if self._forwarded:
             for source, message in self._forwarded:
                 admission.receive(source, message, now)
+                self._transport.first_recipient = source
             self._forwarded = []
         self._proposals.flush()
         if admission.forwarded or admission.changes:
@@ -264,10 +267,9 @@ class RaftLoop:
             self._start_maintenance()
         elif state.is_leader:
             scheduler.is_committing = self._is_committing()
-        duration = self._clock.monotonic() - self._cycle_started
-        if duration > STALL_THRESHOLD_SECONDS:
-            self._stalled_seconds += duration - STALL_THRESHOLD_SECONDS
-        self._timer.set(self._raft.deadline() / 1000 + self._stalled_seconds)
+        deadline = self._raft.deadline() / 1000 + self._pauses.total_seconds
+        latest = self._cycle_started + self._pauses.idle_gap_seconds
+        self._timer.set(deadline if deadline < latest else latest)
 
     def _start_maintenance(self) -> None:
         """Gives the idle storage thread a slice of the snapshotter's work, if there is any."""
@@ -323,7 +325,7 @@ class RaftLoop:
     ) -> None:
         """Resumes the loop after a full disk, or stops it if the storage has failed."""
         # Messages were dropped while the disk was full. Their absence must not start an election.
-        self._stalled_seconds += seconds
+        self._pauses.record(seconds)
         self._cycle_started = self._clock.monotonic()
         if error is None:
             self._cycle(ready)

@@ -75,18 +75,23 @@ class ReplicaReadyHandler:
         """The slices of the entry that is being applied have taken this long so far."""
         self._proposals = requests.proposals
         self._reads = requests.reads
+        self._leadership = context.leadership
         self._presence = membership.presence
         self._reconfiguration = membership.reconfiguration
         self._on_written: WrittenCallback = lambda ready, error: None
 
     @property
     def is_ready_leader(self) -> bool:
-        """Returns whether this member leads, has applied all earlier terms, and has no backlog."""
+        """Returns whether this member leads, has applied all earlier terms, and has no backlog.
+
+        A suspended leader is not ready.
+        """
         raft = self._raft
         return (
             raft.is_leader
             and raft.state.log.term_at(self.applied) == raft.term
             and not self.unapplied
+            and not self._leadership.is_suspended
         )
 
     @property

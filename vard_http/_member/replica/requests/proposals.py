@@ -139,7 +139,7 @@ class Proposals:
                 )
             if self._raft.propose(self.queued[:count]):
                 self.queued = self.queued[count:]
-        if self._leader_only:
+        if self._leader_only and not self._leadership.is_suspended:
             self._flush_leader_only()
 
     def pop_expired(self, before: float) -> list[PendingProposal]:
