@@ -116,6 +116,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "ReloadingContext": "_base.dial.reloading_context:ReloadingContext",
         "describe_error": "_base.dial.errors:describe_error",
     },
+    "_member.net.tls.server": {"ACCEPT_RETRY_SECONDS": "_member.net.acceptor:RETRY_SECONDS"},
     "_member.peer.handshake": {
         "ACCEPTED": "_compat.legacy.constants:ACCEPTED",
         "HistoryClaim": "raft.incarnation:IncarnationClaim",
@@ -132,6 +133,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "HistoryGuard": "_member.replica.cluster.incarnation:IncarnationGuard"
     },
     "_member.replica.cycle.loop": {
+        "STALL_THRESHOLD_SECONDS": "_compat.legacy.constants:STALL_THRESHOLD_SECONDS",
         "HOUSEKEEPING_INTERVAL_SECONDS": (
             "_member.replica.cycle.periodic:HOUSEKEEPING_INTERVAL_SECONDS"
         ),

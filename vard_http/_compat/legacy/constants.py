@@ -38,6 +38,7 @@ REPLACE_MEMBER_ADVICE: Final = (
     "remove the member from the cluster and add it again with an empty data directory"
 )
 SNAPSHOT_STALL_TIMEOUT_SECONDS: Final = 60.0
+STALL_THRESHOLD_SECONDS: Final = 0.1
 TYPE_META: Final = 1
 WRITE_BATCH_BYTES: Final = 1 << 20
 WRITE_CHUNK_BYTES: Final = 1 << 16
