@@ -15,6 +15,8 @@ ARG BASE=python:3.14-slim-bookworm
 FROM $BASE AS build
 WORKDIR /src
 COPY pyproject.toml constraints.txt README.md LICENSE ./
+COPY scripts/build_manual.py scripts/
+COPY docs docs
 COPY vard_http vard_http
 RUN python -m venv /opt/vard-http \
     && /opt/vard-http/bin/pip install --no-cache-dir --constraint constraints.txt '.[s3]'

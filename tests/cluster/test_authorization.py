@@ -121,6 +121,7 @@ ROUTES = {
     "/ui": probes("GET", "/ui", Access.PUBLIC),
     "/ui/status": probes("GET", "/ui/status", Access.PUBLIC),
     "/ui/check": probes("GET", "/ui/check", Access.PUBLIC),
+    "/ui/docs": probes("GET", "/ui/docs/index.md", Access.PUBLIC),
     "/ui/figures-of": probes("GET", "/ui/figures-of/1", Access.PUBLIC),
     "/ui/figures": probes("GET", "/ui/figures", Access.PUBLIC),
     "/ui/account": probes("GET", "/ui/account", Access.V2_USER),

@@ -24,8 +24,8 @@ from tests.releases import source_of
 
 
 def history_of(server):
-    wait_for_log(server, "the data belongs to")
-    return re.findall(r"the data belongs to (incarnation \w+)", server.log())[-1]
+    wait_for_log(server, "data has the ID")
+    return "incarnation " + re.findall(r"data has the ID (\w+)", server.log())[-1]
 
 
 def unmount(server):

@@ -31,6 +31,7 @@ def test_each_finding_is_followed_by_its_advice() -> None:
         "FAIL  health  n3: no response",
         "              Start it.",
         "              See docs/troubleshooting.md#a-member-is-down",
+        "`vardctl docs PAGE#SECTION` prints a section of the manual.",
         "1 failed, 1 warned, 1 ok",
     ]
 

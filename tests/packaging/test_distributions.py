@@ -46,7 +46,13 @@ def test_the_wheel_holds_the_package_with_its_data_and_nothing_else(
     built: tuple[Path, Path],
 ) -> None:
     in_wheel = {name for name in names(built[1]) if ".dist-info/" not in name}
-    assert in_wheel == source_files("vard_http")
+    pages = {f"vard_http/{name}" for name in source_files("docs") if name.endswith(".md")}
+    assert in_wheel == source_files("vard_http") | pages
+
+
+def test_an_installation_has_the_sections_that_its_messages_cite(commands: Path) -> None:
+    section = output(commands, "vardctl", "docs", "docs/troubleshooting.md#a-slow-disk")
+    assert section.startswith("## A slow disk")
 
 
 def test_the_sdist_holds_the_whole_project(built: tuple[Path, Path]) -> None:

@@ -85,6 +85,7 @@ class MovedModules(Loader):
             actual = old_path if old_path in MOVED_PACKAGES else present
             real = sys.modules[module.__name__] = import_module(f"{_PREFIX}{actual}")
             # A thread that has waited for this import gets the empty module, and not the real one.
+            vars(module).update(item for item in [*vars(real).items()] if item[0][0] != "_")
             vars(module)["__getattr__"] = partial(getattr, real)
 
     def get_code(self, name: str) -> CodeType | None:

@@ -67,6 +67,7 @@ from vard_http._server.ports import (
     log_http_server,
     log_listeners,
     log_readiness,
+    log_ui,
 )
 from vard_http._server.process import max_connections
 from vard_http._server.starting import add_gates
@@ -281,6 +282,7 @@ class Member:
         log_readiness(self.client_tls, self.peer_tls)
         log_listeners(self.sockets)
         log_http_server(self.config)
+        log_ui(self.config, self.sockets)
         return True
 
     def successor(self, error: Exception) -> "Member | None":

@@ -1,10 +1,14 @@
-"""What the settings imply for a member's ports, and the log lines that announce them."""
+"""What the settings imply for a member's ports, and the log lines of its start."""
 
+import os
+import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from vard_http import __version__
 from vard_http._base.config import Config
 from vard_http._base.config.urls import address_of, scheme_of
+from vard_http._base.util import manual
 from vard_http._base.util.logger import Logger
 from vard_http._member.net import BoundSocket
 from vard_http._member.net.listeners import bound_urls
@@ -12,6 +16,8 @@ from vard_http._member.net.tls import TlsContexts
 from vard_http._member.net.tls.server import max_handshakes
 
 log = Logger("server")
+
+_ALL_ADDRESSES: Final = re.compile(r"//(0\.0\.0\.0|\[::\]):")
 
 VARD_CONNECTION_DIVISOR: Final = 4
 """If vard's protocol is served, it gets this fraction (1/n) of all possible connections."""
@@ -40,6 +46,16 @@ def divide_connections(available: int, config: Config) -> tuple[int, int]:
         # A pending handshake uses two descriptors and is not yet counted as a connection.
         connections -= min(2 * max_handshakes(), connections // 4)
     return min(config.max_connections or connections, connections), vard_connections
+
+
+def log_start(config: Config) -> None:
+    """Logs the first line of a member's process, with what a person needs to find its files."""
+    log.info(
+        f"vard-http {__version__} is starting",
+        name=config.name,
+        data_dir=os.path.abspath(config.data_dir),
+        manual=str(manual.directory()),
+    )
 
 
 def log_readiness(*sides: TlsContexts) -> None:
@@ -78,3 +94,17 @@ def log_http_server(config: Config) -> None:
         log.info("the aiohttp application serves HTTP/1, and the built-in listener HTTP/2 and gRPC")
     else:
         log.info("the built-in listener serves HTTP/1, HTTP/2 and gRPC")
+
+
+def log_ui(config: Config, sockets: Mapping[str, Sequence[BoundSocket]]) -> None:
+    """Logs an address at which a browser finds the web UI, if there is one."""
+    urls = bound_urls(sockets["client-http"] or sockets["client"])
+    if not config.listen_client_http_urls:
+        # Nobody can open an address that stands for all of the machine's.
+        urls = [
+            *(url for url in urls if not _ALL_ADDRESSES.search(url)),
+            *config.advertise_client_urls,
+        ]
+    url = next((url for url in urls if scheme_of(url) in ("http", "https")), None)
+    if config.enable_ui and url is not None:
+        log.info(f"the web UI is at {url}/ui")

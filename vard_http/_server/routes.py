@@ -28,6 +28,7 @@ from vard_http._features.standby.messages import PATH as STANDBY_PATH
 from vard_http._features.ui import WebUi
 from vard_http._features.ui.access import account
 from vard_http._features.ui.events import events
+from vard_http._features.ui.manual import manual_page
 from vard_http._features.ui.routes import move_leader, redirect_browser, relay
 from vard_http._features.ui.tree import search, tree
 from vard_http._member.net.fairness import costs
@@ -115,6 +116,7 @@ def ui_routes(ui: WebUi) -> list[Route]:
         ui.route("GET,PUT,POST,DELETE", "/ui/v2/*", relay),
         ui.route("POST", "/ui/v3/*", relay),
         ui.route("GET", "/ui/check", ui.check),
+        ui.route("GET", "/ui/docs/*", manual_page),
         ui.route("GET", "/ui/status/*", ui.status),
         ui.route("GET", "/ui/figures", ui.sampler.handle),
         ui.route("GET", "/ui/figures-of/*", ui.figures_of),

@@ -13,6 +13,7 @@ from vard_http._base.util.logger import Logger
 from vard_http._base.util.system import raise_open_file_limit
 from vard_http._server.heap import freeze_growing_index, frozen_afterwards, tune_allocation
 from vard_http._server.member import Member
+from vard_http._server.ports import log_start
 from vard_http._server.process import (
     notify,
     run_watchdog,
@@ -30,6 +31,7 @@ async def run_member(config: Config) -> signal.Signals | None:
     StorageError, DiscoveryError or Stopped during startup. Raises StorageFailed if the disk fails
     later.
     """
+    log_start(config)
     raise_open_file_limit()
     tune_allocation()
     member = Member(config)

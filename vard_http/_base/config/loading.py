@@ -289,7 +289,9 @@ def _read_flag(argument: str, remaining: list[str]) -> tuple[Setting, str]:
         raise ConfigError(f"bad flag syntax: {argument}", FLAG_SYNTAX_EXIT_CODE)
     setting = table.FLAG_SETTINGS.get(name)
     if setting is None:
-        if name in ("h", "help"):
+        if name == "h":
+            raise InformationRequested(table.USAGE_LINE.rstrip())
+        if name == "help":
             raise InformationRequested(table.usage())
         hint = table.hint(name, table.FLAG_SETTINGS, "--{}".format)
         raise ConfigError(f"flag provided but not defined: -{name}{hint}", FLAG_SYNTAX_EXIT_CODE)

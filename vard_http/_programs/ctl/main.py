@@ -99,6 +99,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "bench": "commands.monitoring.bench:bench",
     },
     "Shell": {"context": "contexts:context", "completion": "completion:completion"},
+    "Manual": {"docs": "docs:docs"},
 }
 """Maps each heading of the help page to its commands, and each command to `module:attribute`."""
 

@@ -141,11 +141,20 @@ def test_arguments_are_checked_from_left_to_right() -> None:
         load(["-h", "--bogus"], {})
 
 
-@pytest.mark.parametrize("flag", ["-h", "--h", "-help", "--help", "--help=no"])
+@pytest.mark.parametrize("flag", ["-help", "--help", "--help=no"])
 def test_help_prints_the_full_text(flag: str) -> None:
     with pytest.raises(InformationRequested) as caught:
         load([flag], {"ETCD_NAME": "x"})
     assert "--initial-cluster 'default=http://localhost:2380'" in caught.value.text
+
+
+@pytest.mark.parametrize("flag", ["-h", "--h"])
+def test_h_prints_one_screen(flag: str) -> None:
+    with pytest.raises(InformationRequested) as caught:
+        load([flag], {})
+    assert len(caught.value.text.splitlines()) < 24
+    assert "--initial-cluster NAME=URL" in caught.value.text
+    assert "--help" in caught.value.text
 
 
 def test_version_is_handled_before_variables() -> None:

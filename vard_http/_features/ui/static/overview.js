@@ -220,7 +220,7 @@ export class Overview {
           h("span", { class: `pill ${result.level === "fail" ? "bad" : "warn"}` }, result.check),
           h("span", {}, result.member ? h("b", {}, `${result.member}: `) : null, result.finding),
           h("span", { class: "dim" }, result.advice),
-          result.runbook ? h("span", { class: "dim" }, `See ${result.runbook}`) : null,
+          result.runbook ? h("span", { class: "dim" }, "See ", manualLink(result.runbook)) : null,
         ),
       ),
     );
@@ -449,4 +449,10 @@ function lagClass(entries) {
 // The expected size is an estimate, so the text stays below 100%.
 function snapshotText({ sent, expected }) {
   return `receiving a snapshot: ${Math.min(99, Math.floor((100 * sent) / expected))}%`;
+}
+
+/** Returns a link to the section of the installed manual that a finding cites. */
+function manualLink(reference) {
+  const href = new URL(`./${reference.replace("#", "?")}`, import.meta.url).href;
+  return h("a", { href, target: "_blank" }, reference);
 }

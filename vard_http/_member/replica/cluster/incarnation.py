@@ -40,9 +40,13 @@ def describe_history(history: Incarnation | None) -> str:
     """
     if history is None:
         return "an incarnation that has no ID yet"
+    return f"incarnation {_id_and_origin(history)}"
+
+
+def _id_and_origin(history: Incarnation) -> str:
     date = datetime.fromtimestamp(history.time_ns // NANOSECONDS_PER_SECOND, UTC)
     event = "begun before" if history.origin == "continued" else history.origin
-    return f"incarnation {history.id:x} ({event} {date:%Y-%m-%d %H:%M:%S} UTC)"
+    return f"{history.id:x} ({event} {date:%Y-%m-%d %H:%M:%S} UTC)"
 
 
 def describe_peers(histories: Mapping[str, Incarnation | None]) -> str:
@@ -154,7 +158,8 @@ class IncarnationGuard:
                     continue
             await asyncio.sleep(POLL_SECONDS)
         self.settled.set()
-        log.info(f"the data belongs to {describe_history(self.claim().history)}")
+        if (history := self.claim().history) is not None:
+            log.info(f"the cluster's data has the ID {_id_and_origin(history)}")
 
     def _may_have_old_members(self) -> bool:
         """Returns whether some member may run a version that has no incarnation IDs.

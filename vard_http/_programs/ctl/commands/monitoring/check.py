@@ -71,6 +71,8 @@ def format_findings(findings: Sequence[Finding]) -> Iterator[Text]:
         if finding.advice:
             yield Text(" " * len(margin) + finding.advice, style="dim")
             yield Text(" " * len(margin) + f"See {runbook(finding.check)}", style="dim")
+    if any(finding.advice for finding in findings):
+        yield Text("`vardctl docs PAGE#SECTION` prints a section of the manual.", style="dim")
     counts = Counter(finding.level for finding in findings)
     summary = f"{counts[Level.FAIL]} failed, {counts[Level.WARN]} warned, {counts[Level.OK]} ok"
     yield Text(summary, style=_LEVEL_STYLES[worst_level(findings)])
