@@ -82,6 +82,33 @@ def test_damaged_notes_do_not_make_real_data_give_way_to_another_cluster():
         assert not (data / "set-aside").exists()
 
 
+@pytest.mark.parametrize(
+    "name", [pytest.param("vard.db-notes", marks=pytest.mark.ci), "vard.db-commit"]
+)
+def test_without_a_quorum_an_intact_database_is_not_given_up(name):
+    """Only that database has the write, and the advice for lost data would force another."""
+    with stable_cluster(REJOIN) as cluster:
+        intact, lost, lagging = leader_first(cluster)
+        lagging.kill()
+        write(intact, "key", "acknowledged")
+        path = intact.directory / "data" / name
+        wait_until(path.exists)
+        intact.kill()
+        wipe(lost)
+        path.write_bytes(b"")
+        for server in (lost, lagging):
+            server.spawn()
+
+        message = failure_of(intact)
+        assert f"{name} is unreadable" in message
+        assert "delete that file" in message
+        assert "--force-new-cluster" not in intact.log()
+        path.unlink()
+        intact.spawn()
+        assert_healthy(cluster.servers)
+        assert value_of(lagging, "key") == "acknowledged"
+
+
 @pytest.mark.ci
 def test_a_member_on_an_old_sqlite_writes_nothing(tmp_path, monkeypatch):
     monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 34, 1))

@@ -191,7 +191,7 @@ def test_a_rolling_upgrade_gives_an_id_that_only_forcing_changes():
             server.source = None
             server.start()
         (upgraded,) = set(map(history_of, cluster.servers))
-        assert f"{upgraded} (begun before" in first.log()
+        assert f"{upgraded.split()[1]} (begun before" in first.log()
         assert_healthy(cluster.servers)
         first.terminate()
         first.start()

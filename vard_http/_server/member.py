@@ -45,7 +45,7 @@ from vard_http._member.replica.errors import DataLost
 from vard_http._member.replica.maintenance.history_erasure import HistoryEraser
 from vard_http._member.replica.start import load_replica
 from vard_http._member.storage import Identity, exists
-from vard_http._member.storage.errors import is_damage
+from vard_http._member.storage.errors import StorageInDoubt, is_damage
 from vard_http._member.storage.notes import Notes
 from vard_http._member.storage.sql import require_sqlite
 from vard_http._server import features
@@ -118,6 +118,8 @@ class Member:
         """Set if the data must not be used. These are the peer URLs that it had."""
         self._former_notes: Notes | None = None
         """Stands in for the notes of the unusable data, if those are what is damaged."""
+        self._doubt = ""
+        """Says how the unusable data could be used after all, if it may be intact."""
         self._identity: Identity | None = None
         self._jobs: list[BackgroundJob] = []
         self._tasks: list[asyncio.Task[object]] = []
@@ -215,7 +217,13 @@ class Member:
             request = partial(request_addition, config, self.peer_tls.client_context)
         peers = self._former_peers or ()
         repair = Repair(
-            config, self.peer_tls, peers, request, backup_search(config), self._former_notes
+            config,
+            self.peer_tls,
+            peers,
+            request,
+            backup_search(config),
+            self._former_notes,
+            self._doubt,
         )
         self._identity = await repair.run(self.sockets["peer"])
         if repair.is_first_start and config.initial_restore:
@@ -300,6 +308,7 @@ class Member:
         log.error("this member's data cannot be used; it will rejoin the cluster", cause=cause)
         successor = Member(config)
         successor._former_peers = peers
+        successor._doubt = str(error) if isinstance(error, StorageInDoubt) else ""
         if self._is_loaded:
             successor._former_notes = Notes(self.replica.history_guard.claim().history)
         return successor

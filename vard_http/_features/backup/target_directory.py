@@ -18,6 +18,7 @@ from vard_http._base.util.system import may_manage_all_files
 from vard_http._features.backup.errors import TransferError
 from vard_http._member.storage.files import wal_path
 from vard_http._member.storage.opening import DATABASE
+from vard_http._member.storage.sql import require_sqlite
 
 _LOST_AND_FOUND: Final = "lost+found"
 """mkfs.ext4 creates this directory at the root of a file system."""
@@ -29,8 +30,10 @@ _SCRATCH_SUFFIX: Final = ".partial"
 def prepare_target(data_dir: Path) -> None:
     """Raises TransferError unless `data_dir` is missing or empty.
 
-    The temporary directories of a command that was killed do not count, and are deleted.
+    The temporary directories of a command that was killed do not count, and are deleted. Raises
+    StorageError if SQLite is too old to create a database there.
     """
+    require_sqlite()
     _require_vacant(data_dir)
     if data_dir.is_dir():
         for leftover in filter(_is_scratch, list(data_dir.iterdir())):

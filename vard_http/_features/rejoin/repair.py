@@ -83,6 +83,7 @@ class Repair:
         request_addition: Callable[[], Awaitable[str]] | None = None,
         find_newer_backup: Callable[[str], Backups] | None = None,
         known_notes: Notes | None = None,
+        doubt: str = "",
     ) -> None:
         """Checks the bootstrap flags, and collects the peers to ask.
 
@@ -90,6 +91,7 @@ class Repair:
         leader's refusal, if any. It is called only if this member can join, since a learner that
         never starts keeps all others out. `find_newer_backup` gets the ID of the new cluster, and
         may block. `known_notes` are derived from the database, if that could be loaded.
+        `doubt` is the message of a StorageInDoubt, if that is why the data cannot be used.
         """
         check_bootstrap(config, resolve=resolve_address)
         self._config = config
@@ -98,6 +100,7 @@ class Repair:
         self._backups: Backups = NoNewerBackup()
         self._tls = tls
         self._known_notes = known_notes
+        self._doubt = doubt
         self._request_addition = request_addition
         self._data_dir = Path(config.data_dir)
         self._own_urls = config.initial_cluster[config.name]
@@ -187,12 +190,19 @@ class Repair:
                     # Reports are of different moments. A peer that had no data yet in its own may
                     # have taken part in a later one, which looks like a loss. So ask again.
                     pass
+                case Wait(cause) if cause is not Cause.ELECTION and self._has_data_in_doubt:
+                    # The advice for lost data would give up writes that may be here.
+                    raise StorageError(self._doubt)
                 case Wait(cause):
                     await self._wait(cause, explain(outcome, local, flags, reports))
                 case Exit():
                     raise exit_error(outcome, local, flags, reports)
             previous = outcome
             await asyncio.sleep(RETRY_SECONDS)
+
+    @property
+    def _has_data_in_doubt(self) -> bool:
+        return bool(self._doubt) and exists(self._data_dir)
 
     def _former_incarnation(self) -> Incarnation | None:
         """Returns the incarnation of the old files, if there are any. Raises StorageError."""

@@ -20,7 +20,7 @@ from vard_http._base.util import system
 from vard_http._base.util.files import atomic_write
 from vard_http._base.util.logger import Logger
 from vard_http._member.storage.durable import Identity
-from vard_http._member.storage.errors import StorageDamaged
+from vard_http._member.storage.errors import StorageInDoubt
 from vard_http._member.storage.worker import Worker
 
 log = Logger("storage")
@@ -67,7 +67,7 @@ def read_record(data_dir: Path) -> CommitRecord | None:
     except FileNotFoundError:
         return None
     if not records:
-        raise StorageDamaged(
+        raise StorageInDoubt(
             f"{path} is unreadable, so it cannot show whether the database has its latest writes;"
             " delete that file to use the database as it is"
         )

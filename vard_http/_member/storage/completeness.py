@@ -13,7 +13,7 @@ from vard_http._member.storage.codec import unsigned
 from vard_http._member.storage.commit_record import COMMIT_RECORD, Position, read_record
 from vard_http._member.storage.errors import (
     COPY_ADVICE,
-    StorageDamaged,
+    StorageInDoubt,
     damaged,
     loss_advice,
     translate,
@@ -44,7 +44,7 @@ def require_recorded_writes(path: Path, uses_wal: bool) -> None:
         raise damaged(path, f"its tables are unreadable ({error})") from error
     if not end.reaches(record.position):
         # A version that ignores the record may have run on older files, which are then intact.
-        raise StorageDamaged(
+        raise StorageInDoubt(
             f"{path} does not match {COMMIT_RECORD}: its log ends at {end}, but that file shows"
             f" {record.position}. If you have put back older files of all members on purpose, as"
             f" for a rollback, {path.with_name(COMMIT_RECORD)} is left over from the newer ones:"

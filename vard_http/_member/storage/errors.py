@@ -36,6 +36,13 @@ class StorageDamaged(StorageError):
     """Stored data is missing or fails a check."""
 
 
+class StorageInDoubt(StorageDamaged):
+    """The data may be intact, and the message says how to use it as it is.
+
+    So it may give way only to a working cluster, and never counts as lost without one.
+    """
+
+
 class StorageFailed(StorageError):
     """A write has failed, or the file is damaged. The disk cannot be trusted, so the process stops.
 

@@ -32,7 +32,13 @@ from vard_http._base.util import system
 from vard_http._base.util.files import create_file, fsync_directory, is_present
 from vard_http._base.util.logger import Logger
 from vard_http._base.util.randomness import secure_rng
-from vard_http._member.storage.errors import COPY_ADVICE, StorageError, damaged
+from vard_http._member.storage.errors import (
+    COPY_ADVICE,
+    StorageError,
+    StorageInDoubt,
+    damaged,
+    loss_advice,
+)
 
 log = Logger("storage")
 
@@ -140,7 +146,12 @@ def check_files(path: Path, check_content: ContentCheck | None = None) -> None:
         raise damaged(path, "its header is invalid")
     if int.from_bytes(header[_APPLICATION_ID], "big") != APPLICATION_ID:
         if any(is_present(path.with_name(path.name + suffix)) for suffix in _COMPANION_SUFFIXES):
-            raise damaged(path, "it is marked as another program's SQLite database")
+            raise StorageInDoubt(
+                f"{path} is marked as another program's SQLite database. If it is this member's,"
+                " and was rebuilt from an SQL dump, run"
+                f" `PRAGMA application_id={APPLICATION_ID}` on it. If not,"
+                f" {loss_advice(path.parent)}"
+            )
         raise StorageError(
             f"{path} is another program's SQLite database (application_id "
             f"{header[_APPLICATION_ID].hex()}); give this member a data directory of its own"

@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from vard_http._base.util.files import atomic_write
-from vard_http._member.storage.errors import StorageDamaged, unusable
+from vard_http._member.storage.errors import StorageInDoubt, unusable
 from vard_http.raft.incarnation import Incarnation
 
 NOTES: Final = "vard.db-notes"
@@ -62,7 +62,7 @@ def read_notes(data_dir: Path) -> Notes:
     except OSError as error:
         raise unusable(data_dir, error) from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise StorageDamaged(
+        raise StorageInDoubt(
             f"{path} is unreadable ({error}), and may have said that this member's data is"
             " outdated; delete that file while the other members are running"
         ) from error

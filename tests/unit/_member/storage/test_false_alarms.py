@@ -72,6 +72,22 @@ def test_an_added_table_is_named_and_can_be_dropped(data_dir):
     assert read_all(data_dir) == expected
 
 
+def test_a_database_from_an_sql_dump_is_told_to_restore_its_mark(data_dir):
+    expected = read_all(data_dir)
+    with connected(data_dir) as connection:
+        dump = "\n".join(connection.iterdump())
+    (data_dir / "vard.db").unlink()
+    with connected(data_dir) as connection:
+        connection.executescript(dump)
+    with pytest.raises(StorageError) as raised:
+        read_all(data_dir)
+    assert "damaged" not in str(raised.value)
+    (pragma,) = re.findall(r"`(PRAGMA .*?)`", str(raised.value))
+    with connected(data_dir) as connection:
+        connection.execute(pragma)
+    assert read_all(data_dir) == expected
+
+
 def test_an_old_sqlite_is_named_before_any_file_is_written(tmp_path, monkeypatch):
     monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 36, 0))
     needed = ".".join(map(str, MIN_SQLITE_VERSION))

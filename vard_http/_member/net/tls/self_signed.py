@@ -41,6 +41,8 @@ def self_signed(directory: Path, hosts: Iterable[str], years: int = 1) -> tuple[
         if _is_intact(cert_file, key_file):
             return cert_file, key_file
         log.warning("replacing a damaged self-signed certificate", path=str(cert_file))
+        for path in (cert_file, key_file):  # An operator may have put their own files there.
+            path.replace(path.with_name(f"{path.name}.old"))
     create_directory(directory, parents_mode=0o700)
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = _certificate(key, hosts, YEAR * min(years, MAX_YEARS))
