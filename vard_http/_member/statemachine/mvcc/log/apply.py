@@ -207,21 +207,17 @@ class V3Applier:
         return outcome
 
     def _apply_batch(self, batch: Batch, responds: bool) -> object:
-        """Applies all writes of a batch, and then sends their events together."""
-        store = self.store
-        revisions = store.revisions
+        """Applies all writes of a batch, and then sends the events of each."""
         writes: list[Sequence[Row]] = []
 
         def collect_changes() -> None:
             writes.append(self._take_changes())
 
-        # The first term grows by each new row, and the second by the row that it replaces.
-        bytes_before = revisions.size + revisions.obsolete.readable_bytes
-        outcomes = apply_batch(store, batch, collect_changes, responds=responds)
+        outcomes = apply_batch(self.store, batch, collect_changes, responds=responds)
         if writes and self.hub.is_watched:
-            event_bytes = revisions.size + revisions.obsolete.readable_bytes - bytes_before
-            if self.hub.publish_all(writes, event_bytes):
-                self._on_work()
+            for changes in writes:
+                if self.hub.publish(changes):
+                    self._on_work()
         return outcomes
 
     def _apply_other(self, kind: str, body: bytes) -> object:

@@ -1,7 +1,8 @@
 """Sends stored events to unsynced watchers, in slices.
 
-A slice reads a window of consecutive revisions, and sends each watcher all its events among them in
-one response. So the further a watcher is behind, the larger and cheaper its responses are.
+A slice reads a window of consecutive revisions. A watcher that `is_behind` gets all its events
+among them in one response, as in etcd, which is cheap enough to catch up. Any other gets a response
+for each revision, like a synced one: some programs read only the first event or only the header.
 
 Most windows start at the oldest watcher, so that the others join it and share its reads. The
 rest start at the watcher that has waited longest, so that none waits for another's whole backlog.
@@ -12,7 +13,8 @@ windows serve only them, so they wait for at most one window of a replay.
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
-from itertools import chain, cycle, islice
+from dataclasses import dataclass
+from itertools import chain, cycle, groupby, islice
 from operator import attrgetter
 from typing import Final
 
@@ -42,6 +44,12 @@ _MAX_COPIED_BYTES: Final = RESPONSES_PER_SLICE * RESPONSE_COST_BYTES
 _MATCH_COST_BYTES: Final = 256
 """Matching a row with one more group takes about as long as sending this many bytes."""
 
+_SHARED_WRITE_COST_BYTES: Final = 512
+"""A response that shares its write to the socket takes about as long as this many more bytes."""
+
+MAX_LAG_REVISIONS: Final = 1000
+"""A watcher that lags further is behind. One log entry alone has at most half as many."""
+
 _CURRENT_WINDOWS: Final = 4
 """After this many windows in a row for current watchers, one is for all.
 
@@ -52,6 +60,11 @@ _MAX_CURRENT_LAG_REVISIONS: Final = 10_000
 
 _Ready = dict[WatcherGroup, list[RangeWatcher]]
 """Has the first unsynced watchers of each group whose clients are ready for events."""
+
+_Responses = list[tuple[int, list[bytes]]]
+"""Has the revision for the header and the encoded events of each response."""
+
+_revision_of: Final = attrgetter("revision")
 
 
 class CatchUp:
@@ -133,6 +146,10 @@ class CatchUp:
     def _serve(self, ready: _Ready) -> Iterator[Pause]:
         if self._cancel_compacted(ready):
             return
+        oldest = self._revisions.revision - MAX_LAG_REVISIONS
+        for watcher in chain(*ready.values()):
+            if watcher.next_revision < oldest:
+                watcher.is_behind = True
         starts = self._choose_starts(ready)
         window = _Window(self._revisions, self._groups, starts)
         if first := window.read(ready):
@@ -186,6 +203,22 @@ class CatchUp:
         large.reader.close()
 
 
+@dataclass(slots=True)
+class _SeparateResponses:
+    """Counts the responses of a group's watchers that get one for each revision."""
+
+    next_revision: int
+    watchers: int
+    count: int = 0
+
+    def fills_slice(self, revision: int) -> bool:
+        """Counts the responses for `revision` once, and returns whether no more should follow."""
+        if revision >= self.next_revision:
+            self.next_revision = revision + 1
+            self.count += self.watchers
+        return self.count * _SHARED_WRITE_COST_BYTES >= _MAX_COPIED_BYTES
+
+
 class _Window:
     """Reads consecutive revisions, and sends their events to as many watchers as a slice allows."""
 
@@ -198,6 +231,9 @@ class _Window:
         self._last_revision = revisions.revision
         self._newest_revision = revisions.revision
         self._rows: dict[WatcherGroup, list[Row]] = {group: [] for group in starts}
+        self._separate: dict[WatcherGroup, _SeparateResponses] = {}
+        self._ends: dict[WatcherGroup, int] = {}
+        """The last revision of each group that leaves the window early."""
         self._encoder = EventEncoder(revisions)
         self._accepting: set[EventSink] = set()
         self._spare_bytes = MAX_BUFFERED_BYTES
@@ -208,6 +244,8 @@ class _Window:
         index: WatcherIndex[WatcherGroup] = WatcherIndex()
         for group in self._starts:
             index.add(group, group.subscription.key, group.subscription.range_end)
+            if up_to_date := [each.next_revision for each in ready[group] if not each.is_behind]:
+                self._separate[group] = _SeparateResponses(min(up_to_date), len(up_to_date))
         start = min(self._starts.values())
         rows: list[Row] = []
         copied_bytes = 0
@@ -215,7 +253,7 @@ class _Window:
             for row in rows:
                 copied_bytes += self._match(row, index, ready)
             self._last_revision = rows[0].revision
-            if copied_bytes >= _MAX_COPIED_BYTES:
+            if copied_bytes >= _MAX_COPIED_BYTES or len(self._ends) == len(self._starts):
                 break
         return None if rows else next(self._revisions.since(start), None)
 
@@ -224,6 +262,10 @@ class _Window:
         cost = 0
         for group in index.watchers_of(row.key):
             if row.revision >= self._starts[group] and group.subscription.passes_filters(row):
+                if row.revision > self._ends.get(group, row.revision):
+                    continue
+                if group in self._separate and self._separate[group].fills_slice(row.revision):
+                    self._ends[group] = row.revision
                 self._rows[group].append(row)
                 cost += _MATCH_COST_BYTES + len(row.kv) * len(ready[group])
         if not cost:
@@ -254,7 +296,7 @@ class _Window:
         """Serves the group's first watchers in the window. Returns False if it lacks a prev_kv."""
         rows = self._rows[group]
         start = self._starts[group]
-        last = self._last_revision
+        last = self._ends.get(group, self._last_revision)
         if start > last or (rows and min(self._spare_bytes, self._spare_responses) <= 0):
             return True
         events = self._encoder.encode(rows, group.subscription.prev_kv)
@@ -265,23 +307,30 @@ class _Window:
             for watcher in group.unsynced
             if start <= watcher.next_revision <= last and not watcher.stream.is_blocked
         )
-        by_revision: dict[int, list[RangeWatcher]] = {}
+        alike: dict[tuple[int, bool], list[RangeWatcher]] = {}
         for watcher in islice(waiting, RESPONSES_PER_SLICE if rows else WATCHERS_PER_SLICE):
-            by_revision.setdefault(watcher.next_revision, []).append(watcher)
+            alike.setdefault((watcher.next_revision, watcher.is_behind), []).append(watcher)
         served: list[RangeWatcher] = []
-        for revision, watchers in by_revision.items():
-            missed = events[bisect_left(rows, revision, key=attrgetter("revision")) :]
-            served += self._send_events(watchers, missed) if missed else watchers
+        for (revision, is_behind), watchers in alike.items():
+            first = bisect_left(rows, revision, key=_revision_of)
+            if first == len(rows):
+                served += watchers
+            elif is_behind:
+                served += self._send(watchers, [(self._revisions.revision, events[first:])])
+            else:
+                served += self._send(watchers, _by_revision(rows[first:], events[first:]))
         if last == self._newest_revision:
             for watcher in served:
+                watcher.is_behind = False
                 watcher.is_replaying = False
         self._groups.advance(group, served, last, synced=last == self._revisions.revision)
         return True
 
-    def _send_events(self, watchers: list[RangeWatcher], events: list[bytes]) -> list[RangeWatcher]:
-        """Returns the watchers that got the events."""
-        size = sum(map(len, events))
-        served = []
+    def _send(self, watchers: list[RangeWatcher], responses: _Responses) -> list[RangeWatcher]:
+        """Sends each watcher all of `responses` or none. Returns the watchers that got them."""
+        size = sum([sum(map(len, events)) for _, events in responses])
+        cost = size + (len(responses) - 1) * _SHARED_WRITE_COST_BYTES
+        sends = []
         for sharing in split_into_sends(watchers, size):
             if self._spare_bytes <= 0:
                 break
@@ -290,8 +339,20 @@ class _Window:
             # Otherwise most of its events would be encoded and discarded repeatedly.
             if stream in self._accepting or stream.client.accepts(size):
                 self._accepting.add(stream)
-                stream.deliver(sharing, self._revisions.revision, events)
-                served += sharing
-                self._spare_bytes -= size * len(sharing)
+                sends.append(sharing)
+                self._spare_bytes -= cost * len(sharing)
                 self._spare_responses -= 1
-        return served
+        # In this order, all streams share the encoding of a response.
+        for revision, events in responses:
+            for sharing in sends:
+                sharing[0].stream.deliver(sharing, revision, events)
+        return [*chain(*sends)]
+
+
+def _by_revision(rows: list[Row], events: list[bytes]) -> _Responses:
+    """Divides the `events` of `rows` into one response for each revision."""
+    remaining = iter(events)
+    return [
+        (revision, [next(remaining) for _ in same])
+        for revision, same in groupby(rows, _revision_of)
+    ]

@@ -17,11 +17,11 @@ Watchers also become unsynced so that they do not hold up applying:
 - a group for which the log entry's budget of responses does not suffice,
 - a group whose prev_kv has to be read from the disk,
 - all watchers, when a revision is too large to hold its events in memory.
+
+A client cannot tell that from being synced: each revision still has a response of its own.
 """
 
 from collections.abc import Sequence
-from itertools import chain
-from operator import attrgetter
 from typing import Final
 
 from vard_http._member.statemachine.mvcc.keys.keyvalue import key_of
@@ -30,7 +30,6 @@ from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
 from vard_http._member.statemachine.mvcc.keys.rows import Row
 from vard_http._member.statemachine.mvcc.watch.catch_up import CatchUp
 from vard_http._member.statemachine.mvcc.watch.delivery import (
-    MAX_BUFFERED_ROWS,
     RESPONSE_COST_BYTES,
     RESPONSES_PER_SLICE,
     EventEncoder,
@@ -45,13 +44,8 @@ RESPONSES_PER_ROW: Final = 2
 
 MAX_FLUSHED_SLICES: Final = 16
 
-MAX_MERGED_BYTES: Final = 256 << 10
-"""Revisions share a response only up to this size, which is far below the limits of clients."""
-
 _RECENT_REVISIONS: Final = 16
 """A watch that starts no further back, as after a list, is not a replay."""
-
-_next_revision_of: Final = attrgetter("next_revision")
 
 
 class WatchHub:
@@ -80,7 +74,8 @@ class WatchHub:
     def add(self, watcher: RangeWatcher) -> None:
         """Subscribes a watcher to all events from its next revision on."""
         watcher.is_replaying = watcher.next_revision < self.revisions.revision - _RECENT_REVISIONS
-        self._groups.add(watcher, synced=watcher.next_revision > self.revisions.revision)
+        watcher.is_behind = watcher.next_revision <= self.revisions.revision
+        self._groups.add(watcher, synced=not watcher.is_behind)
 
     def remove(self, watcher: RangeWatcher) -> None:
         self._groups.remove(watcher)
@@ -116,23 +111,6 @@ class WatchHub:
         if len(changes) > 1 and not any(buffered_revisions(self.revisions, changes)):
             self.postpone_all(changes[0].revision)
             return True
-        return self._publish_rows(changes)
-
-    def publish_all(self, writes: Sequence[Sequence[Row]], event_bytes: int) -> bool:
-        """Works like `publish` for the revisions of one entry, with one response for each watcher.
-
-        `event_bytes` is the size of their rows and of the rows that these have replaced.
-        """
-        rows = [*chain.from_iterable(writes)]
-        if event_bytes <= MAX_MERGED_BYTES and len(rows) <= MAX_BUFFERED_ROWS:
-            return self._publish_rows(rows)
-        has_postponed = False
-        for changes in writes:
-            has_postponed |= self.publish(changes)
-        return has_postponed
-
-    def _publish_rows(self, changes: Sequence[Row]) -> bool:
-        """Sends whole revisions, whose events may all be held in memory."""
         rows_by_group: dict[WatcherGroup, list[Row]] = {}
         for row in changes:
             for group in self._groups.synced.watchers_of(key_of(row.kv)):
@@ -143,11 +121,11 @@ class WatchHub:
         self.spare_responses += RESPONSES_PER_ROW * len(changes)
         encoder = EventEncoder(self.revisions)
         has_postponed = False
+        revision = changes[0].revision
         for group, rows in rows_by_group.items():
-            last = rows[-1].revision
-            watchers = [each for each in group.synced if each.next_revision <= last]
+            watchers = [each for each in group.synced if each.next_revision <= revision]
             if watchers and not self._send(group, watchers, rows, encoder):
-                self._groups.postpone(group, watchers, rows[0].revision)
+                self._groups.postpone(group, watchers, revision)
                 has_postponed = True
                 self._owes_events = True
         return has_postponed
@@ -160,10 +138,7 @@ class WatchHub:
         encoder: EventEncoder,
     ) -> bool:
         """Sends the events of `rows`. Returns False instead if `catch_up` has to send them."""
-        first = rows[0].revision
-        last = rows[-1].revision
-        if first < last and max(map(_next_revision_of, watchers)) > first:
-            return False  # A watch of a future revision starts among these rows.
+        revision = rows[0].revision
         events = self.spare_responses and encoder.encode(rows, group.subscription.prev_kv)
         if not events:
             return False
@@ -176,11 +151,11 @@ class WatchHub:
         for sharing in split_into_sends(watchers, size):
             stream = sharing[0].stream
             if stream.client.accepts(size):
-                stream.deliver(sharing, last, events)
+                stream.deliver(sharing, revision, events)
             else:
                 # An earlier send may have closed the stream.
                 remaining = [watcher for watcher in sharing if watcher in group.synced]
-                self._groups.postpone(group, remaining, first)
+                self._groups.postpone(group, remaining, revision)
         return True
 
     def postpone_all(self, revision: int) -> None:

@@ -176,12 +176,13 @@ class WatchStream:
     ) -> None:
         """Sends the events of one large revision. All responses but the last are fragments."""
         watcher.quiet = False
+        header_revision = self._hub.revisions.revision if watcher.is_behind else revision
         for events in responses:
             self._hub.events += events.count
             # The previous revision has to stay readable for prev_kv.
             pending = PendingResponse(self._hub.revisions, revision - 1)
             response = WatchResponse(
-                header=ResponseHeader(revision=self._hub.revisions.revision),
+                header=ResponseHeader(revision=header_revision),
                 watch_id=watcher.number,
                 fragment=events is not responses[-1],
             )

@@ -93,6 +93,7 @@ class RangeWatcher:
     __slots__ = (
         "encoded_id",
         "fragment_bytes",
+        "is_behind",
         "is_replaying",
         "next_revision",
         "number",
@@ -116,6 +117,11 @@ class RangeWatcher:
         self.encoded_id = encode(pb.WatchResponse(watch_id=number))
         self.stream = stream
         self.next_revision = request.start_revision
+        self.is_behind = False
+        """True from when it starts in the past or lags far, until it has caught up.
+
+        Only then may revisions share a response, whose header has the store's revision.
+        """
         self.is_replaying = False
         """True from when it is far behind until it has caught up. Other watchers go first."""
         self.start_revision = start_revision

@@ -94,6 +94,7 @@ class WatcherGroups:
             del group.unsynced[watcher]
             watcher.next_revision = revision + 1
             if synced:
+                watcher.is_behind = False
                 watcher.is_replaying = False
                 group.synced[watcher] = None
                 watcher.stream.unsynced_count -= 1

@@ -19,7 +19,6 @@ from vard_http._base.pb.protobuf import decode, encode
 from vard_http._member.statemachine import REQUEST_NUMBER_BYTES, ApplierCommand
 from vard_http._member.statemachine.machine import ServerMachine
 from vard_http._member.statemachine.mvcc.log import batches
-from vard_http._member.statemachine.mvcc.watch.watch_hub import MAX_MERGED_BYTES
 from vard_http._member.statemachine.mvcc.watch.watch_stream import WatchStream
 
 
@@ -52,7 +51,7 @@ def revisions_by_response(client):
 
 
 @pytest.mark.parametrize("start", range(2, 7))
-def test_a_watcher_gets_one_response_for_an_entry_from_its_start_revision_on(start):
+def test_a_watcher_gets_one_response_for_each_revision_from_its_start_revision_on(start):
     member = WatchedMember()
     client = FakeWatchClient()
     stream = WatchStream(member.applier.hub, client, 1 << 20)
@@ -60,13 +59,5 @@ def test_a_watcher_gets_one_response_for_an_entry_from_its_start_revision_on(sta
     member.apply_batch(batch_of(*[pb.PutRequest(b"k")] * 5))
     while member.applier.catch_up():
         pass
-    assert revisions_by_response(client) == [[*range(start, 7)]]
-    assert client.responses[-1].header.revision == 6
-
-
-def test_revisions_with_large_previous_values_do_not_share_a_response():
-    member = WatchedMember()
-    for key in (b"a", b"b"):
-        member.apply_batch(batch_of(pb.PutRequest(key, bytes(MAX_MERGED_BYTES // 2))))
-    member.apply_batch(batch_of(pb.PutRequest(b"a"), pb.DeleteRangeRequest(b"b")))
-    assert revisions_by_response(member.client) == [[2], [3], [4], [5]]
+    assert revisions_by_response(client) == [[revision] for revision in range(start, 7)]
+    assert [each.header.revision for each in client.responses[1:]] == [*range(start, 7)]

@@ -57,14 +57,54 @@ def event_counts(stream):
 
 
 @pytest.mark.parametrize(("stream_count", "watch_count"), [(1, 300), (300, 1)])
-def test_many_watchers_get_the_events_of_many_writes_at_once(member, stream_count, watch_count):
+def test_many_watchers_get_a_response_for_each_revision_in_short_slices(
+    member, stream_count, watch_count
+):
     streams = [member.watch(b"a", watch_count) for _ in range(stream_count)]
     member.put(b"a", times=50)
     assert member.hub.events == 0
     member.hub.catch_up()
-    assert member.hub.events == 50 * RESPONSES_PER_SLICE
+    assert member.hub.events == 8 * RESPONSES_PER_SLICE
     member.catch_up()
-    assert [count for stream in streams for count in event_counts(stream)] == [50] * 300
+    assert [count for stream in streams for count in event_counts(stream)] == [1] * 50 * 300
+
+
+def test_only_a_watcher_that_lags_far_gets_revisions_together(member, monkeypatch):
+    monkeypatch.setattr(catch_up, "MAX_LAG_REVISIONS", 20)
+    streams = [member.watch(b"a") for _ in range(300)]
+    for times in (50, 20):
+        member.put(b"a", times=times)
+        member.catch_up()
+    assert all(event_counts(stream) == [50] + [1] * 20 for stream in streams)
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_watcher_that_is_up_to_date_cannot_tell_whether_it_was_postponed(
+    member, seed, monkeypatch
+):
+    """The budget, previous values on the disk and large revisions all postpone watchers."""
+    rng = random.Random(seed)
+    monkeypatch.setattr(delivery, "MAX_BUFFERED_ROWS", rng.choice((2, 1000)))
+    keys = (b"a", b"b", b"c")
+    watched = {}
+    for _ in range(8):
+        key = rng.choice(keys)
+        count = rng.choice((1, 3, 150))
+        watched[member.watch(key, count, prev_kv=rng.random() < 0.5)] = key, count
+    revisions = {key: [] for key in keys}
+    for _ in range(40):
+        written = rng.sample(keys, rng.randint(1, 3))
+        member.put(*written)
+        for key in written:
+            revisions[key].append(member.store.revisions.revision)
+        if rng.random() < 0.2:
+            member.hub.catch_up()
+    member.catch_up()
+    for stream, (key, count) in watched.items():
+        received = [[] for _ in range(count)]
+        for response in stream.client.responses:
+            received[response.watch_id].append((response.header.revision, len(response.events)))
+        assert received == [[(revision, 1) for revision in revisions[key]]] * count
 
 
 def test_the_writes_of_an_entry_share_a_budget_that_spares_other_keys(member):
@@ -105,6 +145,7 @@ def test_a_current_watcher_does_not_wait_for_replays(
 
 def test_a_replay_catches_up_beside_writes_and_current_watchers(member, monkeypatch):
     monkeypatch.setattr(delivery, "MAX_BUFFERED_ROWS", 20)
+    monkeypatch.setattr(catch_up, "MAX_LAG_REVISIONS", 20)
     member.put(b"a", times=50)
     member.put(b"b")
     member.watch(b"a", 200)
