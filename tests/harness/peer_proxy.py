@@ -22,13 +22,18 @@ class PeerProxy:
         self._members = members
         self._cut_links = set()
         self._listeners = []
-        self._connections = set()
+        self._connections = {}
+        """Maps the task of each connection to its link."""
         self._thread = LoopThread("peer proxy", asyncio.SelectorEventLoop)
         self._thread.submit(self._listen()).result()
 
     def cut(self, one, other):
         """Discards all further data between the two members, also after either has restarted."""
         self._cut_links.add(frozenset((one, other)))
+
+    def heal(self):
+        """Restores all links. Their connections are closed, because they have lost data."""
+        self._thread.submit(self._heal()).result()
 
     def close(self):
         self._thread.submit(self._close()).result()
@@ -40,6 +45,13 @@ class PeerProxy:
             port = member.endpoint.public_port
             self._listeners.append(await asyncio.start_server(serve, "127.0.0.1", port))
 
+    async def _heal(self):
+        broken = [task for task, link in self._connections.items() if link in self._cut_links]
+        for connection in broken:
+            connection.cancel()
+        await asyncio.gather(*broken, return_exceptions=True)
+        self._cut_links.clear()
+
     async def _close(self):
         for listener in self._listeners:
             listener.close()
@@ -48,13 +60,12 @@ class PeerProxy:
         await asyncio.gather(*self._connections, return_exceptions=True)
 
     async def _serve(self, target, reader, writer):
-        self._connections.add(asyncio.current_task())
         # asyncio would log a cancelled connection handler as an error.
         with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.CancelledError):
             source = self._source_of(writer)
             if source is None:
                 return
-            link = frozenset((source, target))
+            link = self._connections[asyncio.current_task()] = frozenset((source, target))
             target_reader, target_writer = await asyncio.open_connection(
                 "127.0.0.1", target.endpoint.private_port
             )

@@ -42,7 +42,7 @@ from vard_http._apis.web.request import Request, Response
 from vard_http._apis.web.route_table import Route
 from vard_http._base.util.logger import Logger
 from vard_http._member.net.addresses import unmapped
-from vard_http._member.net.departure import is_write
+from vard_http._member.net.departure import PolledDeparture, is_write
 from vard_http._member.net.http1 import MAX_HEAD_BYTES
 from vard_http._member.net.http1_handover import HandoverTransport
 from vard_http._member.net.urls import UrlError
@@ -138,6 +138,7 @@ async def apply_rules(request: web.Request, handler: Handler) -> web.StreamRespo
             client.peer_names,
             client.address,
             ticket=client.ticket,
+            departure=client.departure,
         )
         del body  # Only the handler may keep it.
         return await handler(request)
@@ -202,7 +203,10 @@ async def _apply_on_another_server(request: web.Request, handler: Handler) -> we
         handler = _handler_of(service, match.route)  # Unlike Go's router, aiohttp's keeps %2F.
     names = request.get(PEER_NAMES, ())
     address = unmapped(request.remote or "")
-    call = Request(method, match.path, match.query, headers, b"", names, address, prefix)
+    departure = PolledDeparture(request.transport)
+    call = Request(
+        method, match.path, match.query, headers, b"", names, address, prefix, departure=departure
+    )
     return await app[OPEN_REQUESTS].track(request, partial(admit, match.route, call, handler))
 
 

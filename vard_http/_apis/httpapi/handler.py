@@ -125,6 +125,7 @@ class ClientHandler(RequestHandler):
             writer.peer_names,
             writer.address,
             read_part=read_part,
+            departure=writer.departure,
         )
         self.spawn(self._call_endpoint(head, match.route, request, writer), writer)
 
@@ -167,6 +168,7 @@ class ClientHandler(RequestHandler):
             writer.peer_names,
             writer.address,
             ticket=writer.ticket,
+            departure=writer.departure,
         )
         if (
             route.shortcut is not None

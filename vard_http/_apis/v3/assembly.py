@@ -284,6 +284,7 @@ class V3Api:
             ticket=request.ticket,
             read_part=request.read_part,
             max_request_bytes=self.max_body,
+            departure=request.departure,
         )
         if response.lines is not None and path not in self._waiting_methods:
             response.finite = True  # It ends with its requests, so a half-close must not cut it.

@@ -7,6 +7,7 @@ import msgspec
 
 from vard_http._base.gocompat.encoding import json_string
 from vard_http._member.net.body import ReadPart
+from vard_http._member.net.departure import NO_DEPARTURE, Departure
 from vard_http._member.net.fairness.queues import Ticket
 from vard_http._member.net.responses import Headers as Headers
 from vard_http._member.net.responses import Response as Response
@@ -78,6 +79,7 @@ class Request(msgspec.Struct, frozen=True):
     ticket: Ticket | None = None
     read_part: ReadPart | None = None
     """Reads the body of a duplex request, whose `body` is empty."""
+    departure: Departure = NO_DEPARTURE
 
     @property
     def credentials(self) -> Credentials:

@@ -43,7 +43,7 @@ from vard_http._base.util.logger import Logger
 from vard_http._member.net.addresses import remote_address
 from vard_http._member.net.body import BodyReader, BrokenBody, BrokenBodyError
 from vard_http._member.net.charges import Charge
-from vard_http._member.net.departure import DEADLINE_SECONDS, DiscardingTransport
+from vard_http._member.net.departure import DEADLINE_SECONDS, DiscardingTransport, RecordedDeparture
 from vard_http._member.net.fairness.lanes import WRITE
 from vard_http._member.net.fairness.queues import Flow
 from vard_http._member.net.handler import (
@@ -108,6 +108,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         "_route",
         "_scanned",
         "_secure",
+        "departure",
     )
 
     _flow: Flow
@@ -130,6 +131,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._processing = False
         self._eof = False
         self._has_left = False
+        self.departure = RecordedDeparture()
         self._input_arrived: asyncio.Event | None = None
         """Exists while the body of a duplex request is being read."""
 
@@ -146,6 +148,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self.departure.record()
         if not self._has_left and self._may_have_writes():
             self._continue_without_client()
             return
@@ -201,6 +204,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
     def eof_received(self) -> bool:
         """Handles a half-close. Returns True to keep the connection open for a pending response."""
         self._eof = True
+        self.departure.record()
         if self._input_arrived is not None:
             self._input_arrived.set()
         if self._state is _STREAM and self.on_disconnect is not None:

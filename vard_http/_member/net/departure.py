@@ -2,13 +2,19 @@
 
 A script may send a write and close the connection without reading the response. It cannot learn
 that the write was dropped, so a write that has arrived whole is executed as if its client had
-stayed. Only reads are dropped.
+stayed. Only reads are dropped. The handler can learn of the `Departure`: v3 withdraws a write that
+would have to wait for a leader.
 """
 
 import asyncio
 import re
 from collections.abc import Callable
-from typing import Final
+from math import inf
+from typing import Final, Protocol
+
+import msgspec
+
+from vard_http._base.util import clocks
 
 DEADLINE_SECONDS: Final = 60.0
 """Ends such a write if its own timeout has not, as in a proxy whose member hangs."""
@@ -33,6 +39,47 @@ def is_write(method: bytes, path: bytes) -> bool:
     if method == b"POST":
         return not _POSTED_READS.fullmatch(path)
     return method in (b"PUT", b"DELETE")
+
+
+class Departure(Protocol):
+    """Tells the handler of a request whether its client has left."""
+
+    @property
+    def at(self) -> float:
+        """Returns the monotonic() time at which the client left, or `inf` while it stays."""
+
+
+class RecordedDeparture(msgspec.Struct, gc=False):
+    """Implements `Departure` for a server that is told when a client leaves.
+
+    As in Go's server, a client that has closed its sending side counts as gone.
+    """
+
+    at: float = inf
+
+    def record(self) -> None:
+        self.at = min(self.at, clocks.monotonic())
+
+
+class PolledDeparture:
+    """Implements `Departure` for another program's server. It is dated to the request's arrival."""
+
+    def __init__(self, transport: asyncio.BaseTransport | None) -> None:
+        self._transport = transport
+        self._arrived_at = clocks.monotonic()
+
+    @property
+    def at(self) -> float:
+        has_left = self._transport is None or self._transport.is_closing()
+        return self._arrived_at if has_left else inf
+
+
+class _NoDeparture:
+    at: Final = inf
+
+
+NO_DEPARTURE: Final[Departure] = _NoDeparture()
+"""Stands for a client whose requests are cancelled when it leaves, or that cannot leave."""
 
 
 class DiscardingTransport(asyncio.Transport):

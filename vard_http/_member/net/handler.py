@@ -9,6 +9,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
 
 from vard_http._member.net.body import BrokenBody, ReadPart
+from vard_http._member.net.departure import RecordedDeparture
 from vard_http._member.net.fairness import costs
 from vard_http._member.net.fairness.lanes import WRITE, Lane
 from vard_http._member.net.fairness.queues import Ticket
@@ -57,6 +58,8 @@ class ResponseWriter(Protocol):
     """A handler may set this to be called if the client leaves before the response ends."""
     ticket: Ticket | None = None
     """The request's place in its client's window, unless it is exempt."""
+    departure: RecordedDeparture
+    """Tells a write, which outlives its client, that the client has left."""
 
     @property
     def write_paused(self) -> bool:

@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 from vard_http._base.util import clocks
 from vard_http._base.util.logger import Logger
 from vard_http._member.net.charges import Charge
-from vard_http._member.net.departure import DEADLINE_SECONDS
+from vard_http._member.net.departure import DEADLINE_SECONDS, RecordedDeparture
 from vard_http._member.net.fairness.queues import Flow, Ticket
 from vard_http._member.net.handler import TOO_MANY_REQUESTS, WRITE_SLICE_BYTES, RequestHandler
 from vard_http._member.net.hpack import Field
@@ -111,6 +111,7 @@ class Http2Exchange:
         self.peer_names = connection.certificate_names if handler.client_cert_auth else ()
         self.on_disconnect: Callable[[], object] | None = None
         self.ticket: Ticket | None = None
+        self.departure = RecordedDeparture()
         self._connection = connection
         self._output = connection.http2.output
         self._stream = stream
@@ -462,6 +463,7 @@ class Http2Exchange:
 
     def close(self) -> None:
         """Handles a reset of the stream, or the loss of the connection."""
+        self.departure.record()
         if self._closed or not self._is_pending_write():
             self._close()
             return

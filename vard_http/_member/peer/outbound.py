@@ -86,6 +86,8 @@ class Peer:
     dialer: Dialer
     on_removed: Callable[[], None]
     on_message: Callable[[AnyMessage], None]
+    has_sent_withdrawn: Callable[[], bool] = lambda: False
+    """If this returns true, a new connection does not resend what the last one has lost."""
 
     def __post_init__(self) -> None:
         self.active_since: float | None = None
@@ -267,7 +269,10 @@ class Peer:
         return read
 
     def _expire_stream(self) -> None:
-        if clocks.monotonic() - self._disconnected_at > RESUME_SECONDS:
+        """Gives up the stream if its proposals must no longer arrive."""
+        is_overdue = clocks.monotonic() - self._disconnected_at > RESUME_SECONDS
+        has_backlog = self._stream is not None and self._stream.backlog > 0
+        if is_overdue or (has_backlog and self.has_sent_withdrawn()):
             self._stream = None
 
     def _continue_stream(self, acceptance: hs.Acceptance, round_trip: float) -> None:

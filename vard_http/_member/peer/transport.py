@@ -58,6 +58,8 @@ class Transport:
         self._on_removed: Callable[[], None] = lambda: None
         self._on_reply: Callable[[int, AnyMessage], None] = lambda source, message: None
         self._get_claim: Callable[[], IncarnationClaim] = IncarnationClaim
+        self.has_sent_withdrawn: Callable[[], bool] = lambda: False
+        """The replica sets this. It returns whether a client has withdrawn a forwarded write."""
         self._cluster_id = cluster_id
         self._me = me
         self.reverse = ReverseConnections()
@@ -148,6 +150,7 @@ class Transport:
             self._dialer,
             lambda: self._on_removed(),
             lambda message: self._on_reply(member, message),
+            lambda: self.has_sent_withdrawn(),
         )
 
     def _handshake_for(self, target: int) -> Handshake:

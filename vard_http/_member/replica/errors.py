@@ -64,7 +64,7 @@ class OtherIncarnation(StartError):
 class ReplicaError(Exception):
     """A proposal or a linearizable read did not complete. `cause` is etcd's error text.
 
-    Unless the error is NotLeader, a failed proposal may still be committed later.
+    Unless the error is NotLeader or Withdrawn, a failed proposal may still be committed later.
     """
 
     def __init__(self, cause: bytes) -> None:
@@ -77,6 +77,13 @@ class LeaderChanged(ReplicaError):
 
     def __init__(self) -> None:
         super().__init__(b"etcdserver: leader changed")
+
+
+class Withdrawn(ReplicaError):
+    """The clients gave up a proposal that waited for a leader. It will never be applied."""
+
+    def __init__(self) -> None:
+        super().__init__(b"context canceled")
 
 
 class NotLeader(ReplicaError):

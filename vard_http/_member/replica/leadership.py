@@ -74,6 +74,16 @@ class Leadership:
             return False
         return not self.is_log_full if leader == self._me else self._transport.can_send(leader)
 
+    def has_had_leader_since(self, time: float) -> bool:
+        """Returns whether this member has led, or been connected to one leader, since `time`."""
+        leader = self.leader
+        if leader == NOBODY or leader != self._raft.state.leader_id or self.elected_at > time:
+            return False
+        if leader == self._me:
+            return True
+        connected_since = self._transport.active_since(leader)
+        return connected_since is not None and connected_since <= time
+
     @property
     def was_transferred(self) -> bool:
         """Returns whether the current term has begun with a transfer, as opposed to a failure."""

@@ -108,6 +108,7 @@ class Replica(Generic[M]):
         transport.register_callbacks(
             on_reply=self._raft_loop.receive, on_removed=membership.presence.on_removed
         )
+        transport.has_sent_withdrawn = requests.proposals.has_sent_withdrawn
 
         # The assembly passes these to the components that need them.
         self.quota = disk.quota

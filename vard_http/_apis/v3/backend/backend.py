@@ -19,6 +19,7 @@ from vard_http._apis.v3.backend.quota import SpaceQuota
 from vard_http._apis.v3.backend.quota_recovery.monitor import ResourceMonitor
 from vard_http._apis.v3.backend.quota_recovery.quota import RecoveringQuota
 from vard_http._apis.v3.backend.watcher_sync import WatcherSyncer
+from vard_http._apis.v3.backend.withdrawal import is_withdrawn
 from vard_http._apis.v3.rpc.calls import Call
 from vard_http._apis.v3.rpc.long_reads import send_deferred
 from vard_http._base.pb.messages import ResponseHeader
@@ -124,6 +125,10 @@ class V3Backend:
     @property
     def has_leader(self) -> bool:
         return self._replica.leader != NOBODY
+
+    def is_withdrawn(self, call: Call) -> bool:
+        """Returns whether `call` must have no further effect; see `withdrawal`."""
+        return is_withdrawn(call, self._replica.leadership)
 
     def is_learner(self) -> bool:
         """Returns whether clients see a learner, as they do in every member of a standby."""

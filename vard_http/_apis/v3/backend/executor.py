@@ -88,7 +88,7 @@ class RequestExecutor:
         # `admit` alone would do, but testing first saves closures in the common case.
         if self._authorizer.rejection(call, request) is None:
             self._backend.propose(
-                request, call.peer, partial(self._backend.finish, call), call.trace.user
+                request, call.peer, partial(self._backend.finish, call), call.trace.user, call
             )
         else:
             self._authorizer.admit(call, request, partial(self.propose_if_space, call, request))
@@ -100,7 +100,7 @@ class RequestExecutor:
         """
         if self._backend.has_space(request):
             self._backend.propose(
-                request, call.peer, partial(self._backend.finish, call), call.trace.user
+                request, call.peer, partial(self._backend.finish, call), call.trace.user, call
             )
         else:
             self.retry_if_space(call, request, self.propose_if_space)

@@ -14,11 +14,14 @@ of its own (`mvcc.log.commands`, or `mvcc.log.sliced_txn` for a Txn) in these ca
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import inf
 from typing import Any, Final
 
 import msgspec
 
+from vard_http._apis.v3.backend.withdrawal import WITHDRAWN, is_withdrawn
 from vard_http._apis.v3.backend.write_errors import not_capable, status_of_failed_write
+from vard_http._apis.v3.rpc.calls import Call
 from vard_http._base.pb import messages as pb
 from vard_http._base.pb.administration import Session
 from vard_http._base.pb.fences import is_hand_back_fence
@@ -28,6 +31,7 @@ from vard_http._member.net.addresses import host_of
 from vard_http._member.net.memory import MemoryBudget, Reservation
 from vard_http._member.replica import ReplicaError, ServerReplica
 from vard_http._member.replica.callbacks import OutcomeCallback, run_callback
+from vard_http._member.replica.leadership import Leadership
 from vard_http._member.statemachine import ApplierCommand, Cluster, UnsupportedByCluster
 from vard_http._member.statemachine.mvcc import errors, validation
 from vard_http._member.statemachine.mvcc.errors import StatusError
@@ -53,14 +57,12 @@ _ACCOUNT_CHANGES: Final = commands.AUTH_AND_ALARM_REQUESTS - {pb.AlarmRequest, S
 
 ResponseCallback = Callable[[commands.Outcome], None]
 
-_Arguments = tuple[Message, str, ResponseCallback, str]
+_Arguments = tuple[Message, str, ResponseCallback, str, Call | None]
 """The arguments of `Proposer.propose`."""
-
-_BatchProposal = tuple[ApplierCommand, OutcomeCallback[Sequence[batches.WriteOutcome]]]
 
 
 class _PendingBatch(msgspec.Struct):
-    """Holds the requests of one batch until they are applied."""
+    """Holds the requests of one batch until they are applied. It is `Withdrawable`."""
 
     requests: list[_Arguments] = []
     writes: list[Any] = []
@@ -69,6 +71,44 @@ class _PendingBatch(msgspec.Struct):
     size: int = 0
     reservation: Reservation | None = None
     """The batch has a reservation if it holds a large request."""
+    at: int = 0
+    """The time of the proposal, in nanoseconds since 1970."""
+
+    def has_withdrawn(self, leadership: Leadership) -> bool:
+        return any(is_withdrawn(call, leadership) for *_, call in self.requests)
+
+    def remove_withdrawn(self, leadership: Leadership) -> ApplierCommand | None:
+        pairs = zip(self.requests, self.writes, strict=True)
+        self.requests = []
+        self.writes = []
+        for arguments, write in pairs:
+            _, _, done, _, call = arguments
+            if is_withdrawn(call, leadership):
+                run_callback(done, WITHDRAWN.error())
+            else:
+                self.requests.append(arguments)
+                self.writes.append(write)
+        if not self.writes:
+            return None
+        body = batches.encode_batch([*map(batches.record_of, self.writes)], self.at)
+        return ApplierCommand(batches.KIND_BATCH, body, batches.Batch(self.at, self.writes))
+
+
+class _SingleWrite(msgspec.Struct):
+    """Implements `Withdrawable` for a request that has an entry of its own."""
+
+    call: Call | None
+
+    def has_withdrawn(self, leadership: Leadership) -> bool:
+        return is_withdrawn(self.call, leadership)
+
+    def remove_withdrawn(self, leadership: Leadership) -> None:
+        """Returns None, because no write remains."""
+
+
+_BatchProposal = tuple[
+    ApplierCommand, OutcomeCallback[Sequence[batches.WriteOutcome]], _PendingBatch
+]
 
 
 class Proposer:
@@ -88,7 +128,14 @@ class Proposer:
         """Caches whether all members of `_checked_cluster` can apply batches."""
         replica.register_batch_source(self._take_batches)
 
-    def propose(self, request: Message, peer: str, done: ResponseCallback, user: str = "") -> None:
+    def propose(
+        self,
+        request: Message,
+        peer: str,
+        done: ResponseCallback,
+        user: str = "",
+        call: Call | None = None,
+    ) -> None:
         """Proposes `request`, and calls `done` with its response or an error.
 
         `peer` is the client's address. It is empty for the cluster's own requests, which need no
@@ -96,19 +143,24 @@ class Proposer:
         size of a large Txn, because that takes too long for the event loop.
 
         The caller must not change `request` afterwards, or the members would apply different ones.
+        The client of `call` can withdraw the request (`withdrawal`).
         """
+        # It may have waited elsewhere until a leader was back. Testing twice saves a call.
+        may_be_withdrawn = call is not None and (call.trace.departure.at < inf or call.closed)
+        if may_be_withdrawn and is_withdrawn(call, self._replica.leadership):
+            raise WITHDRAWN.error()
         # Of the cluster's own requests, only the Txns of --v2-data are frequent.
         fits_batch = (
             type(request) in batches.WRITE_TYPES if peer else type(request) is pb.TxnRequest
         )
         if not (fits_batch and self._supports_batches()):
-            self._propose_alone(request, peer, done, user)
+            self._propose_alone(request, peer, done, user, call)
             return
         write = batches.write_of(request, peer, user)
         record = batches.record_of(write)
         size = len(record)
         if size > LARGE_REQUEST_BYTES and _operations_of(request) > validation.LARGE_TXN_OPERATIONS:
-            self._propose_alone(request, peer, done, user)
+            self._propose_alone(request, peer, done, user, call)
             return
         limit = self._max_request_bytes
         if size * _MAX_PROTOBUF_EXPANSION > limit and len(encode(request)) > limit:
@@ -126,7 +178,7 @@ class Proposer:
             batch = _PendingBatch()
             self._batches.append(batch)
             self._replica.schedule_proposal()
-        batch.requests.append((request, peer, done, user))
+        batch.requests.append((request, peer, done, user, call))
         batch.writes.append(write)
         batch.records.append(record)
         batch.size += size
@@ -160,11 +212,12 @@ class Proposer:
                 # A member of an older version has joined since these requests were accepted.
                 self._complete(batch, [batches.TOO_COSTLY] * len(batch.requests))
                 continue
-            decoded = batches.Batch(self._replica.clock.time_ns(), batch.writes)
+            batch.at = self._replica.clock.time_ns()
+            decoded = batches.Batch(batch.at, batch.writes)
             body = batches.encode_batch(batch.records, decoded.at)
             batch.records.clear()
             command = ApplierCommand(batches.KIND_BATCH, body, decoded)
-            taken.append((command, partial(self._complete, batch)))
+            taken.append((command, partial(self._complete, batch), batch))
         return taken
 
     def _complete(
@@ -178,7 +231,7 @@ class Proposer:
         if isinstance(outcome, ReplicaError):
             outcome = status_of_failed_write(self._replica, outcome)
         results = [outcome] * len(batch.requests) if isinstance(outcome, StatusError) else outcome
-        for (request, peer, done, user), result in zip(batch.requests, results, strict=True):
+        for (request, peer, done, user, call), result in zip(batch.requests, results, strict=True):
             if type(result) is StatusError:
                 # An error of the whole batch is final, because its writes may have been applied.
                 is_final = result is outcome or not self._may_succeed_alone(result, peer)
@@ -188,7 +241,7 @@ class Proposer:
                 run_callback(done, result)
                 continue
             try:
-                self._propose_alone(request, peer, done, user)
+                self._propose_alone(request, peer, done, user, call)
             except StatusError as error:
                 run_callback(done, error)
 
@@ -198,7 +251,7 @@ class Proposer:
         return not peer or (error.status == errors.TOO_MANY_KEYS and self._supports(KIND_TXN))
 
     def _propose_alone(
-        self, request: Message, peer: str, done: ResponseCallback, user: str
+        self, request: Message, peer: str, done: ResponseCallback, user: str, call: Call | None
     ) -> None:
         """Works like `propose`, with an entry for this request alone."""
         if self._would_miss_hand_back(request):
@@ -221,7 +274,7 @@ class Proposer:
             done(outcome)
 
         try:
-            self._replica.propose(command, applied)
+            self._replica.propose(command, applied, _SingleWrite(call))
         except UnsupportedByCluster:
             raise not_capable(self._replica) from None
         if reservation is not None:

@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 
 from vard_http._apis.v3.backend.proposals import Proposer, ResponseCallback
 from vard_http._apis.v3.backend.write_errors import status_of_failed_write
+from vard_http._apis.v3.rpc.calls import Call
 from vard_http._base.pb.messages import AlarmAction, AlarmRequest, AlarmType
 from vard_http._base.pb.protobuf import Message, encode
 from vard_http._base.util.logger import Logger
@@ -142,16 +143,23 @@ class SpaceQuota:
         self._has_waiting = True
         self._decide_waiting()
 
-    def propose(self, request: Message, peer: str, done: ResponseCallback, user: str = "") -> None:
+    def propose(
+        self,
+        request: Message,
+        peer: str,
+        done: ResponseCallback,
+        user: str = "",
+        call: Call | None = None,
+    ) -> None:
         """Works like `Proposer.propose`, and counts the write as in flight until its outcome."""
         if type(request) in ACCOUNT_ADDITIONS:
             self._check_account(request)
         size = self._max_growth(request)
         if size > self._UNPACED_BYTES:
-            self._proposer.propose(request, peer, partial(self._end_write, size, done), user)
+            self._proposer.propose(request, peer, partial(self._end_write, size, done), user, call)
             self._in_flight_bytes += size
         else:
-            self._proposer.propose(request, peer, done, user)
+            self._proposer.propose(request, peer, done, user, call)
 
     async def fit(self, prefix: bytes, writes: BulkWrite) -> Fit:
         """Predicts whether many writes below `prefix` would all be accepted."""

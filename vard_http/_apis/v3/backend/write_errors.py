@@ -1,6 +1,8 @@
 """Translates the replica's error for a failed proposal into a gRPC status."""
 
+from vard_http._apis.v3.backend.withdrawal import WITHDRAWN
 from vard_http._member.replica import DiskFull, ReplicaError, ServerReplica
+from vard_http._member.replica.errors import Withdrawn
 from vard_http._member.statemachine.mvcc import errors
 from vard_http._member.statemachine.mvcc.errors import StatusError
 from vard_http.raft import NOBODY
@@ -11,6 +13,8 @@ def status_of_failed_write(replica: ServerReplica, error: ReplicaError) -> Statu
 
     A full disk is always Unavailable.
     """
+    if isinstance(error, Withdrawn):
+        return WITHDRAWN.error()
     if replica.leader == NOBODY and not isinstance(error, DiskFull):
         return errors.DEADLINE.error()
     return StatusError(errors.UNAVAILABLE, error.cause.decode())

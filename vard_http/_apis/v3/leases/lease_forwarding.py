@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import msgspec
 
+from vard_http._apis.v3.backend.withdrawal import WITHDRAWN
 from vard_http._apis.v3.leases.lessor import DENIED, UNDECIDED, LeaseQuery, Lessor
 from vard_http._base.util.logger import Logger
 from vard_http._member.net.fairness.shares import Budget, SharePolicy, Shares
@@ -73,6 +74,7 @@ class _PendingQuery(msgspec.Struct):
     done: ResultCallback
     deadline: float
     address: str
+    is_withdrawn: Callable[[], bool] | None = None
     finished: bool = False
 
 
@@ -110,13 +112,22 @@ class LeaseForwarder:
         self._loop = asyncio.get_running_loop()
         replica.on_leader_change(self._leader_changed)
 
-    def submit(self, query: LeaseQuery, done: ResultCallback, address: str = "") -> None:
-        """Calls `done` with the seconds (0 or less for a missing lease) or with an error."""
+    def submit(
+        self,
+        query: LeaseQuery,
+        done: ResultCallback,
+        address: str = "",
+        is_withdrawn: Callable[[], bool] | None = None,
+    ) -> None:
+        """Calls `done` with the seconds (0 or less for a missing lease) or with an error.
+
+        The query is not sent once `is_withdrawn` returns true.
+        """
         if not self._shares.take(address):
             done(errors.TOO_MANY_REQUESTS.error())
             return
         deadline = self._replica.clock.monotonic() + self._replica.settings.request_timeout
-        self._queue.append(_PendingQuery(query, done, deadline, address))
+        self._queue.append(_PendingQuery(query, done, deadline, address, is_withdrawn))
         if self._next_batch is None:
             self._start()
 
@@ -214,6 +225,9 @@ class LeaseForwarder:
             pending = self._queue.popleft()
             if pending.finished:
                 continue  # An earlier attempt has delivered its result.
+            if pending.is_withdrawn is not None and pending.is_withdrawn():
+                self._finish(pending, WITHDRAWN.error())
+                continue
             batch.append(pending)
             size += _QUERY_BYTES + 2 * len(pending.query.user or b"")  # Base64 needs less than 2x.
         return batch

@@ -122,7 +122,8 @@ class KeepAliveStream:
     def _submit(self, renewal: _Renewal) -> None:
         user = self._call.trace.user.encode("utf-8", "surrogateescape")
         query = LeaseQuery(renewal.lease, renew=True, user=user)
-        self._forwarder.submit(query, partial(self._finished, renewal), self._address)
+        is_withdrawn = partial(self._backend.is_withdrawn, self._call)
+        self._forwarder.submit(query, partial(self._finished, renewal), self._address, is_withdrawn)
 
     def _finished(self, renewal: _Renewal, outcome: int | StatusError) -> None:
         renewal.outcome = outcome

@@ -21,6 +21,7 @@ from vard_http._base.pb.protobuf import Message
 from vard_http._base.util import clocks
 from vard_http._base.util.logger import Logger
 from vard_http._member.net.charges import Charge
+from vard_http._member.net.departure import NO_DEPARTURE, Departure
 from vard_http._member.net.fairness.lanes import WRITE, Lane
 from vard_http._member.net.fairness.queues import Ticket
 from vard_http._member.statemachine.mvcc.errors import INTERNAL, StatusError
@@ -68,6 +69,8 @@ class CallTrace(msgspec.Struct, gc=False):
     """Keeps an abandoned call in the memory budget while a queue still refers to it."""
     ticket: Ticket | None = None
     """The call's place in its client's window."""
+    departure: Departure = NO_DEPARTURE
+    """Tells whether the client has left a call that stays open, as a write over HTTP does."""
 
 
 class Call(Protocol):

@@ -43,6 +43,7 @@ from vard_http._base.pb.jsonpb import skip_whitespace, to_json
 from vard_http._base.pb.protobuf import Message
 from vard_http._base.util import clocks
 from vard_http._member.net.body import ReadPart
+from vard_http._member.net.departure import NO_DEPARTURE, Departure
 from vard_http._member.net.fairness.queues import Ticket
 from vard_http._member.net.http1_writer import MAX_UNCHECKED_CHUNK_BYTES
 from vard_http._member.net.memory import (
@@ -91,6 +92,7 @@ async def handle_request(
     ticket: Ticket | None = None,
     read_part: ReadPart | None = None,
     max_request_bytes: int = sys.maxsize,
+    departure: Departure = NO_DEPARTURE,
 ) -> Response:
     """Calls `method` with the JSON in `body`, and returns the HTTP response.
 
@@ -113,6 +115,7 @@ async def handle_request(
                 method, metadata, peer, names, memory or MemoryBudget(), claim, counters
             )
             stream.trace.certificate_names = certificate_names
+            stream.trace.departure = departure
             if read_part is not None:
                 stream.receive_from(read_part, max_request_bytes)
             return await stream.begin(text)
@@ -129,6 +132,7 @@ async def handle_request(
     trace = call.trace
     trace.started_at = trace.received_at
     trace.ticket = ticket
+    trace.departure = departure
     trace.request = request
     trace.request_bytes = len(body)
     trace.certificate_names = certificate_names

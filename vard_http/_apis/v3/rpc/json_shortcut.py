@@ -69,6 +69,7 @@ class JsonShortcut:
         trace = call.trace
         trace.started_at = trace.received_at
         trace.request = message
+        trace.departure = request.departure
         trace.request_bytes = len(body)
         trace.certificate_names = request.peer_names
         call.response.add_done_callback(partial(self._finish, call, respond))

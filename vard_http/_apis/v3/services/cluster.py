@@ -4,6 +4,7 @@ A change responds with the list of all members once it has been applied on this 
 """
 
 from collections.abc import Awaitable, Sequence
+from functools import partial
 from typing import Final, TypeVar
 
 from vard_http._apis.v3.backend.authorizer import Authorizer
@@ -81,7 +82,10 @@ class ClusterService(RpcService):
         # Support for learners came in the same version as this kind of command.
         if request.isLearner and not self._replica.supports(KIND_ACCESS):
             raise not_capable(self._replica)
-        change = self._replica.reconfiguration.add(urls, learner=request.isLearner)
+        is_withdrawn = partial(self._backend.is_withdrawn, call)
+        change = self._replica.reconfiguration.add(
+            urls, learner=request.isLearner, is_withdrawn=is_withdrawn
+        )
         added = await _await_change(change)
         member = Member(ID=added.id, peerURLs=urls, isLearner=added.learner)
         return pb.MemberAddResponse(header=self._header(), member=member, members=self._members())
@@ -94,7 +98,9 @@ class ClusterService(RpcService):
         on_standby=OnStandby.SERVE,
     )
     async def remove(self, call: Call, request: pb.MemberRemoveRequest) -> pb.MembersResponse:
-        response = await self._members_after(self._replica.reconfiguration.remove(request.ID))
+        is_withdrawn = partial(self._backend.is_withdrawn, call)
+        change = self._replica.reconfiguration.remove(request.ID, is_withdrawn=is_withdrawn)
+        response = await self._members_after(change)
         # A member that learned of its own removal from its peers still lists itself.
         response.members = [member for member in response.members if member.ID != request.ID]
         return response
@@ -110,7 +116,8 @@ class ClusterService(RpcService):
         _parse_peer_urls(request.peerURLs)  # etcd crashes on invalid ones.
         # They are normalized one by one, because etcd keeps their order.
         urls = tuple(_parse_peer_urls([url])[0] for url in request.peerURLs)
-        change = self._replica.reconfiguration.update(request.ID, urls)
+        is_withdrawn = partial(self._backend.is_withdrawn, call)
+        change = self._replica.reconfiguration.update(request.ID, urls, is_withdrawn=is_withdrawn)
         return await self._members_after(change)
 
     @Rpc(
@@ -121,7 +128,9 @@ class ClusterService(RpcService):
         on_standby=OnStandby.SERVE,
     )
     async def promote(self, call: Call, request: pb.MemberPromoteRequest) -> pb.MembersResponse:
-        return await self._members_after(self._replica.reconfiguration.promote(request.ID))
+        is_withdrawn = partial(self._backend.is_withdrawn, call)
+        change = self._replica.reconfiguration.promote(request.ID, is_withdrawn=is_withdrawn)
+        return await self._members_after(change)
 
     async def _members_after(self, change: Awaitable[None]) -> pb.MembersResponse:
         await _await_change(change)

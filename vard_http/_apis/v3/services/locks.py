@@ -4,13 +4,21 @@ A client joins the queue for a lock or an election by putting the key NAME/LEASE
 lease. It holds the lock, or leads, once no key under NAME/ is older than its own. While it waits,
 it watches only its predecessor's key and its own. If its own key is deleted, for example because
 its lease expired, the call fails. It never succeeds for a client that has lost its place.
+
+A client that gives up leaves the queue. It may repeat its request with the same lease, also at
+another member, and then finds the same key. So a key that got the lock at once is not deleted for a
+call that was cancelled in between: the client might hold the lock by it. etcd keeps that key too.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
-from contextlib import closing
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager
+from functools import partial
+from math import inf
 from typing import Any, Final
 
+from vard_http._apis.v3.backend.withdrawal import WITHDRAWN
 from vard_http._apis.v3.rpc.calls import (
     Call,
     LocalCall,
@@ -26,6 +34,7 @@ from vard_http._base.pb import administration as pb
 from vard_http._base.pb import messages
 from vard_http._base.pb.messages import RangeRequest, RequestOp, TxnRequest, TxnResponse
 from vard_http._base.pb.protobuf import Message, decode
+from vard_http._member.net.departure import RecordedDeparture
 from vard_http._member.statemachine.mvcc.errors import UNKNOWN, Status, StatusError
 from vard_http._member.statemachine.mvcc.keys.keyvalue import Fields, fields_of, key_of
 
@@ -50,6 +59,8 @@ class LockService(RpcService):
     def __init__(self, kv: KvService, watch: WatchService, lease: LeaseService) -> None:
         self._kv = kv
         self._watch = watch
+        self._callers: Counter[bytes] = Counter()
+        """Counts the calls that are about to wait, or waiting, with each key."""
         self._handlers: Mapping[type[Message], Callable[[Call, Any], None]] = {
             TxnRequest: kv.txn,
             RangeRequest: kv.range,
@@ -61,8 +72,10 @@ class LockService(RpcService):
 
     @Rpc("Lock", pb.LockRequest, "lock/lock", Allow.PER_REQUEST, may_wait_forever=True)
     async def lock(self, call: Call, request: pb.LockRequest) -> pb.LockResponse:
-        key, _, enqueued = await self._enqueue(call, request, b"")
-        header = await self._wait_until_first(call, key, enqueued, _EXPIRED)
+        key, lease = await self._choose_key(call, request)
+        with self._counting_caller(key):
+            enqueued = await self._enqueue(call, request, key, lease, b"")
+            header = await self._wait_until_first(call, key, enqueued, _EXPIRED)
         return pb.LockResponse(header=header, key=key)
 
     @Rpc("Unlock", pb.UnlockRequest, "lock/unlock", Allow.PER_REQUEST)
@@ -80,13 +93,15 @@ class LockService(RpcService):
         may_wait_forever=True,
     )
     async def campaign(self, call: Call, request: pb.CampaignRequest) -> pb.CampaignResponse:
-        key, lease, enqueued = await self._enqueue(call, request, request.value)
-        created = _create_revision(enqueued)
-        leader = pb.LeaderKey(name=request.name, key=key, rev=created, lease=lease)
-        if not enqueued.succeeded and _key_read_by(enqueued, _OWN_KEY).value != request.value:
-            # The client was already a candidate, with a different value.
-            await self.proclaim(call, pb.ProclaimRequest(leader=leader, value=request.value))
-        await self._wait_until_first(call, key, enqueued, _NOT_LEADER)
+        key, lease = await self._choose_key(call, request)
+        with self._counting_caller(key):
+            enqueued = await self._enqueue(call, request, key, lease, request.value)
+            created = _create_revision(enqueued)
+            leader = pb.LeaderKey(name=request.name, key=key, rev=created, lease=lease)
+            if not enqueued.succeeded and _key_read_by(enqueued, _OWN_KEY).value != request.value:
+                # The client was already a candidate, with a different value.
+                await self.proclaim(call, pb.ProclaimRequest(leader=leader, value=request.value))
+            await self._wait_until_first(call, key, enqueued, _NOT_LEADER)
         return pb.CampaignResponse(header=enqueued.header, leader=leader)
 
     @Rpc(
@@ -161,43 +176,95 @@ class LockService(RpcService):
         except StatusError as error:
             raise StatusError(UNKNOWN, error.text) from None
 
-    async def _enqueue(
-        self, call: Call, request: pb.LockRequest, value: bytes
-    ) -> tuple[bytes, int, TxnResponse]:
-        """Creates the caller's key unless it exists. Returns the key, lease and response."""
+    async def _execute_unless_left(self, call: Call, request: Message) -> Any:
+        """Works like `_execute`, but fails if the client has left and its call is still running."""
+        if call.trace.departure.at < inf:
+            raise WITHDRAWN.error()
+        return await self._execute(call, request)
+
+    async def _choose_key(self, call: Call, request: pb.LockRequest) -> tuple[bytes, int]:
+        """Returns the caller's key and lease. It grants a lease if the request names none."""
         lease = request.lease
         if not lease:
             grant = messages.LeaseGrantRequest(TTL=DEFAULT_LEASE_TTL_SECONDS)
-            lease = (await self._execute(call, grant)).ID
+            lease = (await self._execute_unless_left(call, grant)).ID
+        return request.name + f"/{lease:x}".encode(), lease
+
+    @contextmanager
+    def _counting_caller(self, key: bytes) -> Iterator[None]:
+        self._callers[key] += 1
+        try:
+            yield
+        finally:
+            self._callers[key] -= 1
+            if not self._callers[key]:
+                del self._callers[key]
+
+    async def _enqueue(
+        self, call: Call, request: pb.LockRequest, key: bytes, lease: int, value: bytes
+    ) -> TxnResponse:
+        """Creates the caller's key unless it exists, and reads the oldest key."""
         prefix = request.name + b"/"
-        key = prefix + f"{lease:x}".encode()
         put_own = RequestOp(request_put=messages.PutRequest(key=key, value=value, lease=lease))
         read_own = RequestOp(request_range=RangeRequest(key=key))
         read_oldest = RequestOp(request_range=_oldest_key_request(prefix, keys_only=True))
         txn = _if_created_at(key, 0, put_own, read_oldest)
         txn.failure = [read_own, read_oldest]
-        return key, lease, await self._execute(call, txn)
+        # A Txn that the leader has cannot be cancelled, so its outcome is awaited in any case.
+        enqueuing = asyncio.create_task(self._execute_unless_left(call, txn))
+        try:
+            enqueued: TxnResponse = await asyncio.shield(enqueuing)
+        except asyncio.CancelledError:
+            call.trace.departure = RecordedDeparture(call.trace.received_at)
+            enqueuing.add_done_callback(partial(self._undo_enqueue, call, request, key))
+            raise
+        finally:
+            del enqueuing  # Its exception refers to this frame, so keeping it would make a cycle.
+        return enqueued
+
+    def _undo_enqueue(
+        self, call: Call, request: pb.LockRequest, key: bytes, enqueuing: asyncio.Task[TxnResponse]
+    ) -> None:
+        """Deletes the key that a cancelled call has created, unless its client may be using it."""
+        if enqueuing.cancelled() or enqueuing.exception():
+            return
+        enqueued = enqueuing.result()
+        may_be_used = key in self._callers or (request.lease and _is_first(enqueued))
+        if enqueued.succeeded and not may_be_used:
+            self._dequeue(call, key, enqueued)
+
+    def _dequeue(self, call: Call, key: bytes, enqueued: TxnResponse) -> None:
+        """Deletes the key of a client that has given up, unless it has been created anew."""
+        delete = RequestOp(request_delete_range=messages.DeleteRangeRequest(key=key))
+        cleanup = LocalCall(call.metadata, call.peer, call.certificate_names)
+        # Nothing awaits the deletion. Retrieving its exception keeps asyncio from logging it.
+        cleanup.response.add_done_callback(lambda done: done.cancelled() or done.exception())
+        try:
+            self._kv.txn(cleanup, _if_created_at(key, _create_revision(enqueued), delete))
+        except StatusError as error:
+            cleanup.end(error)
 
     async def _wait_until_first(
         self, call: Call, key: bytes, enqueued: TxnResponse, if_deleted: Status
     ) -> messages.ResponseHeader | None:
         """Waits until `key` is the oldest, and returns the header of the read that showed this.
 
-        Raises `if_deleted` if the key is deleted first. If the call is cancelled, deletes the key.
+        Raises `if_deleted` if the key is deleted first. If the client gives up, deletes the key.
         """
-        created = _create_revision(enqueued)
-        if _key_read_by(enqueued, _OLDEST_KEY).created == created:
+        if _is_first(enqueued):
             return enqueued.header
         if call.trace.ticket is not None:
             call.trace.ticket.release()  # The holder's Unlock may be waiting for this place.
+        created = _create_revision(enqueued)
         try:
-            return await self._wait_for_predecessors(call, key, created, if_deleted)
+            header = await self._wait_for_predecessors(call, key, created, if_deleted)
         except asyncio.CancelledError:
-            cleanup = LocalCall(call.metadata, call.peer, call.certificate_names)
-            # Nothing awaits the deletion. Retrieving its exception keeps asyncio from logging it.
-            cleanup.response.add_done_callback(lambda done: done.cancelled() or done.exception())
-            self._kv.delete_range(cleanup, messages.DeleteRangeRequest(key=key))
+            self._dequeue(call, key, enqueued)
             raise
+        if call.trace.departure.at < inf:  # Not every server cancels the call at once.
+            self._dequeue(call, key, enqueued)
+            raise WITHDRAWN.error()
+        return header
 
     async def _wait_for_predecessors(
         self, call: Call, key: bytes, created: int, if_deleted: Status
@@ -250,6 +317,11 @@ def _oldest_key_request(prefix: bytes, *, keys_only: bool = False) -> RangeReque
         sort_order=messages.SortOrder.ASCEND,
         sort_target=messages.SortTarget.CREATE,
     )
+
+
+def _is_first(enqueued: TxnResponse) -> bool:
+    """Returns whether the caller's key was the oldest right away."""
+    return _key_read_by(enqueued, _OLDEST_KEY).created == _create_revision(enqueued)
 
 
 def _create_revision(enqueued: TxnResponse) -> int:

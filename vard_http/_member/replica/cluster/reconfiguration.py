@@ -17,7 +17,7 @@ from vard_http._member.replica.cluster.membership import (
 )
 from vard_http._member.replica.cluster.succession import rejoining, successor_id
 from vard_http._member.replica.context import ReplicaContext
-from vard_http._member.replica.errors import MembershipError, MemberUnknown, ReplicaError
+from vard_http._member.replica.errors import MembershipError, MemberUnknown, ReplicaError, Withdrawn
 from vard_http._member.statemachine import (
     ChangeContext,
     Member,
@@ -41,6 +41,10 @@ _NOT_IN_SYNC: Final = "etcdserver: can only promote a learner member which is in
 _REQUEST_ID_BITS: Final = 63
 
 
+def _never() -> bool:
+    return False
+
+
 class Reconfiguration:
     """Changes the membership of the cluster. It works on followers as well as on the leader.
 
@@ -50,7 +54,8 @@ class Reconfiguration:
 
     `add`, `remove`, `update` and `promote` raise MemberConflict, MemberRemoved or MemberUnknown.
     They raise a plain MembershipError after a timeout, or if the strict reconfiguration check
-    rejects the change (v2 contract 13.2, step 3).
+    rejects the change (v2 contract 13.2, step 3). They propose nothing more once `is_withdrawn`
+    returns true, and raise a MembershipError then too.
     """
 
     def __init__(
@@ -75,7 +80,13 @@ class Reconfiguration:
         self._own_removal: asyncio.Future[None] | None = None
         """The future of a request to remove this member itself."""
 
-    async def add(self, peer_urls: tuple[str, ...], *, learner: bool = False) -> Member:
+    async def add(
+        self,
+        peer_urls: tuple[str, ...],
+        *,
+        learner: bool = False,
+        is_withdrawn: Callable[[], bool] = _never,
+    ) -> Member:
         """Adds a member that has not started yet, and returns it.
 
         It always joins as a learner, which no quorum counts, so that the existing members can
@@ -85,15 +96,15 @@ class Reconfiguration:
         added = Member(member_id(peer_urls, str(seconds)), peer_urls, learner=learner)
         if self._strict:
             check_add(self._machine.cluster, self._connected, learner=learner)
-        await self._change("learn", added.id, peer_urls, learner=learner)
+        await self._change("learn", added.id, peer_urls, learner, is_withdrawn)
         return added
 
-    async def remove(self, member: int) -> None:
+    async def remove(self, member: int, *, is_withdrawn: Callable[[], bool] = _never) -> None:
         """Removes a member permanently. It may be this member."""
         if self._strict:
             reachable = self._transport.active_since(member) is not None or member == self._me
             check_remove(self._machine.cluster, member, self._connected, reachable=reachable)
-        await self._change("remove", member, ())
+        await self._change("remove", member, (), is_withdrawn=is_withdrawn)
 
     async def add_successor(self, lost: int) -> None:
         """Adds a learner at the URLs of a member that has lost its data."""
@@ -114,13 +125,15 @@ class Reconfiguration:
         """
         await self._change("remove", member, ())
 
-    async def update(self, member: int, peer_urls: tuple[str, ...]) -> None:
+    async def update(
+        self, member: int, peer_urls: tuple[str, ...], *, is_withdrawn: Callable[[], bool] = _never
+    ) -> None:
         """Replaces the peer URLs of a member."""
-        await self._change("update", member, peer_urls)
+        await self._change("update", member, peer_urls, is_withdrawn=is_withdrawn)
 
-    async def promote(self, member: int) -> None:
+    async def promote(self, member: int, *, is_withdrawn: Callable[[], bool] = _never) -> None:
         """Makes a learner a voter, if it catches up with the leader in PROMOTE_TIMEOUT_SECONDS."""
-        await self._change("add", member, ())
+        await self._change("add", member, (), is_withdrawn=is_withdrawn)
 
     def on_applied(self, change: Change) -> None:
         """Completes the request that proposed `change`, if it is waiting on this member."""
@@ -167,7 +180,12 @@ class Reconfiguration:
         return since is not None and self._clock.monotonic() - since > HEALTH_INTERVAL_SECONDS
 
     async def _change(
-        self, operation: Operation, member: int, peer_urls: tuple[str, ...], learner: bool = False
+        self,
+        operation: Operation,
+        member: int,
+        peer_urls: tuple[str, ...],
+        learner: bool = False,
+        is_withdrawn: Callable[[], bool] = _never,
     ) -> None:
         """Proposes a change repeatedly, until this member has applied it."""
         is_promotion = operation == "add"  # Raft's "add" makes a voter, and "learn" a learner.
@@ -181,6 +199,8 @@ class Reconfiguration:
             async with asyncio.timeout(timeout):
                 await self._read_barrier()
                 while not applied.done():
+                    if is_withdrawn():
+                        raise Withdrawn
                     cluster = self._machine.cluster
                     existing = cluster.members.get(member)
                     if existing is not None:

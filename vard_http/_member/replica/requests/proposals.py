@@ -1,19 +1,21 @@
 """Tracks the commands that this member's clients propose, until they are applied.
 
 Each command gets a request number, which is stored at the start of its log entry. When the entry is
-applied, the number leads back to the client's callback.
+applied, the number leads back to the client's callback. Until a proposal reaches the leader, its
+clients may withdraw their writes from it.
 """
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 
 from vard_http._base.util.randomness import rng
 from vard_http._member.replica.callbacks import Callback, run_callback
 from vard_http._member.replica.context import ReplicaContext
-from vard_http._member.replica.errors import NotLeader
+from vard_http._member.replica.errors import NotLeader, Withdrawn
+from vard_http._member.replica.leadership import Leadership
 from vard_http._member.statemachine import REQUEST_NUMBER_BYTES
 from vard_http.raft import NORMAL, Proposal
 from vard_http.raft.log import find_batch_end
@@ -21,8 +23,19 @@ from vard_http.raft.log import find_batch_end
 COUNTER_BITS: Final = 48
 _MEMBER_ID_MASK: Final = 0xFFFF
 
-BatchSource = Callable[[], Iterable[tuple[Any, Callback]]]
-"""A BatchSource returns the commands that it has batched since the last call, with callbacks."""
+
+class Withdrawable(Protocol):
+    """The writes of one command, which their clients can give up while there is no leader."""
+
+    def has_withdrawn(self, leadership: Leadership) -> bool:
+        """Returns whether any of the writes must no longer reach a leader."""
+
+    def remove_withdrawn(self, leadership: Leadership) -> Any:
+        """Returns a command with only the other writes, or None if there are none."""
+
+
+BatchSource = Callable[[], Iterable[tuple[Any, Callback] | tuple[Any, Callback, Withdrawable]]]
+"""Returns the arguments of `propose` for each command that was batched since the last call."""
 
 
 class PendingProposal(msgspec.Struct, gc=False):
@@ -32,6 +45,7 @@ class PendingProposal(msgspec.Struct, gc=False):
     done: Callback
     started: float
     size: int
+    writes: Withdrawable | None = None
 
 
 class _LeaderProposal(msgspec.Struct):
@@ -61,10 +75,17 @@ class PendingProposals(dict[bytes, PendingProposal]):
         numbers = range(prefix, prefix + (1 << COUNTER_BITS))
         self._numbers = chain(numbers[first + 1 :], numbers)
 
-    def add(self, command: Any, done: Callback, now: float, size: int = 0) -> bytes:
+    def add(
+        self,
+        command: Any,
+        done: Callback,
+        now: float,
+        size: int = 0,
+        writes: Withdrawable | None = None,
+    ) -> bytes:
         """Registers a proposal and returns its request number."""
         number = next(self._numbers).to_bytes(REQUEST_NUMBER_BYTES)
-        self[number] = PendingProposal(command, done, now, size)
+        self[number] = PendingProposal(command, done, now, size, writes)
         return number
 
     def total_bytes(self) -> int:
@@ -91,6 +112,8 @@ class Proposals:
         self.pending = PendingProposals(context.me, rng.getrandbits(COUNTER_BITS))
         self.queued: list[Proposal] = []
         """These proposals have not been passed to the Raft core yet."""
+        self._has_backlog = False
+        """True if the last `flush` has left proposals in the queue."""
         self._leader_only: list[_LeaderProposal] = []
         self._batch_source: BatchSource = tuple  # This returns no commands.
         self._clock = context.clock
@@ -107,12 +130,12 @@ class Proposals:
         """
         self._batch_source = source
 
-    def propose(self, command: Any, done: Callback) -> None:
+    def propose(self, command: Any, done: Callback, writes: Withdrawable | None = None) -> None:
         """Proposes `command`. `done` receives its outcome once it is applied, or a ReplicaError.
 
         Raises UnsupportedByCluster if some member could not apply the command.
         """
-        self.queued.append(self._register(command, done))
+        self.queued.append(self._register(command, done, writes))
         self._schedule()
 
     def propose_as_leader(
@@ -129,6 +152,8 @@ class Proposals:
 
     def flush(self) -> None:
         """Passes the queued proposals to the Raft core, if it can accept them now."""
+        if self._has_backlog and self._leadership.leader_reachable:
+            self._remove_withdrawn()
         self._collect_batches()
         if self.queued and self._leadership.leader_reachable:
             count = len(self.queued)
@@ -139,8 +164,18 @@ class Proposals:
                 )
             if self._raft.propose(self.queued[:count]):
                 self.queued = self.queued[count:]
+        self._has_backlog = bool(self.queued)
         if self._leader_only:
             self._flush_leader_only()
+
+    def has_sent_withdrawn(self) -> bool:
+        """Returns whether a proposal that has left the queue has a write that was withdrawn."""
+        queued = {proposal.data[:REQUEST_NUMBER_BYTES] for proposal in self.queued}
+        return any(
+            pending.writes is not None and pending.writes.has_withdrawn(self._leadership)
+            for number, pending in self.pending.items()
+            if number not in queued
+        )
 
     def pop_expired(self, before: float) -> list[PendingProposal]:
         """Removes and returns the proposals that started no later than `before`."""
@@ -156,13 +191,40 @@ class Proposals:
         return expired
 
     def _collect_batches(self) -> None:
-        for command, done in self._batch_source():
-            self.queued.append(self._register(command, done))
+        for arguments in self._batch_source():
+            self.queued.append(self._register(*arguments))
 
-    def _register(self, command: Any, done: Callback) -> Proposal:
+    def _remove_withdrawn(self) -> None:
+        """Takes withdrawn writes out of the queue. The others keep their order and deadlines."""
+        if not self.queued:
+            return
+        oldest = self.pending[self.queued[0].data[:REQUEST_NUMBER_BYTES]]
+        if self._leadership.has_had_leader_since(oldest.started):
+            return
+        queue = self.queued
+        self.queued = []  # A callback may propose.
+        remaining = [kept for each in queue if (kept := self._without_withdrawn(each)) is not None]
+        self.queued = remaining + self.queued
+
+    def _without_withdrawn(self, proposal: Proposal) -> Proposal | None:
+        number = proposal.data[:REQUEST_NUMBER_BYTES]
+        pending = self.pending[number]
+        if pending.writes is None or not pending.writes.has_withdrawn(self._leadership):
+            return proposal
+        pending.command = pending.writes.remove_withdrawn(self._leadership)
+        if pending.command is None:
+            run_callback(self.pending.pop(number).done, Withdrawn())
+            return None
+        data = self._machine.encode(pending.command)
+        pending.size = len(data)
+        return Proposal(NORMAL, number + data)
+
+    def _register(
+        self, command: Any, done: Callback, writes: Withdrawable | None = None
+    ) -> Proposal:
         """Adds `command` to `pending`, and returns it encoded behind its request number."""
         data = self._machine.encode(command)
-        number = self.pending.add(command, done, self._clock.monotonic(), len(data))
+        number = self.pending.add(command, done, self._clock.monotonic(), len(data), writes)
         return Proposal(NORMAL, number + data)
 
     def _flush_leader_only(self) -> None:
