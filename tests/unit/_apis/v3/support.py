@@ -52,11 +52,14 @@ class FakeMember(V3Backend):
     def is_learner(self):
         return False
 
+    def is_withdrawn(self, call):
+        return False
+
     def has_space(self, request):
         """Accepts every request, because there is no quota."""
         return True
 
-    def propose(self, request, peer, done, user=""):
+    def propose(self, request, peer, done, user="", call=None):
         self._loop.call_soon(self._apply, encode_command(request, 1, peer), done)
 
     def _apply(self, body, done):
@@ -97,7 +100,7 @@ class FakeLessor:
     def prepare_grant(self):
         """Does nothing, because leases never expire here."""
 
-    def submit(self, query, done, _address):
+    def submit(self, query, done, _address, _is_withdrawn=None):
         done(0 if query.renew else TTL_NOT_FOUND)
 
     def leases(self):

@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from vard_http._apis.v3.backend.authorizer import Authorizer
 from vard_http._apis.v3.backend.backend import V3Backend
+from vard_http._apis.v3.backend.withdrawal import WITHDRAWN
 from vard_http._apis.v3.rpc.calls import Call, status_of
 from vard_http._base.pb.protobuf import Message
 from vard_http._base.util import clocks
@@ -98,7 +99,9 @@ class RequestExecutor:
 
         The quota does not count a write until it is proposed, so an earlier check no longer holds.
         """
-        if self._backend.has_space(request):
+        if self._backend.is_withdrawn(call):
+            call.end(WITHDRAWN.error())
+        elif self._backend.has_space(request):
             self._backend.propose(
                 request, call.peer, partial(self._backend.finish, call), call.trace.user, call
             )

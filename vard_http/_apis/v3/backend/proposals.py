@@ -146,8 +146,8 @@ class Proposer:
         The client of `call` can withdraw the request (`withdrawal`).
         """
         # It may have waited elsewhere until a leader was back. Testing twice saves a call.
-        may_be_withdrawn = call is not None and (call.trace.departure.at < inf or call.closed)
-        if may_be_withdrawn and is_withdrawn(call, self._replica.leadership):
+        has_left = call is not None and call.trace.departure.at < inf
+        if has_left and is_withdrawn(call, self._replica.leadership):
             raise WITHDRAWN.error()
         # Of the cluster's own requests, only the Txns of --v2-data are frequent.
         fits_batch = (

@@ -188,7 +188,7 @@ async def test_the_clusters_own_txn_is_applied_once_despite_an_alarm(writer):
 
 async def test_the_clusters_own_txn_is_not_repeated_if_its_outcome_is_unknown(writer):
     writer.propose(OWN_TXN, peer="")
-    ((_, complete),) = writer._proposer._take_batches()
+    ((_, complete, _),) = writer._proposer._take_batches()
     complete(ReplicaError(b"etcdserver: request timed out"))
 
     assert isinstance((await writer.outcomes())[0], StatusError)

@@ -47,7 +47,7 @@ class KeepAliveClient:
         self.ended = False
         self._data = b""
 
-    def submit(self, _query, done, _address):
+    def submit(self, _query, done, _address, _is_withdrawn):
         """Implements the forwarder by holding back the callback."""
         self.pending.append(done)
 
