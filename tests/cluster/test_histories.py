@@ -24,8 +24,8 @@ from tests.releases import source_of
 
 
 def history_of(server):
-    wait_for_log(server, "the data belongs to")
-    return re.findall(r"the data belongs to (incarnation \w+)", server.log())[-1]
+    wait_for_log(server, "data has the ID")
+    return "incarnation " + re.findall(r"data has the ID (\w+)", server.log())[-1]
 
 
 def unmount(server):
@@ -191,7 +191,7 @@ def test_a_rolling_upgrade_gives_an_id_that_only_forcing_changes():
             server.source = None
             server.start()
         (upgraded,) = set(map(history_of, cluster.servers))
-        assert f"{upgraded} (begun before" in first.log()
+        assert f"{upgraded.split()[1]} (begun before" in first.log()
         assert_healthy(cluster.servers)
         first.terminate()
         first.start()
