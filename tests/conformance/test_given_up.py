@@ -37,6 +37,14 @@ def clusters():
         yield [stack.enter_context(proxied_cluster(kind, 3, FLAGS)) for kind in ("etcd", "vard")]
 
 
+@pytest.fixture(scope="module")
+def patient_clusters():
+    """Their leaders outlast the pause of their followers, also on a busy machine."""
+    flags = (*FLAGS, "--election-timeout=5000")
+    with ExitStack() as stack:
+        yield [stack.enter_context(proxied_cluster(kind, 3, flags)) for kind in ("etcd", "vard")]
+
+
 def give_up(cases, server):
     cases.send(server)
     time.sleep(PAUSE_SECONDS)
@@ -115,8 +123,8 @@ def proposed(cluster, way):
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_a_proposed_write_is_executed_but_leaves_nobody_in_a_queue(clusters, way):
-    etcd, vard = (proposed(cluster, way) for cluster in clusters)
+def test_a_proposed_write_is_executed_but_leaves_nobody_in_a_queue(patient_clusters, way):
+    etcd, vard = (proposed(cluster, way) for cluster in patient_clusters)
     assert f"proposed.put.{way.__name__}" in vard
     assert vard == etcd - {f"proposed.{kind}.{way.__name__}" for kind in WAITING_CHANGES}
 

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator
+from math import inf
 from typing import Final
 
 from vard_http._base.config.identity import format_id
@@ -36,6 +37,9 @@ class Leadership:
         """This member learned of the latest leader at this monotonic() time."""
         self.elected_at_ns = clock.time_ns()
         """The same moment in nanoseconds since 1970."""
+        self.has_leader_since = inf
+        """It has had a leader since this monotonic() time, apart from the moment of a transfer."""
+        self._changed_at = 0.0
         self.cannot_commit = False
         """It leads, and an entry has waited a request timeout for a quorum of disks."""
         self.is_suspended = False
@@ -77,10 +81,15 @@ class Leadership:
         return not self.is_log_full if leader == self._me else self._transport.can_send(leader)
 
     def has_had_leader_since(self, time: float) -> bool:
-        """Returns whether this member has led, or been connected to one leader, since `time`."""
+        """Returns whether this member has led, or been connected to its leader, since `time`.
+
+        A transfer of the leadership does not count as an interruption.
+        """
         leader = self.leader
-        if leader == NOBODY or leader != self._raft.state.leader_id or self.elected_at > time:
+        if self.has_leader_since > time:
             return False
+        if leader == NOBODY or leader != self._raft.state.leader_id:
+            return self.was_transferred
         if leader == self._me:
             return True
         connected_since = self._transport.active_since(leader)
@@ -97,6 +106,7 @@ class Leadership:
         raft = self._raft
         previous = self.leader
         self.leader = raft.leader_id
+        self._update_has_leader_since(previous)
         self.is_suspended = False
         if previous == self._me:
             self._transport.discard_unsent()
@@ -117,6 +127,14 @@ class Leadership:
         for observer in self._observers:
             observer()
         log.info("leader", id=format_id(self.leader), term=raft.term)
+
+    def _update_has_leader_since(self, previous: int) -> None:
+        now = self._clock.monotonic()
+        # A member can be cut off in the middle of a transfer, and learn of its end much later.
+        is_prompt = previous != NOBODY or now - self._changed_at <= self._election_timeout
+        self._changed_at = now
+        if not (self.was_transferred and is_prompt and self.has_leader_since < inf):
+            self.has_leader_since = inf if self.leader == NOBODY else now
 
     async def transfer(self, to: int | None = None) -> bool:
         """Transfers leadership to the voter `to`, by default to the one with the longest log.

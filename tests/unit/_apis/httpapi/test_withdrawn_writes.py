@@ -48,7 +48,7 @@ def election(api):
     replica = api.member.replica
     with mock.patch.object(Leadership, "leader_reachable", False):
         yield
-    replica.leadership.elected_at = replica.clock.monotonic()
+    replica.leadership.has_leader_since = replica.clock.monotonic()
     replica.schedule()
 
 
@@ -205,3 +205,21 @@ async def test_a_cancelled_call_does_not_delete_the_key_of_its_repetition(is_hel
         if is_held:
             await api.post_v3("lock/unlock", {"key": holder["key"]})
         assert [(await repetition)["key"]] == await settled_keys(api)
+
+
+async def test_a_late_cleanup_does_not_delete_the_key_of_a_holder(aiohttp_client):
+    """The client has repeated its request at another member, and has got the lock meanwhile."""
+    async with ready(BUILTIN, aiohttp_client) as api:
+        replica = api.member.replica
+        message = {"name": to_base64("name"), "lease": 1}
+        await api.post_v3("lease/grant", {"ID": 1, "TTL": 600})
+        holder = await api.post_v3("lock/lock", {"name": message["name"]})
+        with mock.patch.object(Leadership, "leader_reachable", False):
+            leaving = await send(api, as_http1(api, [post("lock/lock", **message)]))
+            await until(lambda: replica.proposals.queued)
+            await leave_and_wait(leaving, close)
+            unlock = asyncio.create_task(api.post_v3("lock/unlock", {"key": holder["key"]}))
+            await until(lambda: len(replica.proposals.queued) == 2)
+        replica.schedule()
+        await unlock
+        assert await settled_keys(api) == [to_base64("name/1")]

@@ -6,8 +6,9 @@ it watches only its predecessor's key and its own. If its own key is deleted, fo
 its lease expired, the call fails. It never succeeds for a client that has lost its place.
 
 A client that gives up leaves the queue. It may repeat its request with the same lease, also at
-another member, and then finds the same key. So a key that got the lock at once is not deleted for a
-call that was cancelled in between: the client might hold the lock by it. etcd keeps that key too.
+another member, and then finds the same key. So a call that was cancelled while its key was written
+deletes that key only as long as an older one exists. Otherwise the client might hold the lock by
+it, and etcd keeps it too.
 """
 
 import asyncio
@@ -229,18 +230,31 @@ class LockService(RpcService):
         if enqueuing.cancelled() or enqueuing.exception():
             return
         enqueued = enqueuing.result()
-        may_be_used = key in self._callers or (request.lease and _is_first(enqueued))
-        if enqueued.succeeded and not may_be_used:
-            self._dequeue(call, key, enqueued)
+        if not enqueued.succeeded or key in self._callers:
+            return
+        deletion = _deletion_of(key, enqueued)
+        if request.lease:
+            # This member may lag, so the Txn itself has to find out whether the key is the oldest.
+            prefix = request.name + b"/"
+            none_is_older = messages.Compare(
+                key=prefix,
+                range_end=_prefix_end(prefix),
+                target=messages.CompareTarget.CREATE,
+                result=messages.CompareResult.GREATER,
+                create_revision=_create_revision(enqueued) - 1,
+            )
+            deletion = TxnRequest(
+                compare=[none_is_older], failure=[RequestOp(request_txn=deletion)]
+            )
+        self._dequeue(call, deletion)
 
-    def _dequeue(self, call: Call, key: bytes, enqueued: TxnResponse) -> None:
-        """Deletes the key of a client that has given up, unless it has been created anew."""
-        delete = RequestOp(request_delete_range=messages.DeleteRangeRequest(key=key))
+    def _dequeue(self, call: Call, deletion: TxnRequest) -> None:
+        """Starts the Txn that deletes the key of a client that has given up."""
         cleanup = LocalCall(call.metadata, call.peer, call.certificate_names)
         # Nothing awaits the deletion. Retrieving its exception keeps asyncio from logging it.
         cleanup.response.add_done_callback(lambda done: done.cancelled() or done.exception())
         try:
-            self._kv.txn(cleanup, _if_created_at(key, _create_revision(enqueued), delete))
+            self._kv.txn(cleanup, deletion)
         except StatusError as error:
             cleanup.end(error)
 
@@ -259,10 +273,10 @@ class LockService(RpcService):
         try:
             header = await self._wait_for_predecessors(call, key, created, if_deleted)
         except asyncio.CancelledError:
-            self._dequeue(call, key, enqueued)
+            self._dequeue(call, _deletion_of(key, enqueued))
             raise
         if call.trace.departure.at < inf:  # Not every server cancels the call at once.
-            self._dequeue(call, key, enqueued)
+            self._dequeue(call, _deletion_of(key, enqueued))
             raise WITHDRAWN.error()
         return header
 
@@ -317,6 +331,12 @@ def _oldest_key_request(prefix: bytes, *, keys_only: bool = False) -> RangeReque
         sort_order=messages.SortOrder.ASCEND,
         sort_target=messages.SortTarget.CREATE,
     )
+
+
+def _deletion_of(key: bytes, enqueued: TxnResponse) -> TxnRequest:
+    """Returns a Txn that deletes the caller's key, unless that has been created anew."""
+    delete = RequestOp(request_delete_range=messages.DeleteRangeRequest(key=key))
+    return _if_created_at(key, _create_revision(enqueued), delete)
 
 
 def _is_first(enqueued: TxnResponse) -> bool:
