@@ -9,18 +9,21 @@ import contextlib
 import functools
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import replace
 from email.utils import formatdate
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 import msgspec
 
 from vard_http._apis.httpapi.service import Service
+from vard_http._apis.v2.admin_access import require_administrator
 from vard_http._apis.web.request import Request, Response, message_response
 from vard_http._base.config.identity import format_id
 from vard_http._base.util import clocks
 from vard_http._features.monitoring.diagnosis.findings import findings_to_json
 from vard_http._features.monitoring.diagnosis.poll import CLUSTER_ID_HEADER, Observer, Prober
 from vard_http._features.monitoring.diagnosis.rules import run_checks
+from vard_http._features.monitoring.diagnosis.snapshot import Observation, PollResult, Sample
 from vard_http._features.monitoring.reports.statistics import ApiStatistics
 from vard_http._features.ui.access import key_of, uncached_json
 from vard_http._features.ui.peer_relay import PeerRelay, read_locally
@@ -39,16 +42,21 @@ _ROUTE_TIMEOUT_SECONDS: Final = 1.5
 
 _STATUS_PATH: Final = "/ui/status"
 
+_SOME_PREFIX: Final = "a prefix"
+_SOME_CLIENT: Final = "an address that only root can see"
 
-class CachedResponse:
+_Result = TypeVar("_Result")
+
+
+class CachedResponse(Generic[_Result]):
     """Shares one computation among all callers for `seconds`."""
 
     def __init__(self, seconds: float = CACHE_SECONDS) -> None:
         self._seconds = seconds
-        self._task: asyncio.Task[Response] | None = None
+        self._task: asyncio.Task[_Result] | None = None
         self._finished_at = 0.0
 
-    async def get(self, make: Callable[[], Awaitable[Response]]) -> Response:
+    async def get(self, make: Callable[[], Awaitable[_Result]]) -> _Result:
         """Returns the cached response, or else the result of `make`.
 
         Its exception is cached too.
@@ -58,7 +66,7 @@ class CachedResponse:
             self._task = asyncio.create_task(self._make(make))
         return await asyncio.shield(self._task)
 
-    async def _make(self, make: Callable[[], Awaitable[Response]]) -> Response:
+    async def _make(self, make: Callable[[], Awaitable[_Result]]) -> _Result:
         try:
             return await make()
         finally:
@@ -78,10 +86,10 @@ class PeerPoller:
         self._peers = peers
         self._statistics = statistics
         self._tls = tls
-        self._relayed: defaultdict[tuple[int, str], CachedResponse] = defaultdict(
+        self._relayed: defaultdict[tuple[int, str], CachedResponse[Response]] = defaultdict(
             lambda: CachedResponse(RELAY_CACHE_SECONDS)
         )
-        self._findings = CachedResponse()
+        self._findings = CachedResponse[tuple[Response, Response]]()
         self._requester = MemberRequester(service, self._make_client, peers)
         self._observer = Observer(Prober(self._requester, PEER_TIMEOUT_SECONDS), ["this member"])
 
@@ -134,14 +142,39 @@ class PeerPoller:
         return None
 
     async def check(self, service: Service, _: Request) -> Response:
-        """Handles GET /ui/check. Returns the findings of `vardctl check` on this member."""
-        return await self._findings.get(functools.partial(self._run_checks, service))
+        """Handles GET /ui/check. Returns the findings of `vardctl check` on this member.
 
-    async def _run_checks(self, service: Service) -> Response:
+        With auth enabled, they name prefixes and clients only to root.
+        """
+        request = _  # The parameter's name is frozen.
+        full, public = await self._findings.get(functools.partial(self._run_checks, service))
+        if full.body != public.body and await require_administrator(service.v2_api, request):
+            return public
+        return full
+
+    async def _run_checks(self, service: Service) -> tuple[Response, Response]:
+        """Returns the response for root, and the one for everybody else."""
         async with self._requester.connected():
             observed = await self._observer.observe()
-        findings = findings_to_json(run_checks(observed))
-        return uncached_json({"by": service.replica.settings.name, **findings})
+
+        def respond(observation: Observation) -> Response:
+            findings = findings_to_json(run_checks(observation))
+            return uncached_json({"by": service.replica.settings.name, **findings})
+
+        results = {id: _without_clients(result) for id, result in observed.after.results.items()}
+        public = replace(observed, after=replace(observed.after, results=results))
+        return respond(observed), respond(public)
+
+
+def _without_clients(result: PollResult) -> PollResult:
+    """Returns a member's sample without the prefixes of keys and the addresses of clients."""
+    if not isinstance(result, Sample):
+        return result
+    metrics = result.metrics
+    filling = (replace(each, prefix=_SOME_PREFIX, client=_SOME_CLIENT) for each in metrics.filling)
+    shares = {(budget, _SOME_CLIENT): None for budget, _ in metrics.reached_shares}
+    metrics = replace(metrics, filling=tuple(filling), reached_shares=tuple(shares))
+    return replace(result, metrics=metrics)
 
 
 class MemberRequester:
