@@ -55,7 +55,7 @@ def main() -> None:
             capture_reports(page)
             browse(page)
             save_screenshot(page, "ui-keys")
-            page.keyboard.press("Escape")
+            page.get_by_role("button", name="Cancel").click()
             browse_v3(page, member)
             save_screenshot(page, "ui-v3")
             page.emulate_media(color_scheme="dark")

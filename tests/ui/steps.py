@@ -10,6 +10,7 @@ import re
 import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -118,6 +119,29 @@ def open_events(page: Page) -> None:
     page.keyboard.press("3")
     count = page.get_by_role("status").filter(has_text=re.compile(r"^[\d,]+ events?$"))
     expect(count).to_be_visible()
+
+
+def start_import(page: Page, path: Path, into: str | None = None) -> Locator:
+    """Chooses a file to import, and returns the dialog."""
+    with page.expect_file_chooser() as chooser:
+        page.get_by_role("button", name="Import").click()
+    chooser.value.set_files(path)
+    dialog = page.get_by_role("dialog")
+    if into is not None:
+        dialog.get_by_label("Into").fill(into)
+    return dialog
+
+
+def finish_import(dialog: Locator) -> None:
+    """Writes everything that the dialog previews."""
+    dialog.get_by_role("button", name="Import everything").click()
+    expect(dialog).to_have_count(0)
+
+
+def write_dump(path: Path, **fields: Any) -> Path:
+    """Writes a dump with the given fields."""
+    path.write_text(json.dumps({"format": "vardctl-dump", "version": 1, **fields}))
+    return path
 
 
 def call_v3(server: Server, name: str, body: dict[str, Any], token: str = "") -> Any:

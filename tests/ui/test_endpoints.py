@@ -107,7 +107,7 @@ async def test_the_static_files_are_small_and_self_hosted(member: Member) -> Non
     assert response.content_type == "text/html"
     assert "default-src 'none'" in response.headers["Content-Security-Policy"]
     assert re.findall(r"(?:src|href)=\"(?!/ui/|#)", page) == []
-    assert sum(len(file.body) for file in FILES.values()) + len(page) < 320 << 10
+    assert sum(len(file.body) for file in FILES.values()) + len(page) < 352 << 10
     for name in FILES:
         assert (await member.request(f"/ui/{name.decode()}"))[0] == 200
 

@@ -250,11 +250,12 @@ def test_a_link_scrolls_to_its_key(cluster: Cluster, page: Page) -> None:
 
 def test_events_during_a_directory_load_are_applied_in_order(page: Page) -> None:
     keys = page.evaluate("""async () => {
-        const { Tree } = await import("/ui/tree.js");
+        const { V2Keys } = await import("/ui/v2.js");
         const event = (action, key, modifiedIndex) =>
             ({ action, node: { key, value: "", modifiedIndex } });
         let respond;
-        const tree = new Tree(() => new Promise((resolve) => { respond = resolve; }));
+        const request = () => new Promise((resolve) => { respond = resolve; });
+        const { tree } = new V2Keys({ request });
         const loaded = tree.load("/");
         tree.apply(event("set", "/z", 11));
         tree.apply(event("delete", "/b", 12));

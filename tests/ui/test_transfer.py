@@ -2,40 +2,25 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Page, expect
 
 from tests.ctl.in_process import run
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
-from tests.ui.steps import call_v3, open_v3, put_v3, value, value_v3
-
-
-def start_import(page: Page, path: Path, into: str | None = None) -> Locator:
-    """Chooses a file to import, and returns the dialog."""
-    with page.expect_file_chooser() as chooser:
-        page.get_by_role("button", name="Import").click()
-    chooser.value.set_files(path)
-    dialog = page.get_by_role("dialog")
-    if into is not None:
-        dialog.get_by_label("Into").fill(into)
-    return dialog
-
-
-def finish_import(dialog: Locator) -> None:
-    """Writes everything that the dialog previews."""
-    dialog.get_by_role("button", name="Import everything").click()
-    expect(dialog).to_have_count(0)
-
-
-def write_dump(path: Path, **fields: Any) -> Path:
-    """Writes a dump with the given fields."""
-    path.write_text(json.dumps({"format": "vardctl-dump", "version": 1, **fields}))
-    return path
+from tests.ui.steps import (
+    call_v3,
+    finish_import,
+    open_v3,
+    put_v3,
+    start_import,
+    value,
+    value_v3,
+    write_dump,
+)
 
 
 def lease_of(server: Server, key: bytes) -> Any:

@@ -117,9 +117,9 @@ def test_a_kubernetes_object_is_shown_by_kind_namespace_and_name(
     view = open_v3(page, key)
     expect(view.locator(".metadata")).to_contain_text("KindPod (v1)NamespaceshopNameweb-0")
     expect(view.get_by_role("list", name="History")).to_contain_text("Pod shop/web-0")
-    page.evaluate("location.hash = '#prefix/%2Fregistry%2Fpods%2F'")
+    page.evaluate("location.hash = '#prefix/%2Fregistry%2Fpods%2Fshop%2F'")
     expect(node(page, key)).to_contain_text("Pod shop/web-0")
-    cells = view.get_by_role("row").filter(has_text=key).get_by_role("cell")
+    cells = view.get_by_role("row").filter(has_text="web-0").get_by_role("cell")
     expect(cells.nth(1)).to_have_text("Pod shop/web-0")
     expect(cells.nth(2)).to_have_text(f"{len(pod)} B")
 
@@ -137,11 +137,11 @@ def test_many_keys_are_loaded_by_prefix_in_pages(cluster: Cluster, page: Page) -
     put_v3(cluster.servers[0], b"many/000000a", b"")
     expect(node(page, "many/000000a")).to_be_visible()
     expect(view.get_by_role("status").filter(has_text="12,001 keys")).to_be_visible()
-    assert len(read) < 10
+    assert len(read) < 25  # The tree and the table would each need 60 pages for all keys.
     page.evaluate("location.hash = '#v3/many%2F011500'")
     expect(node(page, "many/011500")).to_be_in_viewport()
     assert view.get_by_role("treeitem").count() < 100
-    assert len(read) < 30
+    assert len(read) < 45
 
 
 def test_revoking_a_lease_deletes_all_its_keys(cluster: Cluster, page: Page) -> None:
@@ -224,7 +224,7 @@ def test_a_user_with_partial_access_browses_the_readable_range(page: Page) -> No
     view = open_v3(page, "app/a")
     view.get_by_label("Search keys").fill("")
     expect(view.get_by_role("status").filter(has_text="only some of the keys")).to_be_visible()
-    expect(view.get_by_role("treeitem")).to_have_count(1)
+    expect(view.get_by_role("treeitem").locator(".name")).to_have_text(["app/", "a"])
     edit(view, "2")
     view.get_by_role("button", name="Save", exact=True).click()
     expect(view.locator(".message")).to_contain_text("Saved")

@@ -53,6 +53,12 @@ class ReadAccess(msgspec.Struct, frozen=True):
             or (directory and self.has_readable_below(key))
         )
 
+    def can_write(self, key: bytes) -> bool:
+        """Returns whether the client may write `key`. Without auth, it has no roles and may."""
+        return not self.roles or any(
+            allows(role, key, write=True, recursive=False) for role in self.roles
+        )
+
     def has_readable_below(self, directory: bytes) -> bool:
         """Returns whether any read pattern lies below `directory`."""
         below = directory.rstrip(b"/") + b"/"
@@ -85,6 +91,11 @@ async def read_access_for(
     access = ReadAccess(unrestricted, roles)
     if unrestricted or access.has_readable_below(key):
         return access
+    return unauthorized(service)
+
+
+def unauthorized(service: Service) -> Response:
+    """Returns v2's response to a client that lacks a permission."""
     return service.v2_api.error_response(
         StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0)
     )

@@ -7,8 +7,6 @@ import asyncio
 import contextlib
 from typing import Final
 
-import msgspec
-
 from vard_http._apis.httpapi.service import Service
 from vard_http._apis.v2.form import Form
 from vard_http._apis.web.request import Request, Response, message_response
@@ -19,6 +17,7 @@ from vard_http._features.ui.access import (
     store_path,
     uncached_json,
 )
+from vard_http._features.ui.nodes import requested_format
 from vard_http._member.net.urls import parse_uint64
 from vard_http._member.statemachine.v2 import Event, Store
 
@@ -34,7 +33,8 @@ async def events(service: Service, request: Request) -> Response:
     returned, immediately. `missed` says that some events have already left the history.
     """
     store = service.v2_api.store
-    raw_after = Form(b"", request.query).values.get(b"after", b"")
+    form = Form(b"", request.query)
+    raw_after = form.values.get(b"after", b"")
     after = parse_uint64(raw_after)
     if raw_after and after is None:
         return message_response(400, "after must be an index")
@@ -52,9 +52,11 @@ async def events(service: Service, request: Request) -> Response:
             while not batch and after + 1 >= store.history.start_index:
                 await _wait_for_event(store, store_path(key))
                 batch, index = _visible_events(store, store_path(key), after, access)
-    rendered = [msgspec.Raw(event.to_json()) for event in batch]
+    node_format = requested_format(form)
+    rendered = [node_format.event(event) for event in batch]
+    missed = after + 1 < store.history.start_index
     return uncached_json(
-        {"index": index, "missed": after + 1 < store.history.start_index, "events": rendered}
+        {"index": index, "missed": missed, "events": rendered, **node_format.marker}
     )
 
 

@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from vard_http._apis.httpapi.service import Service
+from vard_http._apis.v2.admin_access import require_administrator
 from vard_http._apis.v2.form import Form
 from vard_http._apis.web.request import Request, Response, message_response
 from vard_http._base.util import clocks
@@ -18,13 +19,15 @@ from vard_http._features.ui.access import (
     key_of,
     read_access_for,
     store_path,
+    unauthorized,
     uncached_json,
 )
-from vard_http._member.statemachine.v2 import Directory, Node, StoreError, errors, json_string
-from vard_http._member.statemachine.v2.event import render_expiry
+from vard_http._features.ui.nodes import NodeFormat, requested_format
+from vard_http._member.replica import ReplicaError
+from vard_http._member.statemachine.v2 import Directory, Node, StoreError, errors
 
 VALUE_PREVIEW_BYTES: Final = 160
-"""A listing truncates values to this length. /ui/v2/keys returns the whole value."""
+"""A listing truncates values to this length. A request for the key itself gets all."""
 
 DEFAULT_LIMIT: Final = 200
 MAX_LIMIT: Final = 25_000
@@ -35,6 +38,7 @@ NAMES_PER_SLICE: Final = 10_000
 """This many names are compared before yielding to the event loop."""
 
 SEARCH_TIMEOUT_SECONDS: Final = 5.0
+_QUORUM_TIMEOUT_SECONDS: Final = 5.0
 
 _HIDDEN_MARKER: Final = ord("_")
 """A v2 node whose name starts with this byte is hidden."""
@@ -47,13 +51,26 @@ async def tree(service: Service, request: Request) -> Response:
 
     `node` is the directory itself. Hidden children are omitted but included in `count`. Values are
     truncated, and `bytes` gives their full length.
+
+    With `base64`, a key that is no directory is returned as `node`, with its whole value. `quorum`
+    then makes the read linearizable, and `recursive` returns the whole subtree.
     """
     key = key_of(request)
     form = Form(b"", request.query)
-    access = await read_access_for(service, request, key, recursive=False)
+    node_format = requested_format(form, VALUE_PREVIEW_BYTES)
+    recursive = node_format.is_base64 and b"recursive" in form.values
+    if node_format.is_base64 and b"quorum" in form.values:
+        try:
+            async with asyncio.timeout(_QUORUM_TIMEOUT_SECONDS):
+                await service.replica.read_barrier()
+        except (TimeoutError, ReplicaError):
+            return message_response(503, "This member has no contact with a quorum")
+    access = await read_access_for(service, request, key, recursive=recursive)
     if isinstance(access, Response):
         return access
     found = service.v2_api.store.peek(store_path(key))
+    if node_format.is_base64 and found is not None and (recursive or isinstance(found, Node)):
+        return await _subtree(service, request, (key, found), access)
     if not isinstance(found, Directory):
         code = errors.KEY_NOT_FOUND if found is None else errors.NOT_A_DIRECTORY
         return service.v2_api.error_response(StoreError(code, key, service.v2_api.store.index))
@@ -76,14 +93,43 @@ async def tree(service: Service, request: Request) -> Response:
         for name in names[:limit]
         if name in children
     ]
-    nodes = await _render_entries(page, access)
-    node = _render_entry(key, found, clocks.time_ns(), access)
+    nodes = await _render_entries(page, access, node_format)
+    node = _render_entry(key, found, clocks.time_ns(), access, node_format)
     count = len(children) if access.unrestricted else len(nodes)
     index = service.v2_api.store.index
     more = len(names) > limit
-    return uncached_json(
-        {"index": index, "node": node, "count": count, "more": more, "nodes": nodes}
+    body = {"index": index, "node": node, "count": count, "more": more, "nodes": nodes}
+    return uncached_json(body | node_format.marker)
+
+
+async def _subtree(
+    service: Service, request: Request, top: _PathAndNode, access: ReadAccess
+) -> Response:
+    """Returns `top` as `node`, and its descendants at the same index as `nodes`, parents first.
+
+    The name of a hidden node can be a secret, so only a client that may take a backup gets those
+    nodes. For others, `complete` is false if any is omitted. `writable` says whether the client may
+    change every node.
+    """
+    key, found = top
+    if not access.can_see(key, directory=False) or (
+        isinstance(found, Directory) and not access.unrestricted
+    ):
+        return unauthorized(service)
+    entries = [top]
+    for path, node in entries:  # The list grows while it is read.
+        if isinstance(node, Directory):
+            below = path.rstrip(b"/") + b"/"
+            entries += [(below + name, child) for name, child in node.children.items()]
+    listed = [entry for entry in entries if b"/_" not in entry[0][len(key.rstrip(b"/")) :]]
+    complete = len(listed) == len(entries) or not await require_administrator(
+        service.v2_api, request, even_with_auth_off=True
     )
+    node_format = NodeFormat(is_base64=True)
+    first, *rest = await _render_entries(entries if complete else listed, access, node_format)
+    writable = all(access.can_write(path) for path, _ in entries)
+    body = {"node": first, "nodes": rest, "complete": complete, "writable": writable}
+    return uncached_json(body | node_format.marker)
 
 
 async def _first_names(
@@ -133,8 +179,11 @@ async def search(service: Service, request: Request) -> Response:
                 matches.append((path, node))
             if more:
                 break
-    nodes = await _render_entries(sorted(matches[:limit], key=lambda match: match[0]), access)
-    return uncached_json({"index": service.v2_api.store.index, "more": more, "nodes": nodes})
+    node_format = requested_format(form, VALUE_PREVIEW_BYTES)
+    first_matches = sorted(matches[:limit], key=lambda match: match[0])
+    nodes = await _render_entries(first_matches, access, node_format)
+    index = service.v2_api.store.index
+    return uncached_json({"index": index, "more": more, "nodes": nodes, **node_format.marker})
 
 
 def _walk(
@@ -170,28 +219,25 @@ def _parse_limit(form: Form) -> int:
     return min(int(digits[:20]), MAX_LIMIT)
 
 
-async def _render_entries(found: Sequence[_PathAndNode], access: ReadAccess) -> list[msgspec.Raw]:
+async def _render_entries(
+    found: Sequence[_PathAndNode], access: ReadAccess, node_format: NodeFormat
+) -> list[msgspec.Raw]:
     """Renders the nodes as JSON, in slices."""
     now = clocks.time_ns()
     nodes = []
     for start in range(0, len(found), NODES_PER_SLICE):
         nodes += [
-            _render_entry(path, node, now, access)
+            _render_entry(path, node, now, access, node_format)
             for path, node in found[start : start + NODES_PER_SLICE]
         ]
         await asyncio.sleep(0)
     return nodes
 
 
-def _render_entry(key: bytes, found: Node | Directory, now: int, access: ReadAccess) -> msgspec.Raw:
+def _render_entry(
+    key: bytes, found: Node | Directory, now: int, access: ReadAccess, node_format: NodeFormat
+) -> msgspec.Raw:
     if isinstance(found, Directory):
         count = len(found.children) if access.can_see(key, directory=False) else 0
-        node = found.node
-        details = b'"dir":true,"count":%d' % count
-    else:
-        node = found
-        value = found.value or b""
-        details = b'"value":%b,"bytes":%d' % (json_string(value[:VALUE_PREVIEW_BYTES]), len(value))
-    expiry = render_expiry(node.expires, now) if node.expires else b""
-    template = b'{"key":%b,%b%b,"modifiedIndex":%d,"createdIndex":%d}'
-    return msgspec.Raw(template % (json_string(key), details, expiry, node.modified, node.created))
+        return node_format.node(key, found.node, now, count)
+    return node_format.node(key, found, now)

@@ -167,7 +167,7 @@ export async function resumeSession(cluster) {
 // Prompts for a user name and password and logs in to every API that has auth enabled, because v2
 // and v3 have separate users. The credentials last as long as the tab. Returns whether `api` ("v2"
 // or "v3") accepted them or, without `api`, whether any API did.
-export async function signIn(cluster, api) {
+export async function signIn(cluster, api, { offersSignOut = false } = {}) {
   const given = await dialog("Sign in", (close) => {
     const user = h("input", {
       id: "user",
@@ -209,7 +209,7 @@ export async function signIn(cluster, api) {
       ),
       buttons(
         close,
-        cluster.user
+        offersSignOut
           ? h(
               "button",
               {
@@ -237,4 +237,15 @@ export async function signIn(cluster, api) {
   );
   cluster.dispatchEvent(new Event("credentials"));
   return Boolean(user);
+}
+
+// Signs in, or replaces or signs out the current user. After that the page is loaded again, at the
+// fragment `start`, so that nothing remains of what that user could see.
+export async function changeUser(cluster, start) {
+  const { user } = cluster;
+  await signIn(cluster, undefined, { offersSignOut: Boolean(user) });
+  if (!user || cluster.user === user) return;
+  document.body.hidden = true;
+  history.replaceState(null, "", start);
+  location.reload();
 }

@@ -1,7 +1,7 @@
 // The entry point of the web UI. It switches between the views and handles the colour
 // theme, the keyboard shortcuts and the health indicator.
 
-import { resumeSession, signIn } from "./actions.js";
+import { changeUser, resumeSession } from "./actions.js";
 import { Cluster } from "./cluster.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { $, dialog, h, notice, setText } from "./dom.js";
@@ -9,6 +9,7 @@ import { Events } from "./events.js";
 import { Feed } from "./feed.js";
 import { Keys } from "./keys.js";
 import { Locks } from "./locks.js";
+import { onNavigation, record } from "./navigation.js";
 import { Overview } from "./overview.js";
 import { Storage } from "./storage.js";
 import { TopClients, Traffic } from "./traffic.js";
@@ -18,7 +19,7 @@ import { Watch } from "./watch.js";
 
 const VIEWS = ["cluster", "keys", "events", "traffic", "storage", "locks"];
 // Maps the URL fragments that lead to the Keys view to their API.
-const KEY_FRAGMENTS = new Map(Object.entries({ keys: "v2", v3: "v3", prefix: "v3" }));
+const KEY_FRAGMENTS = new Map(Object.entries({ keys: "v2", v3: "v3", folder: "v3", prefix: "v3" }));
 const THEMES = ["auto", "light", "dark"];
 const THEME_TEXTS = { auto: ["◐", "system default"], light: ["☀", "light"], dark: ["☾", "dark"] };
 const SHORTCUTS = [
@@ -82,9 +83,10 @@ function choose(name) {
         "button",
         {
           "aria-pressed": String(apiName === name),
-          onclick: () => {
+          onclick: async () => {
+            if (apiName === name || (hasEdit() && !(await mayLeave()))) return;
             choose(apiName).shown();
-            history.replaceState(null, "", `#${apis[apiName].view}`);
+            record(keys.fragment);
           },
         },
         apiName,
@@ -119,9 +121,7 @@ async function watch() {
 
 // Shows a view. `path` is the part of the URL fragment that follows the view's name.
 function show(view, path = "") {
-  if (!VIEWS.includes(view)) view = "cluster";
   reports[view]?.open(path);
-  if (reports[view]) history.replaceState(null, "", `#${view}${path}`);
   if (view === current) return;
   reports[current]?.close();
   topClients.poller.setActive(view === "cluster");
@@ -135,40 +135,56 @@ function show(view, path = "") {
   if (view === "keys") keys.shown();
   if (view === "events") events.draw(true);
   watch();
-  if (!location.hash.startsWith(`#${tag(view)}`)) history.replaceState(null, "", `#${tag(view)}`);
 }
 
-// Returns the URL fragment that names a view.
-const tag = (view) => (view === "keys" ? keys.api.view : view);
+const hasEdit = () => keys.editor.dirty;
+const mayLeave = () => keys.editor.confirmLeave();
+
+// Goes to a view as a new step in the browser's history, and then calls `arrived`. Without an edit
+// to ask about, all that happens at once, so that the next keystroke finds the view.
+async function visit(view, arrived) {
+  if (view !== current && hasEdit() && !(await mayLeave())) return;
+  show(view);
+  record(view === "keys" ? keys.fragment : `#${view}`);
+  arrived?.();
+}
 
 // Shows the view and the key that the URL fragment names.
 function followHash() {
-  const [, view, key] = /^#?(\w*)(.*)$/.exec(location.hash);
+  const [, view, path] = /^#?(\w*)(.*)$/.exec(location.hash);
   const api = KEY_FRAGMENTS.get(view);
-  if (api) choose(api);
-  show(api ? "keys" : view, key);
-  if (current !== "keys") return;
-  if (view === "prefix") {
-    history.replaceState(null, "", `#prefix${key}`);
-    keys.openPrefix(keys.api.linked(key));
-  } else if (key) keys.open(keys.api.linked(key));
-  else keys.shown();
+  if (!api) {
+    const isKnown = VIEWS.includes(view);
+    show(isKnown ? view : "cluster", path);
+    if (!isKnown) record("#cluster", { replace: true });
+    return;
+  }
+  choose(api);
+  show("keys");
+  const key = keys.api.linked(path);
+  if (view === "prefix") keys.openPrefix(key);
+  else if (path) keys.open(key, { dir: view === "folder", isLinked: true });
+  else keys.openTop();
 }
 
 for (const view of VIEWS) {
-  $(`tab-${view}`).addEventListener("click", () => {
-    show(view);
-    history.replaceState(null, "", `#${tag(view)}`);
-  });
+  $(`tab-${view}`).addEventListener("click", () => visit(view));
   $(`tab-${view}`).addEventListener("keydown", (event) => {
     const step = { ArrowRight: 1, ArrowLeft: -1 }[event.key];
     if (!step) return;
     const next = VIEWS[(VIEWS.indexOf(view) + step + VIEWS.length) % VIEWS.length];
-    show(next);
-    $(`tab-${next}`).focus();
+    visit(next, () => $(`tab-${next}`).focus());
   });
 }
-window.addEventListener("hashchange", followHash);
+onNavigation(mayLeave, followHash);
+window.addEventListener("beforeunload", (event) => {
+  if (hasEdit()) event.preventDefault();
+});
+// The link's own fragment names no view.
+document.querySelector(".skip").addEventListener("click", (event) => {
+  event.preventDefault();
+  $("main").focus();
+});
 
 // Reads a preference from local storage. Returns null if the browser forbids that.
 function stored(name) {
@@ -235,22 +251,16 @@ document.addEventListener("keydown", (event) => {
     return event.target.blur();
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return undefined;
   const actions = {
-    ...Object.fromEntries(VIEWS.map((view, at) => [at + 1, () => show(view)])),
+    ...Object.fromEntries(VIEWS.map((view, at) => [at + 1, () => visit(view)])),
     "?": help,
     t: nextTheme,
     "/": () => {
       if (current === "events") events.filter.focus();
       else if (current === "locks") reports.locks.search.focus();
-      else {
-        show("keys");
-        keys.search.focus();
-      }
+      else visit("keys", () => keys.search.focus());
     },
     n: () => {
-      if (!cluster.readOnly) {
-        show("keys");
-        keys.create();
-      }
+      if (!cluster.readOnly) visit("keys", () => keys.create());
     },
     e: () => {
       if (current === "keys" && !cluster.readOnly) keys.editor.edit();
@@ -272,7 +282,10 @@ document.addEventListener("keydown", (event) => {
 $("theme").addEventListener("click", nextTheme);
 $("help").addEventListener("click", help);
 $("read-only").addEventListener("click", () => setReadOnly(!cluster.readOnly));
-$("sign-in").addEventListener("click", () => signIn(cluster));
+$("sign-in").addEventListener("click", async () => {
+  if (cluster.user && hasEdit() && !(await mayLeave())) return;
+  await changeUser(cluster, `#${current === "keys" ? keys.api.view : current}`);
+});
 
 function renderClusterState() {
   const { leader } = cluster;
@@ -315,5 +328,5 @@ cluster.ready.then(() => {
   choose("v3");
   if (current !== "keys") return;
   keys.shown();
-  history.replaceState(null, "", `#${tag(current)}`);
+  record(keys.fragment, { replace: true });
 });

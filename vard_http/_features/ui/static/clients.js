@@ -4,7 +4,7 @@
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h } from "./dom.js";
 import { below } from "./range.js";
-import { decoded, encoded, escapeBytes } from "./text.js";
+import { encoded, escapeBytes } from "./text.js";
 
 const printable = (text) => escapeBytes(encoded(text));
 
@@ -43,7 +43,7 @@ export const METHOD = {
 // V3Keys.
 function keyLink(api, key, isPrefix) {
   const text = isPrefix && !key ? "all keys" : escapeBytes(key);
-  const target = api.isV2 ? api.parseInput(decoded(key) ?? "") : key;
+  const target = api.isV2 ? api.parseInput(api.show(key)) : key;
   return h("a", { class: "key", href: isPrefix ? api.prefixLink(target) : api.link(target) }, text);
 }
 

@@ -2,6 +2,7 @@
 // may be the only one that the browser can reach. Only while that fails are the others tried.
 
 import { Samples } from "./samples.js";
+import { percentEncode } from "./text.js";
 
 const POLL_INTERVAL_MS = 1000;
 const HIDDEN_POLL_INTERVAL_MS = 5000;
@@ -203,7 +204,10 @@ export class Cluster extends EventTarget {
     for (;;) {
       this.healthRequest = new AbortController();
       try {
-        const response = await this.request("/ui/check", { signal: this.healthRequest.signal });
+        const response = await this.request("/ui/check", {
+          signal: this.healthRequest.signal,
+          token: this.token,
+        });
         this.check = response.ok ? response.value : null;
       } catch {
         this.check = null;
@@ -337,7 +341,9 @@ export class Cluster extends EventTarget {
     if (method !== "GET") options.headers["X-Vard-UI"] = "1";
     if (form) {
       options.headers["Content-Type"] = "application/x-www-form-urlencoded";
-      options.body = new URLSearchParams(form).toString();
+      options.body = Object.entries(form)
+        .map(([name, bytes]) => `${name}=${percentEncode(bytes)}`)
+        .join("&");
     }
     if (body !== undefined) {
       options.headers["Content-Type"] = "application/json";
@@ -448,19 +454,3 @@ export const reason = (response) =>
   response.value?.cause && response.value?.message
     ? `${response.value.message} (${response.value.cause})`
     : response.value?.message || `Status ${response.status}`;
-
-// Percent-encodes a key for a URL, except for its slashes.
-export const path = (key) => key.split("/").map(encodeURIComponent).join("/");
-
-// Reverses `path`. A name with an invalid escape stays as it is.
-export const unpath = (text) =>
-  text
-    .split("/")
-    .map((name) => {
-      try {
-        return decodeURIComponent(name);
-      } catch {
-        return name;
-      }
-    })
-    .join("/");

@@ -1,12 +1,14 @@
-// Shows a v2 directory, or the v3 keys with a prefix, as a table that the user can sort
+// Shows a v2 directory, or one level below a v3 prefix, as a table that the user can sort
 // and filter.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, onPress, setText, syncChildren } from "./dom.js";
 import { bytes, duration, integer, remainingSeconds } from "./measure.js";
+import { Tree } from "./tree.js";
 
-// The table loads this many entries until the user presses "Read all".
+// The table loads this many entries, in at most this many pages, until the user presses "Read all".
 const INITIAL_ENTRIES = 1000;
+const INITIAL_PAGES = 5;
 const MAX_SHOWN_ROWS = 500;
 // Events cause at most one redraw in this interval.
 const REDRAW_INTERVAL_MS = 500;
@@ -17,19 +19,15 @@ const COLUMNS = {
   Value: (entry) => entry.value ?? "",
   Size: (entry) => entry.count ?? entry.bytes,
   TTL: (entry) => (entry.expiration ? Date.parse(entry.expiration) : Infinity),
-  Changed: (entry) => entry.modifiedIndex,
+  Changed: (entry) => entry.modifiedIndex ?? 0,
 };
-
-// Returns a node with the size of its value, which v2's events lack.
-const withSize = (node) =>
-  "bytes" in node ? node : { ...node, bytes: new TextEncoder().encode(node.value ?? "").length };
 
 // A Directory is the table of one directory's entries.
 export class Directory {
-  // `api` is V2Keys or V3Keys, and `open(key)` shows an entry.
+  // `api` is V2Keys or V3Keys, and `open(key, dir)` shows an entry.
   constructor(api, open) {
     // The table is sorted by the column `by`, in descending order if `down` is true.
-    Object.assign(this, { api, key: null, entries: new Map(), by: "Name", down: false });
+    Object.assign(this, { api, tree: null, by: "Name", down: false });
     this.filter = h("input", {
       type: "search",
       placeholder: "Filter",
@@ -40,7 +38,7 @@ export class Directory {
     this.note = h("span", { class: "dim", role: "status" });
     this.all = h(
       "button",
-      { class: "quiet small", onclick: () => this.#read(Infinity) },
+      { class: "quiet small", onclick: () => this.#read(Infinity, Infinity) },
       "Read all",
     );
     this.heads = Object.keys(COLUMNS).map((name) =>
@@ -62,41 +60,42 @@ export class Directory {
         h("table", {}, h("thead", {}, h("tr", {}, this.heads)), this.body),
       ),
     );
-    onPress(this.body, "a", ({ entry }) => open(entry.key));
+    onPress(this.body, "a", ({ entry }) => open(entry.key, entry.dir));
   }
 
   // Shows the directory `key`, or nothing if it is null.
   show(key) {
-    if (key !== this.key) Object.assign(this, { key, entries: new Map(), more: false });
-    return key === null ? undefined : this.#read(INITIAL_ENTRIES);
+    this.tree = key === null ? null : new Tree(this.api.tableSource(), key);
+    this.#read(INITIAL_ENTRIES, INITIAL_PAGES);
   }
 
-  async #read(wanted) {
-    const { key } = this;
-    const entries = new Map();
-    let last = null;
-    this.problem = "";
-    do {
-      const { nodes, more } = await this.api.list(key, last).catch((error) => {
-        this.problem = error.message;
-        return { nodes: [], more: false };
-      });
-      if (key !== this.key) return;
-      for (const node of nodes) entries.set(node.key, node);
-      last = more ? nodes[nodes.length - 1].key : null;
-    } while (last !== null && entries.size < wanted);
-    Object.assign(this, { entries, last, more: last !== null });
+  get #listing() {
+    return this.tree?.opened.get(this.tree.top.key);
+  }
+
+  async #read(maxEntries, maxPages) {
+    const { tree } = this;
+    for (let page = 0; tree && page < maxPages; page++) {
+      const loaded = tree.load(tree.top.key, INITIAL_ENTRIES);
+      if (page === 0) this.#draw();
+      await loaded;
+      if (tree !== this.tree) return;
+      const { entries, next, problem } = this.#listing;
+      if (next === null || problem || entries.length >= maxEntries) break;
+      if (page === 0) this.#draw();
+      else this.#drawSoon();
+    }
     this.#draw();
   }
 
   // Applies a change event to the table.
-  apply({ action, node }) {
-    const { key } = node;
-    if (this.key === null || !this.api.isIn(key, this.key)) return;
-    // The key belongs to a page that has not been read.
-    if (this.more && !this.entries.has(key) && key > this.last) return;
-    if (["delete", "compareAndDelete", "expire"].includes(action)) this.entries.delete(key);
-    else this.entries.set(key, withSize(node));
+  apply(event) {
+    if (!this.tree?.source.childOf(this.tree.top.key, event.node.key)) return;
+    this.tree.apply(event);
+    this.#drawSoon();
+  }
+
+  #drawSoon() {
     this.planned ??= setTimeout(() => {
       this.planned = null;
       this.#draw();
@@ -110,10 +109,15 @@ export class Directory {
   }
 
   #draw() {
+    if (!this.#listing) return;
+    const { entries, next, problem } = this.#listing;
+    const isLoaded = next !== "";
+    const more = isLoaded && next !== null;
     const value = COLUMNS[this.by];
     const wanted = this.filter.value.trim().toLowerCase();
-    const found = [...this.entries.values()].filter((entry) =>
-      `${this.api.short(entry.key)} ${this.api.preview(entry)}`.toLowerCase().includes(wanted),
+    const found = entries.filter(
+      (entry) =>
+        !wanted || `${this.#name(entry)} ${this.#preview(entry)}`.toLowerCase().includes(wanted),
     );
     found.sort((a, b) => {
       const [x, y] = [value(a), value(b)];
@@ -124,15 +128,16 @@ export class Directory {
       head.setAttribute("aria-sort", head.textContent !== this.by ? "none" : order),
     );
     const number =
-      found.length === this.entries.size
+      found.length === entries.length
         ? integer(found.length)
-        : `${integer(found.length)} of ${integer(this.entries.size)}`;
+        : `${integer(found.length)} of ${integer(entries.length)}`;
     setText(
       this.note,
-      this.problem ||
-        `${number} ${this.entries.size === 1 ? "entry" : "entries"}${this.more ? ", and there are more" : ""}${found.length > MAX_SHOWN_ROWS ? `; ${MAX_SHOWN_ROWS} are shown` : ""}`,
+      problem ||
+        (!isLoaded && "loading…") ||
+        `${number} ${entries.length === 1 ? "entry" : "entries"}${more ? ", and there are more" : ""}${found.length > MAX_SHOWN_ROWS ? `; ${MAX_SHOWN_ROWS} are shown` : ""}`,
     );
-    this.all.hidden = !this.more;
+    this.all.hidden = !more;
     // Rebuilding every row would keep the browser busy while a client floods the directory. An
     // event replaces its entry, so only the rows of those entries and of countdowns are outdated.
     const rows = found
@@ -142,19 +147,24 @@ export class Directory {
     syncChildren(this.body, [...this.rows.values()]);
   }
 
+  // A v3 folder's name has its slash already.
+  #name({ key, dir }) {
+    return `${this.api.short(key, this.tree.top.key)}${dir && this.api.isV2 ? "/" : ""}`;
+  }
+
+  #preview(entry) {
+    return entry.dir ? "" : this.api.preview(entry);
+  }
+
   #row(entry) {
     const secondsLeft = remainingSeconds(entry, this.api.cluster.view?.offset ?? 0);
-    const link = h(
-      "a",
-      { href: this.api.link(entry.key) },
-      `${this.api.short(entry.key)}${entry.dir ? "/" : ""}`,
-    );
+    const link = h("a", { href: this.api.link(entry.key, entry.dir) }, this.#name(entry));
     link.entry = entry;
     return h(
       "tr",
       {},
       h("td", {}, link),
-      h("td", { class: "preview" }, entry.dir ? "" : this.api.preview(entry)),
+      h("td", { class: "preview" }, this.#preview(entry)),
       h(
         "td",
         { class: "number" },
@@ -163,7 +173,7 @@ export class Directory {
           : bytes(entry.bytes),
       ),
       h("td", { class: "number" }, secondsLeft === null ? "" : duration(secondsLeft)),
-      h("td", { class: "number" }, integer(entry.modifiedIndex)),
+      h("td", { class: "number" }, entry.modifiedIndex ? integer(entry.modifiedIndex) : ""),
     );
   }
 }

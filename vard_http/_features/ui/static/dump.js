@@ -41,8 +41,7 @@ export function writeDump({ isV3, root, nodes, leases, index }) {
     ...encodeField("key", root),
     index,
     taken: `${new Date().toISOString().slice(0, 19)}Z`,
-    // A v2 listing lacks hidden keys, and bytes that are not UTF-8.
-    exact: isV3,
+    exact: true,
     ...(isV3 && { leases: [...leases].map(([id, ttl]) => ({ id: hex(id), ttl })) }),
   });
   const lines = nodes.map(({ key, dir, bytes, ttl, lease }) =>
@@ -59,6 +58,9 @@ export function writeDump({ isV3, root, nodes, leases, index }) {
 // Reverses `encodeField`. `location` names the record in an error message.
 function decodeField(location, record, name) {
   const [text, base64] = [record?.[name], record?.[`${name}_base64`]];
+  // Half of a surrogate pair has no UTF-8, and would be stored as U+FFFD.
+  if (typeof text === "string" && /\p{Cs}/u.test(text))
+    throw new Error(`${location} has a ${name} that is not valid Unicode.`);
   if (typeof text === "string") return encoded(text);
   if (typeof base64 !== "string") throw new Error(`${location} has no ${name}.`);
   try {

@@ -11,13 +11,17 @@ import { copyOrRename, exportFile, importFile } from "./transfer.js";
 import { KeyHistory } from "./history.js";
 import { USE_KUBECTL, isOwned } from "./kubernetes.js";
 import { Manifest } from "./manifest.js";
+import { isRemoval } from "./tree.js";
 import { planUndo, showPointInTime } from "./undo.js";
 import { Value } from "./value.js";
 
+const INEXACT =
+  "This member runs a version that may have replaced bytes of this key, so it cannot be edited here. Open the page on an upgraded member.";
+
 // An Editor shows one key, and saves or deletes it.
 export class Editor {
-  // `api` is V2Keys or V3Keys. `go(key)` opens another key, and `leave(key)` returns to the tree,
-  // at `key` unless that is null.
+  // `api` is V2Keys or V3Keys. `go(key, dir)` opens another key, and `leave(key)` returns to the
+  // tree, at `key` unless that is null.
   constructor(root, api, { go, leave, create }) {
     Object.assign(this, { root, api, go, leave, create, node: null, saving: false });
     // Holds the events that arrive during a write. Only its response tells which is its own.
@@ -76,17 +80,20 @@ export class Editor {
       this.editing,
     );
     this.table = new Directory(this.api, this.go);
-    this.directoryButtons = [
-      button("Delete directory", "quiet danger-text writes", () => this.remove()),
-      button("Copy or rename", "quiet writes", () => this.#copyOrRename()),
-    ];
+    this.deleteDirectoryButton = button(
+      this.api.isV2 ? "Delete directory" : "Delete folder",
+      "quiet danger-text writes",
+      () => this.remove(),
+    );
+    this.copyDirectoryButton = button("Copy or rename", "quiet writes", () => this.#copyOrRename());
     this.directory = h(
       "div",
       {},
       h(
         "div",
         { class: "row" },
-        this.directoryButtons,
+        this.deleteDirectoryButton,
+        this.copyDirectoryButton,
         button("Point in time", "quiet", () => showPointInTime(this.api, this.node.key)),
         button("Import", "quiet writes", () => importFile(this.api)),
         button("Export", "quiet", () =>
@@ -118,24 +125,34 @@ export class Editor {
     return this.value.editing && (this.value.changed || this.ttl.value !== "");
   }
 
-  #confirmLeave() {
-    return (
-      !this.dirty ||
-      confirm(
-        "Discard your changes?",
-        [`The value of ${this.api.show(this.node.key)} is not saved.`],
-        "Discard changes",
-      )
+  // Asks before an edit with unsaved changes is discarded. Returns false if the user keeps it.
+  async confirmLeave() {
+    if (!this.dirty) return true;
+    this.question ??= confirm(
+      "Discard your changes?",
+      [`The value of ${this.api.show(this.node.key)} is not saved.`],
+      "Discard changes",
     );
+    const isDiscarded = Boolean(await this.question);
+    this.question = null;
+    if (isDiscarded && this.dirty) this.#cancelEdit();
+    return isDiscarded;
   }
 
-  // Reads `key` from the server and shows it. `file` says that it is known not to be a directory.
-  // Returns false if the key cannot be shown.
-  async open(key, file = false) {
-    if (this.node && key !== this.node.key && !(await this.#confirmLeave())) return false;
-    const found = await this.#read(key, { file });
+  // Returns whether this key, or with `dir` this directory, is shown. In v3 both can have one name.
+  shows(key, dir) {
+    return this.node?.key === key && (this.api.isV2 || Boolean(this.node.dir) === Boolean(dir));
+  }
+
+  // Reads `key` from the server and shows it, or says why it cannot. `dir` selects a v3 folder.
+  // Returns false if the editor stays as it is.
+  async open(key, dir = false) {
+    if (!this.shows(key, dir) && !(await this.confirmLeave())) return false;
+    const attempt = (this.opening = {});
+    const found = await this.#read(key, { dir });
+    if (attempt !== this.opening) return false;
     if (!found) return false;
-    if (key !== this.node?.key) this.#stopEditing();
+    if (!this.shows(key, dir)) this.#stopEditing();
     this.#showMessage("");
     this.#hideConflict();
     if (found.is === "ok") this.#show(found.node);
@@ -145,7 +162,12 @@ export class Editor {
         { missing: "There is no such key.", forbidden: "You may not read this key." }[found.is] ??
           found.text,
       );
-    return found.is === "ok";
+    return true;
+  }
+
+  // Ignores the response to an `open` that is in flight.
+  abandonOpening() {
+    this.opening = null;
   }
 
   async #read(key, options) {
@@ -176,27 +198,25 @@ export class Editor {
     this.#stopEditing();
     this.#showMessage("");
     this.history.show(null);
-    this.#show(this.api.top());
+    this.#hideConflict();
+    this.#show(this.api.tree.top);
   }
 
   #show(node) {
-    this.node = { ...node, key: node.key ?? "/" };
+    this.node = { ...node };
     // `gone` becomes true if the key is deleted or expires while it is shown.
     this.gone = false;
     this.card.hidden = false;
     setText(this.title, this.api.show(this.node.key) || "All keys");
     this.form.hidden = Boolean(node.dir);
     this.directory.hidden = !node.dir;
-    for (const element of this.directoryButtons) element.hidden = !this.isDeletable;
+    this.deleteDirectoryButton.hidden = !this.isDeletable;
+    this.copyDirectoryButton.hidden = !this.isDeletable || !this.api.isV2;
     this.table.show(node.dir ? this.node.key : null);
     if (!node.dir) {
       this.value.show(this.node);
-      if (this.value.lossy)
-        this.#showMessage(
-          "The value contains bytes that a text field cannot represent; saving will alter them.",
-          "warn",
-        );
-      if (node.escaped) this.#showMessage("The value is binary: \\xNN stands for a byte.");
+      if (node.escaped) this.#showMessage("The value is not plain text: \\xNN stands for a byte.");
+      if (node.inexact) this.#showMessage(INEXACT, "warn");
       const owned = isOwned(this.node);
       if (owned) this.#showMessage(USE_KUBECTL);
       this.manifest.show(owned ? this.node : null);
@@ -208,16 +228,19 @@ export class Editor {
     this.#updateCountdown();
   }
 
-  // Returns whether the shown node can be deleted, which the root and a v3 prefix cannot.
+  // Returns whether the shown node can be deleted, which the root cannot.
   get isDeletable() {
-    return !this.node.dir || ![null, this.node.key].includes(this.api.parent(this.node.key));
+    return this.api.isDeletable(this.node);
+  }
+
+  // Returns whether the shown node is a v3 prefix, which is not stored itself.
+  get #isPrefix() {
+    return Boolean(this.node.dir) && !this.api.isV2;
   }
 
   #renderMetadata() {
     const { node } = this;
-    const metadata = node.dir
-      ? []
-      : [["Size", bytes(node.bytes ?? new TextEncoder().encode(node.value).length)]];
+    const metadata = node.dir ? [] : [["Size", bytes(node.bytes)]];
     if (node.modifiedIndex)
       metadata.push(
         ["Modified", integer(node.modifiedIndex)],
@@ -229,7 +252,7 @@ export class Editor {
       ? { Kind: `${kind} (${version})`, Namespace: namespace, Name: name }
       : { Object: summary };
     metadata.unshift(...Object.entries(object).filter(([, text]) => text));
-    this.metadata.hidden = !this.isDeletable;
+    this.metadata.hidden = !this.isDeletable || this.#isPrefix;
     this.metadata.replaceChildren(
       ...[...metadata, ["Expires", this.countdown]].map(([label, value]) =>
         h("div", {}, h("dt", {}, label), h("dd", {}, value)),
@@ -258,6 +281,7 @@ export class Editor {
 
   edit() {
     if (!this.node || this.node.dir || this.value.editing || isOwned(this.node)) return;
+    if (this.node.inexact) return;
     this.value.edit();
     this.#updateControls();
     this.value.field.focus();
@@ -305,6 +329,7 @@ export class Editor {
     if (
       !this.node ||
       !this.isDeletable ||
+      this.#isPrefix ||
       (node.key !== this.node.key &&
         !(this.api.parent(this.node.key) && this.node.key.startsWith(`${node.key}/`)))
     )
@@ -315,7 +340,7 @@ export class Editor {
     }
     const isShown = (shown) => shown && node.modifiedIndex <= shown.modifiedIndex;
     if (isShown(this.node) || isShown(this.theirs)) return;
-    const removed = ["delete", "compareAndDelete", "expire"].includes(action);
+    const removed = isRemoval(action);
     if (node.key !== this.node.key && !removed) return;
     if (this.node.dir) {
       this.node.expiration = removed ? null : node.expiration;
@@ -401,7 +426,7 @@ export class Editor {
 
   // Takes the key back to the revision `then`, unless it has changed since the revision `seen`.
   async restore(key, then, seen) {
-    if (!(await this.#confirmLeave())) return;
+    if (!(await this.confirmLeave())) return;
     const { writes, omissions } = await planUndo(this.api, key, { then }).catch((error) => ({
       writes: [],
       omissions: [error.message],
@@ -438,14 +463,14 @@ export class Editor {
   async save() {
     if (!this.node || this.node.dir || this.saving || (!this.dirty && !this.gone)) return;
     if (isOwned(this.node)) return this.#showMessage(USE_KUBECTL, "bad");
+    if (this.node.inexact) return this.#showMessage(INEXACT, "bad");
     const ttl = this.ttl.value.trim();
     if (ttl && !/^[0-9]+$/.test(ttl))
       return this.#showMessage("The TTL must be a whole number of seconds.", "bad");
     await this.#write({
-      value: this.value.text,
+      raw: this.value.raw,
       ttl,
       lease: this.restoredLease,
-      escaped: this.value.escaped,
       offset: this.offset ?? 0,
     });
   }
@@ -468,7 +493,7 @@ export class Editor {
     } catch (error) {
       this.#setSaving(false);
       if (!(error instanceof Unreachable)) throw error;
-      await this.#resolveUnknownOutcome(wanted.value);
+      await this.#resolveUnknownOutcome(wanted.raw);
     } finally {
       this.#setSaving(false);
       for (const event of this.deferred.splice(0)) this.#applyChange(event);
@@ -498,7 +523,7 @@ export class Editor {
   }
 
   // Handles a write without a response. Only reading the key shows whether it was applied.
-  async #resolveUnknownOutcome(value) {
+  async #resolveUnknownOutcome(raw) {
     const { key, modifiedIndex } = this.node;
     this.#showMessage("The member did not respond. Checking whether the value was saved…", "warn");
     const current = await this.#read(key, { sure: true });
@@ -506,7 +531,7 @@ export class Editor {
     const changed = current.is === "ok" && current.node.modifiedIndex !== modifiedIndex;
     if (current.is === "failed")
       this.#showMessage(`It is not known yet whether it was saved: ${current.text}`, "bad");
-    else if (changed && current.node.value === value) {
+    else if (changed && current.node.raw === raw) {
       this.#stopEditing();
       this.#show(current.node);
       this.#showMessage("The member did not respond, but the value is saved.", "good");
@@ -518,8 +543,34 @@ export class Editor {
       );
   }
 
+  // Deletes the keys of a v3 folder, and offers to undo that.
+  async #removeFolder(prefix) {
+    const { api } = this;
+    const { count, revision, isPartial } = await api.count(prefix);
+    if (isPartial) throw new Error("you may not read all keys of this folder.");
+    if (!count) throw new Error("the folder has no keys.");
+    const texts = [`The folder is deleted with its ${plural(count, "key")}.`];
+    if (prefix.startsWith("/registry/"))
+      texts.push("Kubernetes keeps its objects here. It is safer to delete them with kubectl.");
+    if (!(await confirm(`Delete ${api.show(prefix)}?`, texts, `Delete ${plural(count, "key")}`)))
+      return;
+    const { is, text, deleted, before } = await api.removeFolder(prefix, revision);
+    if (is === "forbidden" && (await signIn(api.cluster, api.name))) return this.remove();
+    if (is !== "ok") throw new Error(is === "changed" ? "another client has added keys." : text);
+    this.#clear(prefix, `Deleted ${plural(deleted, "key")}.`, "good");
+    this.history.show(null);
+    const undo = async () => {
+      if (await showPointInTime(api, prefix, before)) this.go(prefix, true);
+    };
+    this.message.append(" ", h("button", { class: "small writes", onclick: undo }, "Undo"));
+  }
+
   async remove() {
     if (!this.node || !this.isDeletable) return;
+    if (this.#isPrefix)
+      return this.#removeFolder(this.node.key).catch(({ message, sent }) =>
+        this.#showMessage(sent ? message : `Not deleted: ${message}`, "bad"),
+      );
     const { key, dir, modifiedIndex, count } = this.node;
     const confirmed = await confirm(
       `Delete ${this.api.show(key)}?`,
@@ -534,6 +585,7 @@ export class Editor {
     try {
       const { is, node, text } = await this.api.remove(this.node);
       if (is === "ok" || is === "missing") {
+        this.#stopEditing();
         this.node = null;
         if (dir) this.leave(this.api.parent(key));
         else this.#clear(key, "Deleted.", "good");

@@ -1,6 +1,7 @@
 // Receives v2 events by long polling /ui/events on any member that responds.
 
 import { reason } from "./cluster.js";
+import { nodeReader } from "./v2.js";
 
 const RETRY_DELAY_MS = 1000;
 const POLL_TIMEOUT_MS = 30_000;
@@ -36,7 +37,7 @@ export class Feed extends EventTarget {
       this.attempt = new AbortController();
       try {
         const response = await this.cluster.request(
-          `/ui/events${after === "" ? "" : `?after=${after}`}`,
+          `/ui/events?base64=true${after === "" ? "" : `&after=${after}`}`,
           { signal: AbortSignal.any([stop, this.attempt.signal]), timeout: POLL_TIMEOUT_MS },
         );
         if (after === "" && (response.ok || response.status === 404))
@@ -48,7 +49,13 @@ export class Feed extends EventTarget {
           continue;
         }
         this.#report("");
-        const { index, missed, events } = response.value;
+        const { index, missed } = response.value;
+        const read = nodeReader(response);
+        const events = response.value.events.map(({ action, node, prevNode }) => ({
+          action,
+          node: read(node),
+          prevNode: prevNode && read(prevNode),
+        }));
         if (missed) this.dispatchEvent(new Event("gap"));
         if (events.length) this.dispatchEvent(new CustomEvent("events", { detail: events }));
         after = index;

@@ -8,7 +8,7 @@ import { describeObject, isOwned } from "./kubernetes.js";
 import { renderLease } from "./leases.js";
 import { bytes, integer } from "./measure.js";
 import { isRevealed, masked, maskedYaml, preview, reveal } from "./secrets.js";
-import { value } from "./text.js";
+import { valueFields } from "./text.js";
 
 const LEASE_REFRESH_INTERVAL_MS = 2000;
 // Limits the reloads of the history of a key that changes constantly.
@@ -128,7 +128,7 @@ export class KeyHistory {
       ? change.action
       : preview({
           key: this.key,
-          ...value(raw),
+          ...valueFields(raw, change.bytes),
           object: change.object,
         });
   }
@@ -178,7 +178,7 @@ export class KeyHistory {
       record && !record.deleted
         ? {
             key,
-            ...value(atob(record.value)),
+            ...valueFields(atob(record.value)),
             object: this.api.isV2 ? null : describeObject(atob(record.value)),
             modifiedIndex: record.revision,
           }
@@ -210,7 +210,7 @@ export class KeyHistory {
         text,
       );
     const title = `${deleted ? "Deleted" : `${bytes(change.bytes)} written`} at ${moment(change.at)} by ${author(change)}`;
-    const same = old && now && old.value === now.value && old.escaped === now.escaped;
+    const same = old && now && old.raw === now.raw;
     // Restoring the latest change would do nothing, so the button undoes it instead.
     const undo = !deleted && before && revision === now?.modifiedIndex;
     // A value can be older than the history, so it is named by the last revision at which it held.

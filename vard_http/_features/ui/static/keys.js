@@ -19,6 +19,9 @@ import {
 import { isInSubtree } from "./dump.js";
 import { Editor } from "./editor.js";
 import { duration, integer, plural, remainingSeconds } from "./measure.js";
+import { record } from "./navigation.js";
+import { isRemoval } from "./tree.js";
+import { EscapeOption } from "./value.js";
 
 const ROW_HEIGHT_PX = 28;
 // This many rows are rendered above and below the visible ones.
@@ -26,13 +29,17 @@ const OVERSCAN_ROWS = 12;
 // The End key loads pages of this size on its way to the last key.
 const MAX_PAGE_SIZE = 25_000;
 const SEARCH_DELAY_MS = 250;
+// A page that could not be loaded is tried again after this delay.
+const RETRY_DELAY_MS = 2000;
 
 // Keys is the view that browses the keys of one API.
 export class Keys {
   // `api` is V2Keys or V3Keys. The element `more` is added to the toolbar.
   constructor(root, api, more) {
-    const { cluster, feed, tree } = api;
-    Object.assign(this, { api, cluster, tree });
+    const { cluster, feed } = api;
+    Object.assign(this, { api, cluster });
+    // The URL fragment that leads to what this view shows.
+    this.fragment = `#${api.view}`;
     // Holds the search results, or null while the tree is shown.
     this.found = null;
     // This aborts the latest search. It is null while the user is not searching.
@@ -76,7 +83,7 @@ export class Keys {
       this.space,
     );
     onPress(this.space, ".node", ({ row }) => {
-      this.active = this.rows.findIndex((other) => other.key === row.key);
+      this.active = this.rows.findIndex((other) => other.key === row.key && other.kind === row.kind);
       this.#openRow(row);
     });
     this.list.addEventListener("scroll", () => this.#scheduleDraw());
@@ -108,7 +115,7 @@ export class Keys {
       this.split,
     );
     this.editor = new Editor(detail, api, {
-      go: (key) => this.open(key),
+      go: (key, dir) => this.open(key, { dir }),
       leave: (key) => this.#returnToList(key),
       create: () => this.create(),
     });
@@ -122,6 +129,10 @@ export class Keys {
     }, 1000);
   }
 
+  get tree() {
+    return this.api.tree;
+  }
+
   // Loads the first keys. It is called whenever the view becomes visible.
   async shown() {
     await this.cluster.ready;
@@ -130,28 +141,57 @@ export class Keys {
     this.#scheduleDraw();
   }
 
-  // Opens a key in the editor and reveals it in the tree.
-  async open(key) {
+  // Records the view's place in the browser's history, unless the user has gone to another view.
+  #record(fragment, options) {
+    this.fragment = fragment;
+    if (this.split.offsetParent) record(fragment, options);
+  }
+
+  // Opens a key in the editor and reveals it in the tree. `dir` selects a v3 folder, and `isLinked`
+  // says that the URL names the key already.
+  async open(key, { dir = false, isLinked = false } = {}) {
     await this.shown();
-    const known = this.found?.find((node) => node.key === key) ?? this.tree.entry(key);
-    if (await this.editor.open(key, Boolean(known) && !known.dir)) {
-      this.split.classList.add("open");
-      history.replaceState(null, "", this.api.link(key));
-    } else if (!this.editor.node) this.split.classList.add("open");
-    if (this.found && !known) this.#endSearch();
-    if (this.tree.includes?.(key) === false) this.search.value = "";
-    if (!this.found) await this.api.reach(key, this.editor.node);
-    this.#activate(key);
+    if (!(await this.editor.open(key, dir))) return;
+    this.split.classList.add("open");
+    this.fragment = this.api.link(key, dir);
+    if (!isLinked) this.#record(this.fragment);
+    if (this.found && !this.found.some((node) => node.key === key)) this.#endSearch();
+    if (!this.api.isV2 && !key.startsWith(this.tree.top.key)) {
+      this.search.value = "";
+      await this.api.narrow("");
+    }
+    const isDirectory = Boolean(this.editor.node?.dir);
+    if (!this.found) await this.tree.reach(key, isDirectory);
+    this.#activate(key, isDirectory ? "dir" : "key");
   }
 
   // Lists the v3 keys that begin with `prefix`.
   async openPrefix(prefix) {
     await this.cluster.ready;
+    this.editor.abandonOpening();
     this.anywhere.checked = this.values.checked = false;
     this.search.value = this.api.show(prefix);
     this.split.classList.remove("open");
     await this.#find();
     if (this.editor.node?.dir !== true && !this.editor.dirty) this.editor.close();
+    this.fragment = this.#topFragment;
+  }
+
+  // Shows all keys, with none of them open.
+  async openTop() {
+    await this.shown();
+    this.editor.abandonOpening();
+    this.fragment = `#${this.api.view}`;
+    this.split.classList.remove("open");
+    if (!this.api.isV2 && this.tree.top.key) await this.openPrefix("");
+    else if (!this.editor.shows(this.tree.top.key, true)) this.editor.close();
+    this.#scheduleDraw();
+  }
+
+  // Returns the URL fragment of the list without an open key.
+  get #topFragment() {
+    const { api, tree } = this;
+    return api.isV2 || !tree.top.key ? `#${api.view}` : api.prefixLink(tree.top.key);
   }
 
   // Returns whether the search field holds a v3 prefix, rather than text to search for.
@@ -167,13 +207,13 @@ export class Keys {
     setText(this.note, "");
   }
 
-  #returnToList(key) {
+  async #returnToList(key) {
+    if (!(await this.editor.confirmLeave())) return;
     this.split.classList.remove("open");
-    if (key === null) {
+    if (key === null || key === "/") {
       this.editor.close();
-      history.replaceState(null, "", `#${this.api.view}`);
-    } else if (key === "/") this.editor.close();
-    else this.open(key).then(() => this.split.classList.remove("open"));
+      this.#record(this.#topFragment);
+    } else this.open(key).then(() => this.split.classList.remove("open"));
     this.list.focus();
     this.#scrollToActive();
     this.#scheduleDraw();
@@ -181,19 +221,18 @@ export class Keys {
 
   async #reload() {
     await this.cluster.ready;
-    await this.tree.reload();
+    await this.api.reload();
     if (this.found) await this.#find();
     if (this.editor.node && !this.editor.dirty)
       await (this.editor.isDeletable
-        ? this.editor.open(this.editor.node.key)
+        ? this.editor.open(this.editor.node.key, this.editor.node.dir)
         : this.editor.close());
     this.#scheduleDraw();
   }
 
   // Updates or removes the search result that an event concerns.
   #updateResults({ action, node }) {
-    const gone = ["delete", "compareAndDelete", "expire"].includes(action);
-    this.found = gone
+    this.found = isRemoval(action)
       ? this.found.filter(({ key }) =>
           this.api.isV2 ? !isInSubtree(key, node.key) : key !== node.key,
         )
@@ -203,7 +242,9 @@ export class Keys {
   #applyEvents(events) {
     const now = Date.now();
     for (const event of events) {
-      if (this.tree.opened.size) this.touched.set(this.tree.apply(event), now);
+      const { key } = event.node;
+      this.tree.apply(event);
+      this.touched.set(isRemoval(event.action) ? this.api.parent(key) : key, now);
       this.editor.event(event);
       if (this.found) this.#updateResults(event);
     }
@@ -215,7 +256,15 @@ export class Keys {
 
   #searchSoon() {
     clearTimeout(this.timer);
-    this.timer = setTimeout(() => this.#find(), SEARCH_DELAY_MS);
+    this.timer = setTimeout(() => this.#findTyped(), SEARCH_DELAY_MS);
+  }
+
+  // Follows the search field. A prefix that is being typed adds no steps to the history.
+  async #findTyped() {
+    const { hash } = location;
+    await this.#find();
+    if (!this.api.isV2 && hash === location.hash && this.editor.shows(this.tree.top.key, true))
+      this.#record(this.#topFragment, { replace: true });
   }
 
   async #find() {
@@ -233,9 +282,11 @@ export class Keys {
   }
 
   async #narrow(prefix) {
-    await this.tree.narrow(prefix);
-    if (this.editor.node?.dir) this.editor.close();
+    await this.api.narrow(prefix);
+    const { node } = this.editor;
+    if (node?.dir) this.editor.close();
     this.list.scrollTop = this.active = 0;
+    if (node && !node.dir) await this.tree.reach(node.key, false);
   }
 
   async #search(text, signal) {
@@ -252,7 +303,7 @@ export class Keys {
   #onSearchKeydown(event) {
     if (event.key === "Escape") {
       this.search.value = "";
-      this.#find();
+      this.#findTyped();
     }
     if (event.key === "ArrowDown") {
       event.preventDefault();
@@ -263,7 +314,18 @@ export class Keys {
     if (!text || !(this.api.isV2 ? text.startsWith("/") : this.#isPrefixSearch)) return;
     if (this.api.isV2) this.#endSearch();
     this.list.focus();
-    this.open(this.api.parseInput(text));
+    this.#openTyped(this.api.parseInput(text));
+  }
+
+  // Opens the key that the user has typed, after the list has followed the search field.
+  async #openTyped(key) {
+    clearTimeout(this.timer);
+    await this.cluster.ready;
+    if (!this.api.isV2) await this.#find();
+    const [first] = this.tree.opened.get(key)?.entries ?? [];
+    // A v3 name that ends in a slash means its folder, unless a key has that very name.
+    const dir = !this.api.isV2 && key.endsWith("/") && Boolean(first) && first.key !== key;
+    await this.open(key, { dir });
   }
 
   // The following methods render the list. Only the visible rows are in the DOM.
@@ -295,7 +357,7 @@ export class Keys {
       Math.ceil((this.list.scrollTop + this.list.clientHeight) / ROW_HEIGHT_PX) + OVERSCAN_ROWS,
     );
     this.space.style.height = `${rows.length * ROW_HEIGHT_PX}px`;
-    if (this.tree.note !== undefined && !this.searching) setText(this.note, this.tree.note);
+    if (!this.api.isV2 && !this.searching) setText(this.note, this.api.note);
     const rendered = new Map();
     for (let i = first; i < last; i++) {
       const name = `${rows[i].kind} ${rows[i].key}`;
@@ -312,7 +374,8 @@ export class Keys {
 
   #loadMore(directory) {
     const listing = this.tree.opened.get(directory);
-    if (listing && !listing.loading && (listing.more || listing.again))
+    const isDue = !listing?.problem || Date.now() - listing.failedAt > RETRY_DELAY_MS;
+    if (listing && !listing.loading && isDue)
       this.tree.load(directory).then(() => this.#scheduleDraw());
   }
 
@@ -320,7 +383,8 @@ export class Keys {
   async #loadToEnd() {
     const token = (this.reading = {});
     for (const [directory, listing] of this.tree.opened) {
-      while (this.reading === token && listing.more) {
+      while (this.reading === token && listing.next !== null) {
+        if (this.tree.opened.get(directory) !== listing) break;
         await this.tree.load(directory, MAX_PAGE_SIZE);
         if (listing.problem) break;
         this.active = this.#rows().length - 1;
@@ -371,17 +435,19 @@ export class Keys {
     const text = {
       more: "more…",
       before: "Previous keys…",
-      empty: row.of === "/" ? noKeysText(this.api, this.cluster.used) : "empty",
+      empty: row.of === (this.api.isV2 ? "/" : "") ? noKeysText(this.api, this.cluster.used) : "empty",
       problem: row.text,
     }[kind];
     if (text !== undefined) {
       setText(element, text);
       return;
     }
-    const entry = row.node ?? this.tree.entry(row.key);
+    const entry = row.node;
     const [, name, summary, ttl] = element.children;
     const secondsLeft = remainingSeconds(entry, this.cluster.view?.offset ?? 0);
-    setText(name, this.found ? this.api.show(row.key) : this.api.short(row.key));
+    // The first level below a v3 prefix has no parent row that would show the start of its keys.
+    const isWhole = this.found || (!this.api.isV2 && row.level === 1);
+    setText(name, isWhole ? this.api.show(row.key) : this.api.short(row.key, row.of));
     setText(summary, kind === "dir" ? integer(entry.count) : this.api.preview(entry));
     const leaseLabel = entry.lease ? "lease" : "";
     setText(ttl, secondsLeft === null ? leaseLabel : duration(secondsLeft));
@@ -390,23 +456,26 @@ export class Keys {
 
   async #openRow(row) {
     if (row.kind === "key" || this.found) return this.open(row.key);
-    if (row.kind === "before") return this.tree.reload().then(() => this.#scheduleDraw());
+    if (row.kind === "before") return this.tree.restart(row.of).then(() => this.#scheduleDraw());
     if (row.kind !== "dir") return undefined;
     await this.#toggle(row);
-    await this.editor.open(row.key);
+    if (await this.editor.open(row.key, true)) this.#record(this.api.link(row.key, true));
     this.#scheduleDraw();
     return undefined;
   }
 
   async #toggle(row) {
     if (this.tree.isOpen(row.key)) this.tree.close(row.key);
-    else await this.tree.load(row.key);
+    else {
+      this.#scheduleDraw();
+      await this.tree.load(row.key);
+    }
     this.#scheduleDraw();
   }
 
-  // Moves the keyboard focus to the row of `key`.
-  #activate(key) {
-    const at = this.#rows().findIndex((row) => row.key === key);
+  // Moves the keyboard focus to the row of `key` that has this kind.
+  #activate(key, kind) {
+    const at = this.#rows().findIndex((row) => row.key === key && row.kind === kind);
     if (at >= 0) this.active = at;
     // The list cannot scroll until drawing has given it its height.
     this.#draw();
@@ -442,7 +511,7 @@ export class Keys {
       else this.active++;
     } else if (event.key === "ArrowLeft" && !this.found) {
       if (row.kind === "dir" && this.tree.isOpen(row.key)) this.#toggle(row);
-      else this.#activate(this.api.parent(row.of ?? row.key));
+      else this.#activate(row.of, "dir");
     } else if (event.key === "Enter" || event.key === " ")
       this.#openRow(row).then(() => {
         if (event.key === "Enter" && row.kind === "key" && !this.editor.form.hidden)
@@ -475,6 +544,7 @@ export class Keys {
       autofocus: true,
     });
     const value = h("textarea", { id: "new-value", rows: 5, spellcheck: "false" });
+    const escapes = new EscapeOption(value);
     const ttl = h("input", { id: "new-ttl", ...NUMBER });
     const { api } = this;
     const directory = h("input", {
@@ -491,7 +561,7 @@ export class Keys {
       if (!name || (api.isV2 && name === "/")) return setText(message, "A key needs a name.");
       try {
         const created = await api.create(name, {
-          value: value.value,
+          raw: escapes.bytesOf(value.value),
           ttl: ttl.value.trim(),
           dir: directory.checked,
         });
@@ -524,6 +594,7 @@ export class Keys {
         h("label", { for: "new-ttl" }, "TTL, seconds"),
         ttl,
         api.isV2 ? h("label", { class: "check", for: "new-dir" }, directory, "directory") : null,
+        escapes.element,
       ),
       message,
       buttons(close, h("button", { class: "primary" }, "Create")),

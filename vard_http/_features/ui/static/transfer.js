@@ -10,7 +10,6 @@ import { USE_KUBECTL, isOwned } from "./kubernetes.js";
 import { hex } from "./leases.js";
 import { integer, remainingSeconds } from "./measure.js";
 import { preview as previewValue } from "./secrets.js";
-import { bytesOf, encoded } from "./text.js";
 
 const MAX_CONCURRENT_WRITES = 8;
 // A preview shows at most this many diff lines.
@@ -64,6 +63,50 @@ export async function forEachNode(api, nodes, act) {
   return problem;
 }
 
+// Returns the result of `api.subtree`. Throws if it lacks any key.
+async function completeSubtree(api, key) {
+  const subtree = await api.subtree(key);
+  if (subtree.omission) throw new Error(subtree.omission);
+  return subtree;
+}
+
+// Throws if `forEachNode` has returned a problem.
+function check(problem) {
+  if (problem) throw new Error(`The operation is incomplete. ${problem}`);
+}
+
+// Copies or renames a v2 key or directory. Whatever can be known to fail does so before a write.
+async function transferV2(v2, from, to, rename) {
+  if (rename && isInSubtree(to, from))
+    throw new Error("The new name must not be the old one, or lie below it.");
+  const { nodes, writable } = await completeSubtree(v2, from);
+  if (!nodes.length) throw new Error(`${v2.show(from)} no longer exists.`);
+  if (rename && !writable) throw new Error(`You may not delete ${v2.show(from)}.`);
+  const copies = nodes
+    .map((node) => ({ ...node, key: relocate(node.key, from, to), ttl: ttl(v2, node) }))
+    // The root always exists.
+    .filter(({ key, dir }) => !(dir && key === "/"));
+  // Nothing can be below a name that is not in use, so only the topmost copies can collide.
+  for (const { key } of copies.filter(({ key }) => key === to || v2.parent(key) === "/"))
+    if ((await v2.read(key, { sure: true })).is === "ok")
+      throw new Error(`${v2.show(key)} already exists; nothing was written.`);
+  check(await forEachNode(v2, copies, (copy) => v2.create(copy.key, copy)));
+  if (!rename) return;
+  const keysFirst = [...nodes.filter(({ dir }) => dir), ...nodes.filter(({ dir }) => !dir)].reverse();
+  check(await forEachNode(v2, keysFirst, (node) => v2.remove(node, { recursive: false })));
+}
+
+// Copies or renames a v3 key. It has nothing below it: other keys merely begin with the same bytes.
+async function transferV3(v3, from, to, rename) {
+  const { node } = await v3.read(from);
+  if (!node) throw new Error(`${v3.show(from)} no longer exists, or cannot be read.`);
+  if (isOwned(node)) throw new Error(USE_KUBECTL);
+  if (to === from) throw new Error("The new name must not be the old one.");
+  const { is, text } = await (rename ? v3.rename(node, to) : v3.create(to, node));
+  const conflict = `${v3.show(to)} already exists, or another client changed the key`;
+  if (is !== "ok") throw new Error(`Nothing was written: ${is === "changed" ? conflict : text}.`);
+}
+
 // Prompts for a new name, then copies or renames a key or a whole directory. Resolves to the new
 // name.
 export const copyOrRename = (api, { key }) =>
@@ -83,28 +126,8 @@ export const copyOrRename = (api, { key }) =>
         const rename = event.submitter?.value !== "copy";
         const to = api.parseInput(name.value);
         try {
-          if (rename && api.isV2 && isInSubtree(to, key))
-            throw new Error("The new name must not be the old one, or lie below it.");
-          // A v3 key has nothing below it: other keys merely begin with the same bytes.
-          const nodes = api.isV2 ? await api.all(key) : [(await api.read(key)).node];
-          if (!nodes[0]) throw new Error(`${api.show(key)} no longer exists, or cannot be read.`);
-          if (nodes.some(isOwned)) throw new Error(USE_KUBECTL);
-          // v2's root always exists.
-          const copied = nodes.filter((node) => !(node.dir && node.key === key && to === "/"));
-          const problem =
-            (await forEachNode(api, copied, (node) =>
-              api.create(relocate(node.key, key, to), {
-                ...node,
-                ttl: node.lease ? "" : ttl(api, node),
-              }),
-            )) ??
-            (rename
-              ? await forEachNode(api, nodes.reverse(), (node) =>
-                  api.remove(node, { recursive: false }),
-                )
-              : null);
-          if (problem) setText(message, `The operation is incomplete. ${problem}`);
-          else close(to);
+          await (api.isV2 ? transferV2 : transferV3)(api, key, to, rename);
+          close(to);
         } catch (error) {
           setText(message, error.message);
         }
@@ -128,18 +151,18 @@ export const copyOrRename = (api, { key }) =>
 
 // Reads a v2 directory and everything in it as a dump.
 async function dumpV2(v2, top) {
-  const nodes = (await v2.all(top)).map((node) => ({
-    key: encoded(node.key),
+  const nodes = (await completeSubtree(v2, top)).nodes.map((node) => ({
+    key: node.key,
     dir: node.dir,
-    bytes: encoded(node.value ?? ""),
+    bytes: node.raw,
     ttl: Number(ttl(v2, node)) || null,
   }));
-  return { isV3: false, root: encoded(top), nodes };
+  return { isV3: false, root: top, nodes };
 }
 
 // Reads the v3 keys with a prefix as a dump. Keys whose lease has ended meanwhile are left out.
 async function dumpV3(v3, prefix) {
-  const { nodes: found, revision } = await v3.snapshot(prefix);
+  const { nodes: found, revision } = await completeSubtree(v3, prefix);
   const ids = [...new Set(found.map(({ lease }) => lease))].filter(Boolean);
   const leases = new Map(
     (await mapConcurrently(ids, (ID) => v3.lease(ID)))
@@ -148,7 +171,7 @@ async function dumpV3(v3, prefix) {
   );
   const nodes = found
     .filter(({ lease }) => !lease || leases.has(lease))
-    .map((node) => ({ key: node.key, bytes: bytesOf(node), lease: node.lease }));
+    .map((node) => ({ key: node.key, bytes: node.raw, lease: node.lease }));
   return { isV3: true, root: rootOf(prefix, nodes), nodes, leases, index: revision };
 }
 
@@ -163,24 +186,48 @@ export async function exportFile(api, top) {
   setTimeout(() => URL.revokeObjectURL(url), 1000);
 }
 
+// Returns the text of a file. `File.text` would silently replace bytes that are not UTF-8.
+async function textOf(file) {
+  const content = await file.arrayBuffer();
+  try {
+    return new TextDecoder("utf-8", { fatal: true }).decode(content);
+  } catch {
+    throw new Error("That file is not UTF-8.");
+  }
+}
+
 // Prompts for a file and previews its changes before anything is written.
 export function importFile(api) {
   const input = h("input", { type: "file", accept: ".json,application/json" });
   input.addEventListener("change", async () => {
     try {
-      const dump = parseDump(await input.files[0].text(), !api.isV2);
+      const dump = parseDump(await textOf(input.files[0]), !api.isV2);
       const nodes = dump.nodes.map(({ bytes, ...node }) => ({
         ...node,
         ...(node.dir ? {} : api.value(bytes)),
-        key: api.key(node.key),
       }));
       notice("import", "");
-      await showImport(api, { root: api.key(dump.root), nodes, leases: dump.leases });
+      await showImport(api, { root: dump.root, nodes, leases: dump.leases });
     } catch (error) {
       notice("import", error.message, "error");
     }
   });
   input.click();
+}
+
+// Throws if a v2 name would have to be both a key and a directory.
+function checkKinds(v2, wanted, stored) {
+  const isDirectory = new Map([...stored].map(([key, { dir }]) => [key, Boolean(dir)]));
+  const claim = (key, dir) => {
+    if (isDirectory.get(key) === !dir)
+      throw new Error(`${v2.show(key)} cannot be both a key and a directory.`);
+    isDirectory.set(key, dir);
+  };
+  isDirectory.set("/", true);
+  for (const { key, dir } of wanted) {
+    claim(key, dir);
+    for (let above = v2.parent(key); above !== "/"; above = v2.parent(above)) claim(above, true);
+  }
 }
 
 // Compares the nodes of a dump, moved to `to`, with the stored keys. Returns the `added` and the
@@ -191,9 +238,14 @@ async function planImport(api, { root, nodes }, to) {
   const wanted = nodes
     .map((node) => ({ ...node, key: relocate(node.key, root, to) }))
     .filter(({ key, dir }) => !(dir && key === "/"));
-  const stored = new Map((await api.all(to)).map((node) => [node.key, node]));
-  const differs = ({ old, ...node }) =>
-    old.dir || bytesOf(old) !== bytesOf(node) || (node.lease && node.lease !== old.lease);
+  const invalid = wanted.find(({ key }) => !api.isValid(key));
+  if (invalid) throw new Error(`"${api.show(invalid.key)}" is not a valid key in ${api.name}.`);
+  const { nodes: found, omission } = await api.subtree(to);
+  if (omission && api.isV2 && wanted.some(({ key }) => key.includes("/_", to.length - 1)))
+    throw new Error(omission);
+  const stored = new Map(found.map((node) => [node.key, node]));
+  if (api.isV2) checkKinds(api, wanted, stored);
+  const differs = ({ old, raw, lease }) => old.raw !== raw || (lease && lease !== old.lease);
   const added = wanted.filter(({ key }) => !stored.has(key));
   const changed = wanted
     .map((node) => ({ ...node, old: stored.get(node.key) }))

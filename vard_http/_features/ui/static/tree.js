@@ -1,223 +1,200 @@
-// Caches the v2 keys that have been loaded and turns them into the rows of the tree. A
+// Caches the keys of either API that have been loaded, and turns them into the rows of a tree. A
 // directory is loaded when it is opened, one page at a time.
-
-import { path } from "./cluster.js";
+//
+// The tree reads from a source, which has:
+// - `page(directory, start, limit)`. It resolves to { nodes, next, count, counted }: the entries
+//   from the key `start` on, the `start` of the next page or null, and the directory's count as of
+//   the index or revision `counted`. Directories among the nodes have the last two fields too.
+// - `childOf(directory, key)`. It returns { key, dir } for the entry of `directory` that is `key`
+//   or, with `dir`, contains it. It returns null if there can be no such entry.
+// - `hasFolders`. It is true for v3, where a directory is only a prefix: it counts all keys below
+//   it, and ends with the last of them.
 
 const PAGE_SIZE = 200;
 const LARGE_PAGE_SIZE = 1000;
-// `reach` reads at most this many large pages.
-const MAX_LARGE_PAGES = 10;
-// This timeout applies to pages larger than LARGE_PAGE_SIZE.
-const LARGE_PAGE_TIMEOUT_MS = 30_000;
+// `reach` reads at most this many large pages before it jumps to the key.
+const MAX_LARGE_PAGES = 3;
 
-export const parentOf = (key) => key.slice(0, Math.max(1, key.lastIndexOf("/"))) || "/";
-export const nameOf = (key) => key.slice(key.lastIndexOf("/") + 1);
-const isBelow = (key, directory) => key.startsWith(directory === "/" ? "/" : `${directory}/`);
+// Returns whether an event's action removes its key.
+export const isRemoval = (action) => ["delete", "compareAndDelete", "expire"].includes(action);
 
-// Compares names as the server does: by UTF-8 bytes, which is the order of code points.
-function compare(a, b) {
-  const length = Math.min(a.length, b.length);
-  let i = 0;
-  while (i < length && a.charCodeAt(i) === b.charCodeAt(i)) i++;
-  // Surrogates encode the highest code points, so they must sort above all other code units.
-  const rank = (unit) => (unit >= 0xd800 && unit < 0xe000 ? unit + 0x10000 : unit);
-  return i === length ? a.length - b.length : rank(a.charCodeAt(i)) - rank(b.charCodeAt(i));
+// Returns by how much an event changes the number of keys. Only v3's nodes have a version.
+function growthOf({ action, node, prevNode }) {
+  if (isRemoval(action)) return -1;
+  return Number(node.version ? node.version === 1 : !prevNode);
 }
 
-// Returns the position of `key` among the sorted keys of its directory, or where to insert it.
-function positionOf(key, keys) {
-  let [low, high] = [0, keys.length];
+// Returns the position of `key` among sorted entries, or where to insert it.
+function positionOf(key, entries) {
+  let [low, high] = [0, entries.length];
   while (low < high) {
     const middle = (low + high) >> 1;
-    if (compare(nameOf(keys[middle]), nameOf(key)) < 0) low = middle + 1;
+    if (entries[middle].key < key) low = middle + 1;
     else high = middle;
   }
   return low;
 }
 
-// A Tree holds the loaded v2 keys and records which directories are open.
+// Returns whether `key` is in the part of a directory that has been loaded.
+const covers = ({ from, next }, key) => key >= from && (next === null || key < next);
+
+// A Tree holds the loaded keys below the directory `root`, and records which directories are open.
 export class Tree {
-  constructor(request) {
-    this.request = request;
-    this.entries = new Map([["/", { key: "/", dir: true, count: 0 }]]);
-    // Maps each open directory to { keys, more, loading, problem }.
+  constructor(source, root) {
+    this.source = source;
+    this.top = { key: root, dir: true };
+    // Maps each open directory to a listing, which has the `entries` in the range [from, next).
     this.opened = new Map();
     // Counts the requests in flight.
     this.loads = 0;
-    // Events that arrive during a load are applied again after it.
+    // Events that arrive during a load wait for its end, because its response may be older.
     this.pendingEvents = [];
   }
 
-  entry(key) {
-    return this.entries.get(key);
-  }
   isOpen(key) {
     return this.opened.has(key);
   }
+
+  // Closes a directory and those below it.
   close(key) {
+    for (const entry of this.opened.get(key)?.entries ?? []) if (entry.dir) this.close(entry.key);
     this.opened.delete(key);
   }
 
   // Loads a directory, or the next page of one that is already open.
   load(directory, limit = PAGE_SIZE) {
-    const listing = this.opened.get(directory) ?? { keys: [], more: false };
-    this.opened.set(directory, listing);
-    listing.loading ??= this.#read(directory, listing, limit);
-    return listing.loading;
+    if (!this.isOpen(directory)) return this.restart(directory);
+    const listing = this.opened.get(directory);
+    if (listing.next !== null) listing.loading ??= this.#read(directory, listing, limit);
+    return listing.loading ?? Promise.resolve();
   }
 
-  // Opens a directory and loads it up to `name`, unless that takes too many pages.
-  async reach(directory, name = "") {
+  // Loads a directory anew, from the key `from` on.
+  restart(directory, from = "") {
+    this.close(directory);
+    this.opened.set(directory, { entries: [], from, next: from });
+    return this.load(directory);
+  }
+
+  // Opens a directory unless it is open, and waits for the page that is being loaded.
+  async open(directory) {
     await (this.isOpen(directory) ? this.opened.get(directory).loading : this.load(directory));
-    for (let page = 0; page < MAX_LARGE_PAGES; page++) {
+  }
+
+  // Opens the directories that lead to `key` and loads them up to it. With `dir`, `key` is a
+  // directory, and is opened too.
+  async reach(key, dir) {
+    let directory = this.top.key;
+    for (;;) {
+      await this.open(directory);
+      const child = dir && directory === key ? null : this.source.childOf(directory, key);
+      if (!child) return;
+      await this.#loadUpTo(directory, child.key);
+      const entries = this.opened.get(directory)?.entries ?? [];
+      const entry = entries[positionOf(child.key, entries)];
+      if (entry?.key !== child.key || !entry.dir) return;
+      directory = child.key;
+    }
+  }
+
+  async #loadUpTo(directory, key) {
+    for (let page = 0; ; page++) {
       const listing = this.opened.get(directory);
-      if (
-        !listing?.more ||
-        listing.problem ||
-        compare(nameOf(listing.keys[listing.keys.length - 1]), name) >= 0
-      )
-        return;
+      if (!listing || listing.problem || covers(listing, key)) return;
+      if (key < listing.from || page === MAX_LARGE_PAGES) break;
       await this.load(directory, LARGE_PAGE_SIZE);
     }
+    await this.restart(directory, key);
   }
 
   async #read(directory, listing, limit) {
     this.loads++;
-    listing.again = false;
     try {
-      const last = listing.keys[listing.keys.length - 1];
-      const after = last ? `&after=${encodeURIComponent(nameOf(last))}` : "";
-      const response = await this.request(
-        `/ui/tree${directory === "/" ? "" : path(directory)}?limit=${limit}${after}`,
-        limit > LARGE_PAGE_SIZE ? { timeout: LARGE_PAGE_TIMEOUT_MS } : {},
-      );
-      listing.problem = response.ok ? "" : (response.value.message ?? "");
-      if (response.status === 404 && directory !== "/") this.#forget(directory);
-      if (!response.ok) return;
-      for (const node of response.value.nodes) {
-        this.entries.set(node.key, node);
-        listing.keys.push(node.key);
-      }
-      listing.more = response.value.more;
-      const entry = this.entries.get(directory);
-      if (entry) entry.count = response.value.count;
+      const { nodes, next, count, counted } = await this.source.page(directory, listing.next, limit);
+      if (listing.next === "" && directory === this.top.key)
+        Object.assign(this.top, { count, counted });
+      // A source may begin a little before the requested key.
+      for (const node of nodes) if (node.key >= listing.from) listing.entries.push(node);
+      Object.assign(listing, { next, problem: "" });
     } catch (error) {
-      Object.assign(listing, { problem: error.message, again: true });
+      Object.assign(listing, { problem: error.message, failedAt: Date.now() });
     } finally {
       listing.loading = null;
-      const events = this.pendingEvents;
-      if (!--this.loads) this.pendingEvents = [];
-      for (const event of events) this.#applyNow(event);
+      if (!--this.loads) for (const event of this.pendingEvents.splice(0)) this.apply(event);
     }
   }
 
   // Reloads all open directories, because after a gap in the events any row may be stale.
   async reload() {
-    const directories = [...this.opened.entries()];
-    for (const [directory, listing] of directories) {
-      const wanted = listing.keys.length;
-      this.opened.delete(directory);
-      await this.load(directory);
-      const now = this.opened.get(directory);
-      while (now?.more && now.keys.length < wanted && !now.problem)
-        await this.load(directory);
-    }
+    const wanted = new Map(this.opened);
+    const restore = async (directory) => {
+      const { from, entries } = wanted.get(directory);
+      await this.restart(directory, from);
+      const listing = this.opened.get(directory);
+      const isShort = () => listing.next !== null && listing.entries.length < entries.length;
+      while (listing && this.opened.get(directory) === listing && !listing.problem && isShort())
+        await this.load(directory, LARGE_PAGE_SIZE);
+      for (const { key, dir } of listing?.entries ?? [])
+        if (dir && wanted.has(key)) await restore(key);
+    };
+    if (wanted.has(this.top.key)) await restore(this.top.key);
   }
 
-  // Applies an event and returns the key of the row that it changed, if any.
+  // Applies a change event.
   apply(event) {
     if (this.loads) this.pendingEvents.push(event);
-    return this.#applyNow(event);
+    else this.top = this.#updated(this.top, event);
   }
 
-  #applyNow({ action, node, prevNode }) {
-    const { key } = node;
-    // Ignore an event that is older than the listed entry.
-    if (this.entries.get(key)?.modifiedIndex > node.modifiedIndex) return key;
-    if (["delete", "compareAndDelete", "expire"].includes(action)) {
-      this.#forget(key);
-      return parentOf(key);
-    }
-    const known = this.entries.get(key);
-    const { value } = node;
-    const entry = {
-      ...node,
-      count: known?.count ?? 0,
-      bytes: value === undefined ? 0 : new TextEncoder().encode(value).length,
-    };
-    if (this.#place(entry, !prevNode) || known) this.entries.set(key, entry);
-    return key;
+  // Applies an event below a directory, and returns the directory's new entry. Entries are replaced
+  // instead of modified, so that a view can tell which have changed.
+  #updated(entry, event) {
+    const child = this.source.childOf(entry.key, event.node.key);
+    if (!child || entry.count === undefined) return entry;
+    const listing = this.opened.get(entry.key);
+    const hasNewChild = listing && covers(listing, child.key) && this.#place(listing, child, event);
+    const growth = this.source.hasFolders || !child.dir ? growthOf(event) : Number(hasNewChild ?? 0);
+    if (!growth || event.node.modifiedIndex <= entry.counted) return entry;
+    return { ...entry, count: Math.max(0, entry.count + growth) };
   }
 
-  // Inserts a new key into its listing or, if its parents are new too, the topmost new directory.
-  #place(entry, isNew) {
-    let { key } = entry;
-    while (key !== "/" && !this.opened.has(parentOf(key))) key = parentOf(key);
-    if (key === "/") return false;
-    const directory = parentOf(key);
-    const listing = this.opened.get(directory);
-    const at = positionOf(key, listing.keys);
-    if (listing.keys[at] === key) return key === entry.key;
-    // The event is applied again when the directory has been loaded.
-    if (listing.loading) return false;
-    if (nameOf(key).startsWith("_")) return false;
-    const parent = this.entries.get(directory);
-    if (parent && (isNew || key !== entry.key)) parent.count = (parent.count ?? 0) + 1;
-    // The key belongs to a page that has not been loaded yet.
-    if (at === listing.keys.length && listing.more) return false;
-    listing.keys.splice(at, 0, key);
-    if (key !== entry.key)
-      this.entries.set(key, {
-        key,
-        dir: true,
-        count: 1,
-        modifiedIndex: entry.modifiedIndex,
-        createdIndex: entry.modifiedIndex,
-      });
-    return key === entry.key;
+  // Adds, replaces or removes the entry `child` of a listing. Returns whether it was added.
+  #place({ entries }, child, event) {
+    const { action, node } = event;
+    const at = positionOf(child.key, entries);
+    const known = entries[at]?.key === child.key ? entries[at] : null;
+    const index = node.modifiedIndex;
+    // The listing may be newer than the event.
+    if (known?.modifiedIndex > index) return false;
+    let entry = isRemoval(action) ? null : node;
+    if (child.dir && known) {
+      entry = this.#updated(known, event);
+      if (this.source.hasFolders && !entry.count) entry = null;
+    } else if (child.dir && entry) entry = { ...child, count: 1, counted: index - 1 };
+    else if (entry?.dir) entry = { ...entry, count: known?.count ?? 0, counted: index };
+    if (known?.dir && !entry?.dir) this.close(known.key);
+    entries.splice(at, known ? 1 : 0, ...(entry ? [entry] : []));
+    return Boolean(entry && !known);
   }
 
-  // Removes a key and its descendants from the cache.
-  #forget(key) {
-    const listing = this.opened.get(parentOf(key));
-    const at = listing ? positionOf(key, listing.keys) : 0;
-    if (listing?.keys[at] === key) listing.keys.splice(at, 1);
-    const parent = this.entries.get(parentOf(key));
-    if (parent?.count) parent.count--;
-    if (this.entries.get(key)?.dir === undefined) return void this.entries.delete(key);
-    for (const other of this.entries.keys())
-      if (other === key || isBelow(other, key)) this.entries.delete(other);
-    for (const other of this.opened.keys())
-      if (other === key || isBelow(other, key)) this.opened.delete(other);
-  }
-
-  // Returns the visible rows as { key, level, kind }, where kind is "dir", "key", "more", "empty"
-  // or "problem".
+  // Returns the visible rows as { key, of, level, kind, node }, where `of` is the directory. The
+  // kind is "dir" or "key", or for a row without a node "before", "more", "empty" or "problem".
   rows() {
     const rows = [];
-    const walk = (directory, level) => {
-      const listing = this.opened.get(directory);
+    const walk = (of, level) => {
+      const listing = this.opened.get(of);
       if (!listing) return;
-      for (const key of listing.keys) {
-        const entry = this.entries.get(key);
-        if (!entry) continue;
-        rows.push({ key, level, kind: entry.dir ? "dir" : "key" });
-        if (entry.dir) walk(key, level + 1);
+      const addNote = (kind, text) => rows.push({ key: of, of, level, kind, text });
+      if (listing.from) addNote("before");
+      for (const node of listing.entries) {
+        rows.push({ key: node.key, of, level, kind: node.dir ? "dir" : "key", node });
+        if (node.dir) walk(node.key, level + 1);
       }
-      if (listing.problem)
-        rows.push({
-          key: `${directory}\n`,
-          of: directory,
-          level,
-          kind: "problem",
-          text: listing.problem,
-        });
-      else if (listing.more || listing.loading)
-        rows.push({ key: `${directory}\n`, of: directory, level, kind: "more" });
-      else if (!listing.keys.length)
-        rows.push({ key: `${directory}\n`, of: directory, level, kind: "empty" });
+      if (listing.problem) addNote("problem", listing.problem);
+      else if (listing.next !== null) addNote("more");
+      else if (!listing.entries.length) addNote("empty");
     };
-    walk("/", 1);
+    walk(this.top.key, 1);
     return rows;
   }
 }

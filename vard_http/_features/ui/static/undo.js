@@ -14,19 +14,18 @@ const USE_UNDELETE =
 export async function planUndo(api, key, query) {
   const plan = await api.undoPlan(key, query);
   if (!plan.writes) throw new Error("This member runs a version that cannot plan an undo.");
-  const keyOf = (base64) => api.key(atob(base64));
   const node = (base64, fields) =>
     base64 === null ? null : Object.assign(api.value(atob(base64)), fields);
   const writes = plan.writes.map(({ key: name, value, lease, ttl, current, revision }) => ({
-    key: keyOf(name),
-    now: node(current, { key: keyOf(name), modifiedIndex: revision }),
-    wanted: node(value, { key: keyOf(name), lease, ttl: lease ? "" : String(ttl ?? 0) }),
+    key: atob(name),
+    now: node(current, { key: atob(name), modifiedIndex: revision }),
+    wanted: node(value, { key: atob(name), lease, ttl: lease ? "" : String(ttl ?? 0) }),
   }));
   const omissions = [
     ...plan.unknown.map(
-      (prefix) => `${api.show(keyOf(prefix))} is left out: its history was purged or is not kept.`,
+      (prefix) => `${api.show(atob(prefix))} is left out: its history was purged or is not kept.`,
     ),
-    ...plan.skipped.map((each) => `${api.show(keyOf(each.key))} is skipped: ${each.reason}.`),
+    ...plan.skipped.map((each) => `${api.show(atob(each.key))} is skipped: ${each.reason}.`),
   ];
   return { writes, omissions };
 }
@@ -57,14 +56,14 @@ function renderPlan(api, { writes, omissions }) {
 }
 
 // Shows how a directory differed at an earlier time and offers to restore that state. Each key is
-// written only if it still matches the preview.
-export const showPointInTime = (api, top) =>
+// written only if it still matches the preview. Given a `revision`, it begins with that preview.
+export const showPointInTime = (api, top, revision) =>
   dialog(
     `${api.show(top) || "All keys"} at a point in time`,
     (close) => {
       const when = h("input", {
         id: "when",
-        value: new Date(Date.now() - 600_000).toLocaleString("sv-SE"),
+        value: revision ?? new Date(Date.now() - 600_000).toLocaleString("sv-SE"),
         ...PLAIN,
         oninput: () => {
           back.disabled = true;
@@ -99,7 +98,7 @@ export const showPointInTime = (api, top) =>
         else close(true);
       };
       const submit = (event) => {
-        event.preventDefault();
+        event?.preventDefault();
         plan.replaceChildren();
         back.disabled = true;
         preview()
@@ -109,6 +108,7 @@ export const showPointInTime = (api, top) =>
           )
           .then((text) => setText(message, text));
       };
+      if (revision) submit();
       return h(
         "form",
         { onsubmit: submit },

@@ -2,22 +2,62 @@
 // for v3. A request results in { is, node, text, offset }. `is` is "ok", "missing", "changed"
 // (`node` is then the current state), "forbidden" or "failed", and `text` is the error message.
 
-import { path, reason, unpath } from "./cluster.js";
+import { reason } from "./cluster.js";
 import { remainingSeconds } from "./measure.js";
 import { preview } from "./secrets.js";
-import { decoded, encoded } from "./text.js";
-import { Tree, nameOf, parentOf } from "./tree.js";
+import {
+  encoded,
+  escapeKey,
+  percentDecode,
+  percentEncode,
+  unescapeBytes,
+  valueFields,
+} from "./text.js";
+import { Tree } from "./tree.js";
 
 const API = "/ui/v2/keys";
+// These are etcd's error codes.
+const [NOT_FOUND, COMPARE_FAILED, NOT_A_DIRECTORY, EXISTS] = [100, 101, 104, 105];
+const LONG_READ_TIMEOUT_MS = 60_000;
+// A page with more entries than this gets the long timeout.
+const LARGE_PAGE_SIZE = 1000;
 
-// Converts a response to a result. etcd's error 100 is "Key not found", 101 is "Compare failed" and
-// 105 is "Key already exists".
+const parentOf = (key) => key.slice(0, key.lastIndexOf("/")) || "/";
+const nameOf = (key) => key.slice(key.lastIndexOf("/") + 1);
+// Percent-encodes a key for a URL, except for its slashes.
+const path = (key) => key.split("/").map(percentEncode).join("/");
+const treeUrl = (key, query) => `/ui/tree${key === "/" ? "" : path(key)}?base64=true&${query}`;
+
+// Resolves ".", ".." and repeated slashes, as the server does.
+function clean(key) {
+  const names = [];
+  for (const name of key.split("/"))
+    if (name === "..") names.pop();
+    else if (name && name !== ".") names.push(name);
+  return `/${names.join("/")}`;
+}
+
+// Returns a function that converts the nodes of a response, so that keys and values are bytes. A
+// member before 0.12 sends text, in which U+FFFD may stand for other bytes: such a node is `inexact`.
+export function nodeReader({ value: { base64, index } }) {
+  const bytesOf = base64 ? atob : encoded;
+  return ({ key, value, bytes, nodes: _, ...rest }) =>
+    Object.assign(value === undefined ? {} : valueFields(bytesOf(value), bytes), rest, {
+      key: key ? bytesOf(key) : "/",
+      counted: index,
+      inexact: !base64 && `${key}${value}`.includes("\ufffd"),
+    });
+}
+
+// Converts a response to a result.
 function toResult(response) {
   const { errorCode, node } = response.value;
-  let is = { 100: "missing", 101: "changed", 105: "changed" }[errorCode] ?? "failed";
+  const outcomes = { [NOT_FOUND]: "missing", [COMPARE_FAILED]: "changed", [EXISTS]: "changed" };
+  let is = outcomes[errorCode] ?? "failed";
   if (response.ok) is = "ok";
   else if (response.status === 401) is = "forbidden";
-  return { is, node, text: reason(response), offset: response.member.offset };
+  const { offset } = response.member;
+  return { is, node: node && nodeReader(response)(node), text: reason(response), offset };
 }
 
 // V2Keys reads and writes keys through the v2 API.
@@ -32,12 +72,16 @@ export class V2Keys {
       counter: "index",
       hint: "Search keys, or a /path and Enter",
     });
-    this.tree = new Tree((target, options) => cluster.request(target, options));
+    this.tree = new Tree(this, "/");
   }
 
   // Loads the first page of keys.
   begin() {
-    return this.tree.reach("/");
+    return this.tree.open("/");
+  }
+  // Reads the open directories again, after a gap in the events or a change of the user.
+  reload() {
+    return this.tree.reload();
   }
   // Returns the URL fragment that opens a key.
   link(key) {
@@ -49,15 +93,15 @@ export class V2Keys {
   }
   // Returns the key for the part of a URL fragment that follows the view's name.
   linked(text) {
-    return unpath(text);
+    return percentDecode(text);
   }
   // Returns a key as text for display.
   show(key) {
-    return key;
+    return escapeKey(key);
   }
-  // Returns the label of a key in a list.
+  // Returns the label of a key in the list of its directory.
   short(key) {
-    return nameOf(key);
+    return escapeKey(nameOf(key));
   }
   preview(entry) {
     return preview(entry);
@@ -67,75 +111,88 @@ export class V2Keys {
   }
   // Converts what the user typed into a key.
   parseInput(text) {
-    return `/${text.trim().replace(/^\/+|\/+$/g, "")}`;
+    return clean(unescapeBytes(text.trim()));
   }
-
-  isIn(key, directory) {
-    return parentOf(key) === directory;
+  // Returns whether a key can have this name.
+  isValid(key) {
+    return key === clean(key);
   }
-
-  // Returns the node that the table shows while no key is selected.
-  top() {
-    return this.tree.entry("/");
+  isDeletable({ key }) {
+    return key !== "/";
   }
 
   // Returns the path that the "New key" dialog suggests while `node` is shown.
   start(node) {
     if (!node) return "/";
     const at = node.dir ? node.key : parentOf(node.key);
-    return at === "/" ? at : `${at}/`;
+    return at === "/" ? at : escapeKey(`${at}/`);
   }
 
-  // Loads the tree down to `key`.
-  async reach(key, node) {
-    let directory = "/";
-    for (const name of key.split("/").slice(1)) {
-      if (this.tree.entry(directory)?.dir) await this.tree.reach(directory, name);
-      directory = directory === "/" ? `/${name}` : `${directory}/${name}`;
-    }
-    if (key !== "/" && node?.dir) await this.tree.reach(key);
+  // Returns the source of a table's entries. This object itself is the source of the tree.
+  tableSource() {
+    return this;
+  }
+
+  // `childOf` and `page` are described in tree.js. Values in a page may be truncated.
+  childOf(directory, key) {
+    const start = directory === "/" ? directory : `${directory}/`;
+    if (!key.startsWith(start) || key[start.length] === "_") return null;
+    const end = key.indexOf("/", start.length);
+    return end < 0 ? { key } : { key: key.slice(0, end), dir: true };
+  }
+
+  async page(directory, start, limit) {
+    // The server lists the names after a given one, which must therefore precede `start`.
+    const after = percentEncode(nameOf(start).slice(0, -1));
+    const response = await this.cluster.request(
+      treeUrl(directory, `limit=${limit}&after=${after}`),
+      limit > LARGE_PAGE_SIZE ? { timeout: LONG_READ_TIMEOUT_MS } : {},
+    );
+    if (!response.ok) throw new Error(reason(response));
+    const { more, count, index } = response.value;
+    const nodes = response.value.nodes.map(nodeReader(response));
+    return { nodes, next: more ? `${nodes.at(-1)?.key ?? start}\0` : null, count, counted: index };
   }
 
   // Searches the keys for `text`, and with `values` their values too. Returns { nodes, more }.
   async find(text, values, signal) {
     const response = await this.cluster.request(
-      `/ui/search?q=${encodeURIComponent(text)}${values ? "&values=true" : ""}`,
+      `/ui/search?base64=true&q=${percentEncode(unescapeBytes(text))}${values ? "&values=true" : ""}`,
       { signal, timeout: 15_000 },
     );
     if (!response.ok) throw new Error(reason(response));
-    return response.value;
+    return { nodes: response.value.nodes.map(nodeReader(response)), more: response.value.more };
   }
 
-  // Reads a key from one member, which may be stale, or with `sure` by a quorum read. `file` says
-  // that the key is known not to be a directory.
-  async read(key, { file = false, sure = false } = {}) {
-    // Try /ui/tree first, because /v2/keys would return a directory with all its children.
-    const response =
-      file || sure
-        ? null
-        : await this.cluster.request(`/ui/tree${key === "/" ? "" : path(key)}?limit=1`);
-    // Error 104 is "Not a directory".
-    if (response && response.value.errorCode !== 104) return toResult(response);
-    return toResult(await this.cluster.request(`${API}${path(key)}${sure ? "?quorum=true" : ""}`));
+  // Reads a key from one member, which may be stale, or with `sure` by a quorum read.
+  async read(key, { sure = false } = {}) {
+    const quorum = sure ? "&quorum=true" : "";
+    const response = await this.cluster.request(treeUrl(key, `limit=1${quorum}`));
+    // A member before 0.12 serves only directories there, and never by a quorum read.
+    const { base64, errorCode } = response.value;
+    if (base64 || !(sure || errorCode === NOT_A_DIRECTORY)) return toResult(response);
+    return toResult(await this.cluster.request(`${API}${path(key)}?${quorum}`));
   }
 
-  // Returns the page of a directory that follows the key `last`. Values may be truncated.
-  async list(key, last) {
-    const response = await this.cluster.request(
-      `/ui/tree${key === "/" ? "" : path(key)}?limit=1000${last ? `&after=${encodeURIComponent(nameOf(last))}` : ""}`,
-    );
-    if (!response.ok) throw new Error(reason(response));
-    return response.value;
-  }
-
-  // Returns a node and all its descendants, parents first, or an empty list if it does not exist.
-  async all(key) {
-    const response = await this.cluster.request(`${API}${path(key)}?recursive=true&quorum=true`, {
-      timeout: 60_000,
+  // Returns { nodes, omission, writable } for a node and all its descendants, parents first. The
+  // list is empty if the node does not exist. `omission` says why it is incomplete, if it is.
+  async subtree(key) {
+    const response = await this.cluster.request(treeUrl(key, "recursive=true&quorum=true"), {
+      timeout: LONG_READ_TIMEOUT_MS,
+      token: this.cluster.token,
     });
-    if (!response.ok && response.value.errorCode !== 100) throw new Error(reason(response));
-    const flat = (node) => [node, ...(node.nodes ?? []).flatMap(flat)];
-    return response.ok ? flat(response.value.node).filter((node) => node.key) : [];
+    const { base64, errorCode, node, nodes, complete, writable } = response.value;
+    if (errorCode === NOT_FOUND) return { nodes: [] };
+    if (!response.ok && errorCode !== NOT_A_DIRECTORY) throw new Error(reason(response));
+    if (!base64)
+      throw new Error(
+        `${response.member.label} runs a version that cannot read keys exactly. Open the page on an upgraded member.`,
+      );
+    return {
+      nodes: [node, ...nodes].map(nodeReader(response)).filter((each) => each.key !== "/"),
+      omission: complete ? "" : `${this.show(key)} has hidden keys, which only root may list.`,
+      writable,
+    };
   }
 
   // Returns the changes of a key, newest first, optionally only those before the index `before`.
@@ -144,7 +201,7 @@ export class V2Keys {
     const response = await this.cluster.request("/ui/history", {
       method: "POST",
       write: false,
-      body: { key: btoa(encoded(key)), api: 2, before, whole },
+      body: { key: btoa(key), api: 2, before, whole },
     });
     return response.ok ? response.value : { changes: [], more: false };
   }
@@ -155,45 +212,44 @@ export class V2Keys {
       method: "POST",
       write: false,
       timeout: 60_000,
-      body: { key: btoa(encoded(key)), api: 2, undo: true, ...query },
+      body: { key: btoa(key), api: 2, undo: true, ...query },
     });
     if (!response.ok) throw new Error(reason(response));
     return response.value;
   }
 
-  // `key` and `value` convert the bytes in a dump or a plan. They throw for bytes that are not text.
-  key(bytes) {
-    const text = decoded(bytes);
-    if (text === null) throw new Error("Some keys or values are binary: use `vardctl load` or `vardctl restore`.");
-    return text;
-  }
+  // Returns the fields of a node with this value.
   value(bytes) {
-    return { value: this.key(bytes) };
+    return valueFields(bytes);
   }
 
   // Writes a value unless `node` has changed. An empty `ttl` preserves the remaining TTL.
-  write(node, { value, ttl, offset }) {
+  write(node, { raw, ttl, offset }) {
     const secondsLeft = remainingSeconds(node, offset);
     return this.#put(
       node.key,
-      value,
+      raw,
       ttl || (secondsLeft === null ? "" : String(Math.max(1, Math.round(secondsLeft)))),
       `prevIndex=${node.modifiedIndex}`,
     );
   }
 
   // Creates a key or a directory that does not exist yet.
-  create(key, { value, ttl, dir }) {
-    return this.#put(key, dir ? null : value, ttl, "prevExist=false");
+  create(key, { raw, ttl, dir }) {
+    return this.#put(key, dir ? null : raw, ttl, "prevExist=false");
   }
 
   async #put(key, value, ttl, condition) {
     const form = value === null ? { dir: "true" } : { value };
-    if (ttl && ttl !== "0") form.ttl = ttl;
-    return this.#conditionalResult(
+    if (ttl && ttl !== "0") form.ttl = encoded(ttl);
+    const result = await this.#conditionalResult(
       key,
       await this.cluster.request(`${API}${path(key)}?${condition}`, { method: "PUT", form }),
     );
+    // The response has text, so the bytes come from the request.
+    if (result.is === "ok")
+      result.node = { ...result.node, ...(value !== null && valueFields(value)), key, inexact: false };
+    return result;
   }
 
   async remove({ key, dir, modifiedIndex }, { recursive = true } = {}) {

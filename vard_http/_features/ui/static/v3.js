@@ -1,17 +1,28 @@
 // Accesses v3 keys through the JSON gateway. It has the same interface as v2.js, and
 // adds leases, auth tokens and the server's reports.
 
-import { reason, unpath } from "./cluster.js";
+import { reason } from "./cluster.js";
+import { Folders } from "./folders.js";
 import { describeObject } from "./kubernetes.js";
-import { bytes as formatBytes } from "./measure.js";
-import { Range, below } from "./range.js";
+import { bytes as formatBytes, plural } from "./measure.js";
+import { below, intersect, within } from "./range.js";
 import { isRevealed, preview } from "./secrets.js";
-import { bytesOf, escapeBytes, toFragment, unescapeBytes, value as shownValue } from "./text.js";
+import {
+  decoded,
+  escapeKey,
+  percentDecode,
+  toFragment,
+  unescapeBytes,
+  valueFields,
+} from "./text.js";
+import { Tree } from "./tree.js";
 import { Watch } from "./watch.js";
 
 // These are gRPC status codes.
 const [INVALID, DENIED, UNAUTHENTICATED] = [3, 7, 16];
 const PAGE_SIZE = 200;
+// A tree that could not be listed is tried again after this delay.
+const RETRY_DELAY_MS = 1000;
 const REPORT_TIMEOUT_MS = 30_000;
 // A search stops at this many matches, or after this long.
 const MAX_MATCHES = 200;
@@ -30,21 +41,8 @@ export async function logIn(cluster, { user, password }) {
   return response;
 }
 
-// Returns the fields of a node that describe its value. The text is computed on first use: escaping
-// a page of large Kubernetes objects takes seconds, and lists show only their summaries.
-function valueFields(bytes) {
-  let shown;
-  return {
-    get value() {
-      return (shown ??= shownValue(bytes)).value;
-    },
-    get escaped() {
-      return (shown ??= shownValue(bytes)).escaped;
-    },
-    bytes: bytes.length,
-    object: describeObject(bytes),
-  };
-}
+// Returns the fields of a node that describe its value, which may be a Kubernetes object.
+const objectFields = (bytes) => Object.assign(valueFields(bytes), { object: describeObject(bytes) });
 
 // Converts a KeyValue of the JSON gateway to the shape of a v2 node, which the views use.
 const nodeOf = ({
@@ -55,7 +53,7 @@ const nodeOf = ({
   mod_revision: modified,
   create_revision: created,
 }) =>
-  Object.assign(valueFields(atob(value)), {
+  Object.assign(objectFields(atob(value)), {
     key: atob(key),
     version: Number(version),
     lease,
@@ -89,6 +87,10 @@ function toResult(response, kv) {
   return { is, node: kv && nodeOf(kv), text: why(response), offset: 0 };
 }
 
+// Returns the error for a failed response. `isFinal` says that trying again will not help.
+const failure = (response) =>
+  Object.assign(new Error(why(response)), { isFinal: response.status < 500 });
+
 // V3Keys reads and writes keys through the v3 API.
 export class V3Keys {
   constructor(cluster) {
@@ -101,7 +103,7 @@ export class V3Keys {
       hint: "Keys that begin with…",
     });
     this.feed = new Watch(this);
-    this.tree = new Range(this);
+    this.tree = new Tree(new Folders(this), "");
   }
 
   // Calls the JSON gateway. A token expires when it is idle or when members restart; the call
@@ -218,13 +220,98 @@ export class V3Keys {
     return response.status === 404 ? [] : [all];
   }
 
+  // Reads a range with the `options` of a RangeRequest. If the user may not read all of it, its
+  // readable `parts` are read instead, and `isPartial` is true. Throws an Error for the user.
+  async range(whole, options) {
+    const read = ([first, end], more) =>
+      this.call("kv/range", { key: btoa(first), range_end: btoa(end), ...options, ...more });
+    const responses = [await read(whole)];
+    const isPartial = responses[0].status === 403;
+    let parts = [whole];
+    if (isPartial) {
+      parts = intersect(whole, await this.readable());
+      responses.length = 0;
+      for (const part of parts) responses.push(await read(part));
+    }
+    const failed = responses.find(({ ok }) => !ok);
+    if (failed) throw failure(failed);
+    const values = responses.map(({ value }) => value);
+    const kvs = values.flatMap((value) => value.kvs ?? []);
+    return {
+      nodes: kvs.slice(0, options.limit).map(nodeOf),
+      more: values.some(({ more }) => more) || kvs.length > options.limit,
+      count: values.reduce((sum, { count = 0 }) => sum + Number(count), 0),
+      revision: options.revision || Number(values[0]?.header.revision ?? 0),
+      parts,
+      isPartial,
+    };
+  }
+
+  // Counts the keys with a prefix, and returns the result of `range`.
+  count(prefix) {
+    return this.range(below(prefix), { count_only: true });
+  }
+
   // Loads the first page of keys.
   begin() {
-    return this.tree.opened.size ? undefined : this.tree.narrow("");
+    return this.listing ?? this.narrow("");
   }
-  // Returns the URL fragment that opens a key.
-  link(key) {
-    return `#v3/${toFragment(key)}`;
+
+  // Replaces the tree by that of the keys that begin with `prefix`, and watches them.
+  narrow(prefix) {
+    const tree = (this.tree = new Tree(new Folders(this), prefix));
+    this.listing = this.#follow(tree).then(async () => {
+      await tree.open(prefix);
+      // If all keys begin with a slash, that folder would be the only row.
+      const [only, other] = tree.opened.get(prefix)?.entries ?? [];
+      if (only?.dir && only.key === "/" && !other) await tree.open(only.key);
+    });
+    return this.listing;
+  }
+
+  // Reads the open folders again, after a gap in the events or a change of the user.
+  async reload() {
+    if (!this.listing) return;
+    await this.listing;
+    const { tree } = this;
+    if (!tree.opened.get(tree.top.key)?.entries.length) return this.narrow(tree.top.key);
+    await this.#follow(tree);
+    await tree.reload();
+  }
+
+  // Watches the readable keys of a tree from now on, and the key in the editor.
+  async #follow(tree) {
+    try {
+      const { parts, isPartial, revision } = await this.count(tree.top.key);
+      if (tree !== this.tree) return;
+      this.readableParts = isPartial ? parts : null;
+      const { shown, since = revision } = this;
+      const isCovered = shown === undefined || parts.some((part) => within(shown, part));
+      const spans = isCovered ? parts : [...parts, [shown, `${shown}\0`]];
+      // The key in the editor may have changed since it was read.
+      this.feed.follow(spans, Math.min(revision, since) || -1);
+    } catch (error) {
+      // The listing fails for the same reason, and shows it.
+      if (!error.isFinal) setTimeout(() => tree === this.tree && this.reload(), RETRY_DELAY_MS);
+    }
+  }
+
+  // Returns the line that says how many keys there are.
+  get note() {
+    if (this.readableParts)
+      return `You may read ${this.readableParts.length ? "only some" : "none"} of the keys.`;
+    const { count } = this.tree.top;
+    return count === undefined ? "" : plural(count, "key");
+  }
+
+  // Returns the source of a table's entries.
+  tableSource() {
+    return new Folders(this, { withValues: true });
+  }
+
+  // Returns the URL fragment that opens a key or, with `dir`, a folder.
+  link(key, dir = false) {
+    return `#${dir ? "folder" : "v3"}/${toFragment(key)}`;
   }
   // Returns the URL fragment that lists the keys with a prefix.
   prefixLink(prefix) {
@@ -232,34 +319,32 @@ export class V3Keys {
   }
   // Returns the key for the part of a URL fragment that follows the view's name.
   linked(text) {
-    return unescapeBytes(unpath(text.slice(1)));
+    return unescapeBytes(decoded(percentDecode(text.slice(1))) ?? "");
   }
   // Returns a key as text for display.
   show(key) {
-    return escapeBytes(key);
+    return escapeKey(key);
   }
-  // Returns the label of a key in a list.
-  short(key) {
-    return escapeBytes(key);
+  // Returns the label of a key or folder in the list of the prefix `of`.
+  short(key, of) {
+    return escapeKey(key.slice(of.lastIndexOf("/") + 1)) || "(empty name)";
   }
   preview(entry) {
     // A search result has no value, but says where the text was found.
     if (entry.in) return preview(entry) || `${formatBytes(entry.bytes)}, found in the ${entry.in}`;
     return preview(entry) || `version ${entry.version}`;
   }
-  isIn(key, prefix) {
-    return key.startsWith(prefix);
-  }
-  // Returns the key for its bytes in a dump.
-  key(bytes) {
-    return bytes;
-  }
+  // Returns the fields of a node with this value.
   value(bytes) {
-    return valueFields(bytes);
+    return objectFields(bytes);
   }
-  // Returns the node that the table shows while no key is selected.
-  top() {
-    return { key: this.tree.prefix, dir: true };
+  // Returns whether a key can have this name.
+  isValid(key) {
+    return key !== "";
+  }
+  // A prefix that does not end at a slash is no folder: "/sho" also selects "/shop".
+  isDeletable({ key, dir }) {
+    return !dir || key.endsWith("/");
   }
   parent() {
     return null;
@@ -268,53 +353,36 @@ export class V3Keys {
   parseInput(text) {
     return unescapeBytes(text);
   }
-  // Returns the key that the "New key" dialog suggests.
-  start() {
-    return escapeBytes(this.tree.prefix);
+  // Returns the key that the "New key" dialog suggests while `node` is shown.
+  start(node) {
+    const { key, dir } = node ?? this.tree.top;
+    return escapeKey(dir ? key : key.slice(0, key.lastIndexOf("/") + 1));
   }
 
-  // Loads the list up to `key`.
-  reach(key) {
-    return this.tree.reach(key);
-  }
-
-  async read(key) {
-    // range.js watches the key in the editor (`shown`) from the revision of this read (`since`).
+  // Reads a key. With `dir`, `key` is a folder, which needs no read.
+  async read(key, { dir = false } = {}) {
+    if (dir) return { is: "ok", node: { key, dir }, offset: 0 };
+    // The key in the editor (`shown`) is watched from the revision of this read (`since`).
     this.shown = key;
-    this.since = this.tree.revision;
+    this.since = this.tree.top.counted;
     const response = await this.call("kv/range", { key: btoa(key) });
     if (response.ok && this.shown === key) this.since = Number(response.value.header.revision);
     return this.#withExpiration(toResult(response, response.value.kvs?.[0]));
   }
 
-  // Returns the page of the keys with a prefix that follows the key `last`, at `revision` or now.
-  async list(prefix, last, revision = 0) {
+  // Returns { nodes, omission, revision } for all keys with a prefix, at one revision. `omission`
+  // says why the list is incomplete, if it is.
+  async subtree(prefix) {
     const [first, end] = below(prefix);
-    const response = await this.call("kv/range", {
-      key: btoa(last ? `${last}\0` : first),
-      range_end: btoa(end),
-      limit: PAGE_SIZE,
-      revision,
-    });
-    if (!response.ok) throw new Error(why(response));
-    const { header, kvs = [], more = false } = response.value;
-    return { nodes: kvs.map(nodeOf), more, revision: revision || Number(header.revision) };
-  }
-
-  // Returns all keys with a prefix, and the one revision at which they were read.
-  async snapshot(prefix) {
     const nodes = [];
-    let page = { more: true, revision: 0 };
+    let [page, omission] = [{ more: true, revision: 0 }, ""];
     while (page.more) {
-      page = await this.list(prefix, nodes[nodes.length - 1]?.key, page.revision);
+      const start = nodes.length ? `${nodes.at(-1).key}\0` : first;
+      page = await this.range([start, end], { limit: PAGE_SIZE, revision: page.revision });
       nodes.push(...page.nodes);
+      if (page.isPartial) omission = "You may not read all of these keys.";
     }
-    return { nodes, revision: page.revision };
-  }
-
-  // Returns all keys with a prefix.
-  async all(prefix) {
-    return (await this.snapshot(prefix)).nodes;
+    return { nodes, omission, revision: page.revision };
   }
 
   // Adds the expiry time of the key's lease to a result.
@@ -372,8 +440,8 @@ export class V3Keys {
     return this.#put(key, wanted, null);
   }
 
-  async #put(key, { value, escaped, ttl, lease }, revision) {
-    const put = { key: btoa(key), value: btoa(bytesOf({ value, escaped })) };
+  async #put(key, { raw, ttl, lease }, revision) {
+    const put = { key: btoa(key), value: btoa(raw) };
     if (ttl && ttl !== "0") {
       const granted = await this.call("lease/grant", { TTL: ttl }, { write: true });
       if (!granted.ok) return toResult(granted);
@@ -389,6 +457,43 @@ export class V3Keys {
     return this.#compareAndExecute(key, modifiedIndex, {
       request_delete_range: { key: btoa(key) },
     });
+  }
+
+  // Deletes the keys with a prefix, unless one was created after `revision`. The result has the
+  // number of `deleted` keys, and the last revision `before` the deletion.
+  async removeFolder(prefix, revision) {
+    const [key, end] = below(prefix).map((bound) => btoa(bound));
+    const range = { key, range_end: end };
+    const isOld = { target: "CREATE", result: "LESS", create_revision: String(revision + 1) };
+    const response = await this.call(
+      "kv/txn",
+      { compare: [{ ...range, ...isOld }], success: [{ request_delete_range: range }] },
+      { write: true },
+    );
+    if (!response.ok) return toResult(response);
+    const { header, succeeded, responses } = response.value;
+    if (!succeeded) return { is: "changed" };
+    const deleted = Number(responses[0].response_delete_range.deleted ?? 0);
+    return { is: "ok", deleted, before: Number(header.revision) - 1 };
+  }
+
+  // Gives a key a name that is not in use, in one transaction, unless the key has changed.
+  async rename({ key, raw, lease, modifiedIndex }, to) {
+    const response = await this.call(
+      "kv/txn",
+      {
+        compare: [
+          { key: btoa(key), target: "MOD", mod_revision: String(modifiedIndex) },
+          { key: btoa(to), target: "VERSION", version: "0" },
+        ],
+        success: [
+          { request_put: { key: btoa(to), value: btoa(raw), lease: lease ?? "0" } },
+          { request_delete_range: { key: btoa(key) } },
+        ],
+      },
+      { write: true },
+    );
+    return response.ok ? { is: response.value.succeeded ? "ok" : "changed" } : toResult(response);
   }
 
   // Executes one operation if the key is still at `revision` or, for null, if it does not exist.
@@ -424,7 +529,7 @@ export class V3Keys {
     if (!response.ok) throw new Error(reason(response));
     return response.value.keys.map(({ key, value }) => ({
       key: atob(key),
-      old: value === null ? null : valueFields(atob(value)),
+      old: value === null ? null : objectFields(atob(value)),
     }));
   }
 

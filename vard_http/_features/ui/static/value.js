@@ -6,8 +6,9 @@ import { difference, rendered } from "./diff.js";
 import { PLAIN, h, setText } from "./dom.js";
 import { detectFormat } from "./formats.js";
 import { isSecret, masked, reveal } from "./secrets.js";
+import { decoded, encoded, hasEscape, unescapeBytes, valueFields } from "./text.js";
 
-const unixLines = (text) => text.replaceAll("\r\n", "\n").replaceAll("\r", "\n");
+const unixLines = (text) => text.replaceAll("\r\n", "\n");
 
 // Copies text to the clipboard. Unlike navigator.clipboard, this also works without TLS.
 function copy(text) {
@@ -22,11 +23,31 @@ function copy(text) {
   document.execCommand("copy");
 }
 
+// An EscapeOption lets the user say whether \xNN in a text field is a byte or four characters. It
+// is visible only while that makes a difference.
+export class EscapeOption {
+  constructor(field, changed) {
+    this.field = field;
+    this.box = h("input", { type: "checkbox", checked: true, onchange: changed });
+    this.element = h("label", { class: "check", hidden: true }, this.box, "\\xNN is a byte");
+    field.addEventListener("input", () => this.update());
+  }
+
+  update() {
+    this.element.hidden = this.field.readOnly || !hasEscape(this.field.value);
+  }
+
+  // Returns the bytes that `text` stands for.
+  bytesOf(text) {
+    return this.box.checked ? unescapeBytes(text) : encoded(text);
+  }
+}
+
 // A Value is the field in which the user reads and edits a key's value.
 export class Value {
   // `edited()` is called when the text changes, and `save()` when the user presses Ctrl+Enter.
   constructor({ edited, save }) {
-    this.stored = { key: "", value: "" };
+    this.stored = { key: "", ...valueFields("") };
     this.editing = false;
     this.field = h("textarea", {
       "aria-label": "Value",
@@ -43,6 +64,10 @@ export class Value {
         event.preventDefault();
         save();
       }
+    });
+    this.escapes = new EscapeOption(this.field, () => {
+      this.#draw();
+      edited();
     });
     this.form = h("span", { class: "form", role: "status" });
     this.formatButton = h(
@@ -68,7 +93,9 @@ export class Value {
     this.copy = h("button", {
       class: "quiet small",
       onclick: () => {
-        copy(this.stored.value);
+        const { raw, value } = this.stored;
+        // The clipboard holds only text, which ends at a zero byte on some systems.
+        copy(raw.includes("\0") ? value : (decoded(raw) ?? value));
         setText(this.copy, "Copied");
       },
     });
@@ -82,6 +109,7 @@ export class Value {
         { class: "row under" },
         this.form,
         this.formatButton,
+        this.escapes.element,
         h("span", { class: "grow" }),
         this.mask,
         this.copy,
@@ -114,36 +142,27 @@ export class Value {
     this.#fill(this.stored);
   }
 
-  get text() {
-    return this.crlf ? this.field.value.replaceAll("\n", "\r\n") : this.field.value;
+  // Returns the bytes that the field stands for during an edit.
+  get raw() {
+    const text = this.field.value;
+    return this.escapes.bytesOf(this.crlf ? text.replaceAll("\n", "\r\n") : text);
   }
   get changed() {
-    return (
-      this.editing &&
-      (this.field.value !== unixLines(this.stored.value) ||
-        this.escaped !== Boolean(this.stored.escaped))
-    );
+    return this.editing && this.raw !== this.stored.raw;
   }
   // Returns whether the value has a secret that is masked, except during an edit.
   get hidden() {
     return masked(this.stored.key, this.stored.value) !== this.stored.value;
   }
 
-  // Returns whether saving would alter the value. A text field holds only valid text and
-  // normalizes line endings.
-  get lossy() {
-    return (
-      this.stored.value.includes("\ufffd") ||
-      (unixLines(this.stored.value) !== this.stored.value && !this.crlf)
-    );
-  }
-
-  #fill({ value, escaped = false }) {
-    // A text field has only LF. If every line ends in CRLF, `text` restores that.
-    this.crlf = value.includes("\r\n") && !/(^|[^\r])\n|\r(?!\n)/.test(value);
-    this.escaped = escaped;
+  #fill({ value, escaped }) {
+    // A text field has only LF. Text that is not escaped has CR only if every line ends in CRLF.
+    this.crlf = value.includes("\r");
+    // Stored text that merely looks like an escape must stay as it is.
+    this.escapes.box.checked = escaped || !hasEscape(value);
     this.field.value = unixLines(this.editing ? value : masked(this.stored.key, value));
     this.field.readOnly = !this.editing;
+    this.escapes.update();
     setText(this.copy, "Copy");
     this.#draw();
   }
