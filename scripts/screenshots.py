@@ -18,7 +18,7 @@ from scripts.screenshot_load import SETTINGS, background_load
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import Server
 from tests.ui.browser import open_page, running_browser
-from tests.ui.steps import edit, open_v3, put_v3, records
+from tests.ui.steps import edit, node, open_v3, put_v3, records
 
 IMAGES: Final = Path(__file__).parents[1] / "docs" / "images"
 RECORDING_SECONDS: Final = 105
@@ -107,7 +107,7 @@ def browse(page: Page) -> None:
 
 
 def browse_v3(page: Page, member: Server) -> None:
-    """Opens a v3 key that has a history, and shows the diff of its last change."""
+    """Opens a v3 key that has a history, with the diff of its last change, and some folders."""
     feature = SETTINGS["/config/search/feature.json"]
     for value in ("{}", feature, feature.replace("bm25", "tfidf").replace("2.5", "3")):
         put_v3(member, b"/config/search/feature.json", value.encode())
@@ -115,6 +115,10 @@ def browse_v3(page: Page, member: Server) -> None:
     view.get_by_role("list", name="History").get_by_role("listitem").first.click()
     view.get_by_role("button", name="Undo this change").wait_for()
     view.get_by_label("Search keys").fill("")
+    node(page, "feature.json").wait_for()
+    view.get_by_role("tree").press("End")
+    page.keyboard.press("ArrowRight")
+    node(page, "pods/").wait_for()
     time.sleep(1.5)
 
 
