@@ -1,6 +1,7 @@
 """Checks that a pause is no evidence against a leader, but still counts against its rights."""
 
 import asyncio
+from statistics import median
 
 import pytest
 
@@ -15,6 +16,7 @@ from tests.simulation.members.test_one_slow_disk import (
     start,
 )
 from tests.simulation.system.clock import SECOND
+from vard_http._base.pb.messages import LeaseGrantRequest
 
 pytestmark = pytest.mark.ci
 
@@ -136,5 +138,44 @@ def test_a_cluster_that_is_starved_again_and_again_serves_and_expires_keys(secon
         pause([leader_of(world)], 0.5)  # It gets no further chance to expire the key.
         with pytest.raises(Exception, match=r"404|not found"):
             await world.api.request(follower_of(world), "GET", "/v2/keys/expiring")
+
+    simulate(scenario)
+
+
+def test_members_under_a_cpu_quota_replace_a_dead_leader_without_much_delay():
+    durations = []
+
+    async def scenario(world):
+        dead, rng = await start_with_random_heartbeat(world)
+        now = asyncio.get_running_loop().time
+
+        async def throttle(host):
+            await asyncio.sleep(rng.uniform(0, 0.15))
+            while True:
+                pause([host], 0.12)
+                await asyncio.sleep(0.15)
+
+        dead.stop()
+        stopped = now()
+        for host in world.hosts:
+            if host is not dead:
+                world.spawn(throttle(host))
+        await until(lambda: world.site.leaders, seconds=30)
+        durations.append(now() - stopped)
+
+    for seed in range(11):
+        simulate(scenario, seed=seed)
+    assert median(durations) < 2.5  # A split vote doubles a single duration.
+
+
+@pytest.mark.parametrize("seconds", [0.6, 1.2, 3])
+def test_a_cluster_that_runs_only_briefly_between_pauses_expires_leases(seconds):
+    async def scenario(world):
+        leader = await start(world)
+        await world.api.call(leader, "Lease/LeaseGrant", LeaseGrantRequest(ID=1, TTL=2))
+        for _ in range(12):
+            pause(world.hosts, seconds)
+            await asyncio.sleep(seconds + 0.2)
+        assert not len(leader.replica.mvcc.leases)
 
     simulate(scenario)

@@ -38,6 +38,12 @@ from vard_http._member.statemachine.mvcc.log import commands
 LEASE_CHECK_INTERVAL_SECONDS: Final = 0.25
 """The leader checks for expired leases at this interval."""
 
+SUSPENDED_CHECK_INTERVAL_SECONDS: Final = 0.05
+"""A check that found the leader suspended is repeated this soon, before the next pause can begin.
+
+It is not repeated at once, so that the keepalives that waited during the pause are read first.
+"""
+
 MAX_CLOCK_STEP_SECONDS: Final = 0.5
 """Leases age by at most this much between two checks, however long the leader is stalled."""
 
@@ -173,9 +179,9 @@ class Lessor:
 
     # Periodic decisions.
 
-    def _schedule_check(self) -> None:
+    def _schedule_check(self, seconds: float = LEASE_CHECK_INTERVAL_SECONDS) -> None:
         if not self._closed:
-            self._timer = self._loop.call_later(LEASE_CHECK_INTERVAL_SECONDS, self._check)
+            self._timer = self._loop.call_later(seconds, self._check)
 
     def _check(self) -> None:
         """Starts a quorum round if a lease may expire or a compaction is due."""
@@ -222,6 +228,9 @@ class Lessor:
     def _decide(self, term: _Term, began: int, compact_to: int, is_leader: bool) -> None:
         """Finishes the check whose quorum round started at `began` on the lease clock."""
         self._timer.cancel()
+        if self._replica.leadership.is_suspended:
+            self._schedule_check(SUSPENDED_CHECK_INTERVAL_SECONDS)
+            return
         self._schedule_check()
         if not is_leader:
             return

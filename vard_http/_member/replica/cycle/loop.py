@@ -246,6 +246,7 @@ class RaftLoop:
         if (
             state.is_leader
             and state.log.configuration is not self._reconfiguration.reconciled
+            and not self._leadership.is_suspended
             and self._reconfiguration.auto_promote()
         ):
             scheduler.schedule()
@@ -268,7 +269,7 @@ class RaftLoop:
         elif state.is_leader:
             scheduler.is_committing = self._is_committing()
         deadline = self._raft.deadline() / 1000 + self._pauses.total_seconds
-        latest = self._cycle_started + self._pauses.idle_gap_seconds
+        latest = self._cycle_started + self._pauses.counted_gap_seconds
         self._timer.set(deadline if deadline < latest else latest)
 
     def _start_maintenance(self) -> None:

@@ -23,9 +23,6 @@ _MAX_GAP_TIMEOUTS: Final = 0.25
 _COUNTED_GAP_TIMEOUTS: Final = 0.1
 """Larger steps would end the random timeouts of starved candidates together, and split votes."""
 
-_IDLE_GAP_TIMEOUTS: Final = 0.2
-"""This is the longest heartbeat interval that is allowed, so a leader needs no further cycles."""
-
 
 class Pause(NamedTuple):
     started_ms: int
@@ -41,8 +38,7 @@ class Pauses:
         """The Raft core's clock is this far behind monotonic()."""
         self.max_gap_seconds = _MAX_GAP_TIMEOUTS * context.settings.election_timeout
         self.counted_gap_seconds = _COUNTED_GAP_TIMEOUTS * context.settings.election_timeout
-        self.idle_gap_seconds = _IDLE_GAP_TIMEOUTS * context.settings.election_timeout
-        """An idle member must run a cycle this often, or its waiting would look like a pause."""
+        """An idle member runs a cycle this often, so that no pause includes time that it waited."""
         self.needs_check = False
         """True while each cycle has to call `check_leader`."""
         self._state = context.raft.state
