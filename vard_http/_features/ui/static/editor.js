@@ -26,6 +26,8 @@ export class Editor {
     Object.assign(this, { root, api, go, leave, create, node: null, saving: false });
     // Holds the events that arrive during a write. Only its response tells which is its own.
     this.deferred = [];
+    // Settles when all requests whose responses change the editor have been handled.
+    this.pending = null;
     this.#build();
     setInterval(() => this.#updateCountdown(), 500);
   }
@@ -127,6 +129,7 @@ export class Editor {
 
   // Asks before an edit with unsaved changes is discarded. Returns false if the user keeps it.
   async confirmLeave() {
+    await this.pending;
     if (!this.dirty) return true;
     this.question ??= confirm(
       "Discard your changes?",
@@ -137,6 +140,12 @@ export class Editor {
     this.question = null;
     if (isDiscarded && this.dirty) this.#cancelEdit();
     return isDiscarded;
+  }
+
+  // Keeps the editor on its key until `promise` settles, so that no response is applied to another.
+  #stayUntil(promise) {
+    this.pending = Promise.allSettled([this.pending, promise]).then(() => null);
+    return promise;
   }
 
   // Returns whether this key, or with `dir` this directory, is shown. In v3 both can have one name.
@@ -153,6 +162,8 @@ export class Editor {
     if (attempt !== this.opening) return false;
     if (!found) return false;
     if (!this.shows(key, dir)) this.#stopEditing();
+    // An edit stays based on the revision at which it began.
+    else if (this.dirty) return true;
     this.#showMessage("");
     this.#hideConflict();
     if (found.is === "ok") this.#show(found.node);
@@ -467,12 +478,10 @@ export class Editor {
     const ttl = this.ttl.value.trim();
     if (ttl && !/^[0-9]+$/.test(ttl))
       return this.#showMessage("The TTL must be a whole number of seconds.", "bad");
-    await this.#write({
-      raw: this.value.raw,
-      ttl,
-      lease: this.restoredLease,
-      offset: this.offset ?? 0,
-    });
+    if (this.gone && (this.node.expiration || this.node.lease) && !ttl && !this.restoredLease)
+      return this.#showMessage("The key was temporary. Enter a TTL, or 0 for none.", "warn");
+    const wanted = { raw: this.value.raw, ttl, lease: this.restoredLease, offset: this.offset ?? 0 };
+    await this.#stayUntil(this.#write(wanted));
   }
 
   async #write(wanted) {
@@ -546,7 +555,7 @@ export class Editor {
   // Deletes the keys of a v3 folder, and offers to undo that.
   async #removeFolder(prefix) {
     const { api } = this;
-    const { count, revision, isPartial } = await api.count(prefix);
+    const { count, revision, isPartial } = await this.#stayUntil(api.count(prefix));
     if (isPartial) throw new Error("you may not read all keys of this folder.");
     if (!count) throw new Error("the folder has no keys.");
     const texts = [`The folder is deleted with its ${plural(count, "key")}.`];
@@ -554,7 +563,7 @@ export class Editor {
       texts.push("Kubernetes keeps its objects here. It is safer to delete them with kubectl.");
     if (!(await confirm(`Delete ${api.show(prefix)}?`, texts, `Delete ${plural(count, "key")}`)))
       return;
-    const { is, text, deleted, before } = await api.removeFolder(prefix, revision);
+    const { is, text, deleted, before } = await this.#stayUntil(api.removeFolder(prefix, revision));
     if (is === "forbidden" && (await signIn(api.cluster, api.name))) return this.remove();
     if (is !== "ok") throw new Error(is === "changed" ? "another client has added keys." : text);
     this.#clear(prefix, `Deleted ${plural(deleted, "key")}.`, "good");
@@ -571,19 +580,24 @@ export class Editor {
       return this.#removeFolder(this.node.key).catch(({ message, sent }) =>
         this.#showMessage(sent ? message : `Not deleted: ${message}`, "bad"),
       );
-    const { key, dir, modifiedIndex, count } = this.node;
+    // Events replace `this.node` while the question is open, so only this copy is deleted.
+    const { key, dir, modifiedIndex } = this.node;
+    const current = dir ? await this.#stayUntil(this.#read(key)) : {};
+    if (!current) return;
+    if (dir && !current.node?.dir) return this.go(key);
     const confirmed = await confirm(
       `Delete ${this.api.show(key)}?`,
       [
         dir
-          ? `The directory is deleted with its ${plural(count, "entry", "entries")} and everything below.`
+          ? `The directory is deleted with its ${plural(current.node.count, "entry", "entries")} and everything below.`
           : `The key is deleted if it is still at ${this.api.counter} ${integer(modifiedIndex)}.`,
       ],
       dir ? "Delete everything" : "Delete",
     );
     if (!confirmed) return;
     try {
-      const { is, node, text } = await this.api.remove(this.node);
+      const removal = this.api.remove({ key, dir, modifiedIndex });
+      const { is, node, text } = await this.#stayUntil(removal);
       if (is === "ok" || is === "missing") {
         this.#stopEditing();
         this.node = null;

@@ -12,6 +12,8 @@ export function record(fragment, { replace = false } = {}) {
 // resolves to false. A browser cannot cancel that change, so the old fragment is then restored.
 export function onNavigation(mayLeave, follow) {
   window.addEventListener("hashchange", async () => {
+    // A dialog belongs to the view that opened it.
+    for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
     if (!(await mayLeave())) return record(place);
     place = location.hash;
     return follow();

@@ -19,8 +19,16 @@ const PREVIEW_DELAY_MS = 250;
 // Returns one line of a preview, as a [sign, text] pair for diff.js.
 export const line = (api, sign, node) => [
   sign,
-  `${api.show(node.key)}  ${node.dir ? "directory" : previewValue(node)}${node.lease ? `  (lease ${hex(node.lease)})` : ""}`,
+  `${api.show(node.key)}  ${node.dir ? "directory" : previewValue(node)}${lifetime(api, node)}`,
 ];
+
+// Returns a preview's note of a node's lease or TTL, which is empty if it has neither.
+function lifetime(api, node) {
+  if (node.lease) return `  (lease ${hex(node.lease)})`;
+  const seconds = Number(ttl(api, node)) || Number(node.ttl);
+  return seconds ? `  (TTL ${integer(seconds)} s)` : "";
+}
+
 // Renders the first lines of a preview.
 export const listed = (lines) =>
   lines.length
@@ -121,9 +129,8 @@ export const copyOrRename = (api, { key }) =>
         ...PLAIN,
       });
       const message = h("p", { class: "message bad", role: "alert" });
-      const submit = async (event) => {
+      const submit = async (event, rename = true) => {
         event.preventDefault();
-        const rename = event.submitter?.value !== "copy";
         const to = api.parseInput(name.value);
         try {
           await (api.isV2 ? transferV2 : transferV3)(api, key, to, rename);
@@ -141,8 +148,8 @@ export const copyOrRename = (api, { key }) =>
         message,
         buttons(
           close,
-          h("button", { value: "copy" }, "Copy"),
-          h("button", { class: "primary", value: "rename" }, "Rename"),
+          h("button", { type: "button", onclick: (event) => submit(event, false) }, "Copy"),
+          h("button", { class: "primary" }, "Rename"),
         ),
       );
     },

@@ -39,8 +39,17 @@ async function applyWrites(api, writes) {
   return problem ?? forEachNode(api, puts, put);
 }
 
+// Returns the part of a plan that creates keys again, and so loses no later write.
+function onlyDeleted(api, { writes, omissions }) {
+  const rewritten = writes
+    .filter(({ now, wanted }) => now && wanted)
+    .map(({ key }) => `${api.show(key)} is skipped: it has been written since.`);
+  return { writes: writes.filter(({ now }) => !now), omissions: [...omissions, ...rewritten] };
+}
+
 function renderPlan(api, { writes, omissions }) {
-  const lines = writes
+  // The list may be cut, so it begins with the values that would be lost.
+  const lines = [...writes.filter(({ now }) => now), ...writes.filter(({ now }) => !now)]
     .flatMap(({ now, wanted }) => [now && line(api, "-", now), wanted && line(api, "+", wanted)])
     .filter(Boolean);
   let summary = omissions.length ? "Nothing can be restored." : "Nothing has changed since.";
@@ -56,7 +65,8 @@ function renderPlan(api, { writes, omissions }) {
 }
 
 // Shows how a directory differed at an earlier time and offers to restore that state. Each key is
-// written only if it still matches the preview. Given a `revision`, it begins with that preview.
+// written only if it still matches the preview. Given the `revision` before a deletion, it begins
+// with the preview that undoes only that.
 export const showPointInTime = (api, top, revision) =>
   dialog(
     `${api.show(top) || "All keys"} at a point in time`,
@@ -85,8 +95,9 @@ export const showPointInTime = (api, top, revision) =>
           : { at: Date.parse(text.replace(" ", "T")) + 999 };
         if (Number.isNaN(moment.at))
           throw new Error("Enter a time such as 2026-12-24 18:00, or an index or revision.");
-        const found = await planUndo(api, top, { ...moment, below: true });
+        const all = await planUndo(api, top, { ...moment, below: true });
         if (text !== when.value.trim()) return;
+        const found = text === String(revision) ? onlyDeleted(api, all) : all;
         writes = found.writes;
         plan.replaceChildren(...renderPlan(api, found));
         back.disabled = !writes.length;
