@@ -46,7 +46,9 @@ def test_the_editor_stays_on_its_key_until_a_save_has_ended(cluster, page):
     server = cluster.leader()
     for key in (b"slow-first", b"slow-second"):
         put_v3(server, key, b"old")
-    view = open_v3(page, "slow-first")
+    page.evaluate("location.hash = '#v3/slow-first'")
+    view = page.locator("#keys-v3")
+    expect(node(page, "slow-second")).to_be_visible()
     held = []
     page.route("**/kv/txn", lambda route: route.continue_() if held else held.append(route))
     edit(view, "for the first")

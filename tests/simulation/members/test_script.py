@@ -19,8 +19,12 @@ class Started(Script):
 
 async def lose_leader(script):
     old = script.leader
+
+    def is_successor(host):
+        return host is not old and host.replica.is_ready_leader
+
     with script.cut_off(old):
-        await until(lambda: any(each is not old for each in script.site.leaders))
+        await until(lambda: any(is_successor(each) for each in script.site.leaders))
 
 
 async def wait_in_vain(script):
