@@ -113,8 +113,8 @@ async def test_v4_a_crash_while_the_snapshot_is_replaced_loses_data(
         await write(node, 15, first=15)
         await until(lambda: node.raft.state.snapshot.index > 20)
     monkeypatch.undo()
-    assert len(crashes.copies) > 40
-    for copy in crashes.copies[:-2:3]:
+    assert len(crashes.copies) > 16  # The writes alone make at most that many.
+    for copy in crashes.copies[:-2]:
         recovered = values(after_restart(copy).store, b"/1/w")
         assert recovered.items() >= acknowledged.items()
 
