@@ -43,7 +43,9 @@ class Crashes:
 
     def _copy(self) -> None:
         copy = self._directory.with_name(f"crash-{len(self.copies)}")
-        self.copies.append(shutil.copytree(self._directory, copy))
+        # Another thread can rename a temporary file between the listing and its copy.
+        temporary = shutil.ignore_patterns("*.partial")
+        self.copies.append(shutil.copytree(self._directory, copy, ignore=temporary))
 
 
 def after_restart(directory: Path) -> Content:
