@@ -334,7 +334,7 @@ def _oldest_key_request(prefix: bytes, *, keys_only: bool = False) -> RangeReque
 
 
 def _deletion_of(key: bytes, enqueued: TxnResponse) -> TxnRequest:
-    """Returns a Txn that deletes the caller's key, unless that has been created anew."""
+    """Returns a Txn that deletes the caller's key, unless that has been created again."""
     delete = RequestOp(request_delete_range=messages.DeleteRangeRequest(key=key))
     return _if_created_at(key, _create_revision(enqueued), delete)
 

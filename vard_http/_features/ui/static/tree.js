@@ -69,7 +69,7 @@ export class Tree {
     return listing.loading ?? Promise.resolve();
   }
 
-  // Loads a directory anew, from the key `from` on.
+  // Reloads a directory, from the key `from` on.
   restart(directory, from = "") {
     this.close(directory);
     this.opened.set(directory, { entries: [], from, next: from });

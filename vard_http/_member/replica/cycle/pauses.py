@@ -38,7 +38,10 @@ class Pauses:
         """The Raft core's clock is this far behind monotonic()."""
         self.max_gap_seconds = _MAX_GAP_TIMEOUTS * context.settings.election_timeout
         self.counted_gap_seconds = _COUNTED_GAP_TIMEOUTS * context.settings.election_timeout
-        """An idle member runs a cycle this often, so that no pause includes time that it waited."""
+        """A long gap counts as this much on the Raft core's clock.
+
+        An idle member runs a cycle this often, so that no pause includes time that it waited.
+        """
         self.needs_check = False
         """True while each cycle has to call `check_leader`."""
         self._state = context.raft.state
