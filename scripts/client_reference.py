@@ -12,7 +12,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from tests.packaging.distributions import ROOT
+from tests.harness.paths import ROOT
 from vard_http import client
 from vard_http.client import v3
 from vard_http.client.recipes.keepalive import KeepAlive

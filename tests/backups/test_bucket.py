@@ -9,7 +9,6 @@ import subprocess
 import threading
 from datetime import UTC, datetime
 from fnmatch import fnmatch
-from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -35,6 +34,7 @@ from tests.ctl import in_process
 from tests.ctl.in_process import run_with_environment
 from tests.harness import processes, v3
 from tests.harness.cluster import running_cluster
+from tests.harness.paths import DOCS
 from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
@@ -148,7 +148,7 @@ def reject_requests(monkeypatch, error_code):
 
 
 def test_the_manuals_policy_is_enough(s3, member, monkeypatch):
-    page = (Path(__file__).parents[2] / "docs/backups-reference.md").read_text()
+    page = (DOCS / "backups-reference.md").read_text()
     policy = json.loads(re.search(r'(?s)\{"Version".*?\n\n', page)[0])
     actions = {"ListObjectsV2": "ListBucket", "ListMultipartUploads": "ListBucketMultipartUploads"}
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 import contextlib
 import io
 import re
-from pathlib import Path
 
 import pytest
 
+from tests.harness.paths import DOCS
 from tests.harness.processes import Server
 from vard_http.client import Client, KeyNotFound
 
 pytestmark = pytest.mark.ci
 
-PAGE = (Path(__file__).parents[2] / "docs" / "python-client.md").read_text()
+PAGE = (DOCS / "python-client.md").read_text()
 V2_SECTION = PAGE.partition("\n## v2\n")[2]
 BLOCKS = re.findall(r"```python\n(.*?)```", V2_SECTION, re.DOTALL)
 

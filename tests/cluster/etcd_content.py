@@ -16,11 +16,12 @@ import msgspec
 
 from tests.cluster.client import get, watcher_count
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.paths import DATA
 from tests.harness.processes import Server, start_server
 from tests.harness.waiting import wait_until
 from tests.harness.wire import FORM, open_watch
 
-RECORDED = Path(__file__).parents[1] / "data" / "etcd-3.4.23"
+RECORDED = DATA / "etcd-3.4.23"
 
 REQUESTS = (
     ("PUT", "/v2/keys/a/plain", b"value=1"),

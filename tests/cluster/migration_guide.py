@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
-DOCS = Path(__file__).parents[2] / "docs"
+from tests.harness.paths import DOCS
 
 
 def guide_commands(heading: str, page: str = "migration.md") -> list[str]:

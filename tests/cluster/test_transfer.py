@@ -17,8 +17,8 @@ from tests.cluster.client import etcd_index, get, list_keys, put, value_of, wait
 from tests.cluster.clusters import stable_cluster
 from tests.cluster.load import fill
 from tests.cluster.transfers import (
+    AS_ROOT,
     JSON,
-    ROOT,
     cluster_created_by,
     enable_auth,
     import_keys,
@@ -204,7 +204,7 @@ def test_with_auth_on_a_backup_requires_root_and_includes_passwords(
         only(new).connect() as connection,
     ):
         assert connection.request("GET", "/v2/auth/roles", {}).status == 401
-        assert connection.request("GET", "/v2/auth/roles", ROOT).status == 200
+        assert connection.request("GET", "/v2/auth/roles", AS_ROOT).status == 200
 
 
 def test_a_backup_allows_no_cors_and_requires_root_once_users_exist(server: Server) -> None:
@@ -219,7 +219,7 @@ def test_a_backup_allows_no_cors_and_requires_root_once_users_exist(server: Serv
         assert backup_status() == 200
         connection.request("PUT", "/v2/auth/users/root", JSON, user)
         assert backup_status() == 401
-        assert backup_status(**ROOT) == 200
+        assert backup_status(**AS_ROOT) == 200
 
 
 @pytest.fixture
@@ -359,10 +359,10 @@ def test_import_takes_separate_credentials_for_source_and_target(
     for side in (server, target):
         enable_auth(side)
         with side.connect() as connection:
-            assert connection.request("DELETE", "/v2/auth/roles/guest", ROOT).status == 200
+            assert connection.request("DELETE", "/v2/auth/roles/guest", AS_ROOT).status == 200
     for side, users in ((server, []), (target, ["--from-user", "root:secret"])):
         output = import_keys(server, target, *users, status=1)
         assert f"{side.endpoint.client_url} rejected the request to list its keys: 110: " in output
     import_keys(server, target, "--from-user", "root:secret", "--to-user", "root:secret")
     with target.connect() as connection:
-        assert connection.request("GET", "/v2/keys/k", ROOT).status == 200
+        assert connection.request("GET", "/v2/keys/k", AS_ROOT).status == 200

@@ -18,7 +18,7 @@ from tests.cluster.etcd_content import (
     without_ttl,
 )
 from tests.cluster.transfers import (
-    ROOT,
+    AS_ROOT,
     cluster_created_by,
     enable_auth,
     import_keys,
@@ -104,7 +104,7 @@ def test_v2_passwords_still_work_after_an_import() -> None:
             only(new).connect() as connection,
         ):
             assert connection.request("GET", "/v2/auth/roles", {}).status == 401
-            assert connection.request("GET", "/v2/auth/roles", ROOT).status == 200
+            assert connection.request("GET", "/v2/auth/roles", AS_ROOT).status == 200
 
 
 def test_the_data_directory_of_a_running_etcd_is_rejected(tmp_path: Path) -> None:

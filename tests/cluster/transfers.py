@@ -8,25 +8,23 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 from tests.cluster.client import get
 from tests.cluster.clusters import STABLE_LEADER
 from tests.harness.cluster import Cluster
+from tests.harness.paths import ROOT
 from tests.harness.processes import Server
 from vard_http._programs.cli import main
 
 JSON = {"Content-Type": "application/json"}
-ROOT = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}
+AS_ROOT = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}
 """This header authenticates as root with the password "secret"."""
-
-_CHECKOUT = Path(__file__).parents[2]
 
 
 def spawn(*arguments: object) -> subprocess.Popen[str]:
     """Starts a `vard-http` command as a child process, with a pipe for its stderr."""
     command = [sys.executable, "-m", "vard_http", *map(str, arguments)]
-    return subprocess.Popen(command, cwd=_CHECKOUT, text=True, stderr=subprocess.PIPE)
+    return subprocess.Popen(command, cwd=ROOT, text=True, stderr=subprocess.PIPE)
 
 
 def run(*arguments: object, status: int = 0) -> str:

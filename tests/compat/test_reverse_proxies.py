@@ -17,6 +17,7 @@ from tests.cluster.secure import Authority, secure_server
 from tests.harness.children import die_with_parent
 from tests.harness.cluster import Cluster
 from tests.harness.curl import curl, needs_curl, streaming_curl
+from tests.harness.paths import DOCS
 from tests.harness.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import get, put
@@ -24,7 +25,7 @@ from tests.harness.waiting import wait_until
 
 pytestmark = needs_curl
 
-MANUAL = Path(__file__).parents[2] / "docs" / "proxies.md"
+MANUAL = DOCS / "proxies.md"
 
 NGINX_MAIN = """
 daemon off;

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from click.shell_completion import BashComplete
 
+from tests.harness.paths import ROOT
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._programs.ctl.main import vardctl
@@ -70,7 +71,7 @@ def test_bash_completion_script_works(member: Server, tmp_path: Path) -> None:
         ],
         env={
             "PATH": f"{tmp_path}:{os.environ['PATH']}",
-            "PYTHONPATH": str(Path(__file__).parents[2]),
+            "PYTHONPATH": str(ROOT),
             "VARDCTL_ENDPOINTS": member.endpoint.client_url,
         },
         capture_output=True,

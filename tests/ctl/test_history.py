@@ -10,9 +10,9 @@ from collections.abc import Iterator
 import pytest
 
 from tests.ctl.in_process import run, run_with_environment
+from tests.harness.paths import DOCS
 from tests.harness.processes import Server, start_server
 from tests.harness.waiting import wait_until
-from tests.packaging.distributions import ROOT
 from tests.standby.support import CHECK_ERRORS, url_of
 from vard_http import embed
 from vard_http._member.statemachine.mvcc.keys.key_history import Change
@@ -49,7 +49,7 @@ def test_history_lists_changes_newest_first(server: Server, client: Client) -> N
 
 
 def test_documented_examples_match_the_output() -> None:
-    text = (ROOT / "docs/history.md").read_text()
+    text = (DOCS / "history.md").read_text()
     section = text.partition("\n## Undo a change\n")[2].partition("\n## ")[0]
     examples = re.findall(r"^    \$ vardctl (.*)\n((?:    [^$].*\n)*)", section, re.MULTILINE)
     assert len(examples) == 5

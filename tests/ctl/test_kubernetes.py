@@ -12,10 +12,10 @@ import yaml
 
 from tests.backups.support import metric
 from tests.ctl.in_process import run_with_environment
+from tests.harness.paths import ROOT
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from tests.inputs.output import _Terminal
-from tests.packaging.distributions import ROOT
 from tests.standby.support import CHECK_ERRORS, client, url_of
 from tests.unit._base.kube.values import in_json, message, metadata, pod, protobuf, secret
 from vard_http import embed

@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 
-from tests.harness.fork_server import ROOT
+from tests.harness.paths import ROOT
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._base.util.output import is_closed_output

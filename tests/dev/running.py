@@ -14,9 +14,9 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from tests.harness.paths import ROOT
 from tests.harness.timeouts import TIMEOUT_SECONDS
 
-ROOT = Path(__file__).parents[2]
 DEV_TIMEOUT_SECONDS = 2 * TIMEOUT_SECONDS
 FLAGS = ("--election-timeout", "500", "--heartbeat-interval", "50")
 

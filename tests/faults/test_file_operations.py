@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from tests.faults.shim import MISSING, compiled
-from tests.harness.fork_server import ROOT
+from tests.harness.paths import ROOT
 
 
 @pytest.mark.parametrize(

@@ -12,10 +12,11 @@ from hypothesis import strategies as st
 
 from tests.fuzz.mutations import mutated
 from tests.fuzz.target import Target
+from tests.harness.paths import ROOT
 from vard_http._base.config import Config, ConfigError, InformationRequested, check_bootstrap, load
 from vard_http._base.config.table import ETCD_SETTINGS, FLAG_SETTINGS
 
-_EXAMPLE = (Path(__file__).parents[2] / "config" / "vard-http.example.yaml").read_bytes()
+_EXAMPLE = (ROOT / "config" / "vard-http.example.yaml").read_bytes()
 _LINES = tuple(line.lstrip(b"# ") for line in _EXAMPLE.splitlines() if b": " in line)
 _TOKENS = (
     b"\n",

@@ -22,15 +22,13 @@ import subprocess
 import sys
 import threading
 from multiprocessing.connection import Connection, Pipe
-from pathlib import Path
 
 import coverage
 
 from tests.harness.children import die_with_parent
+from tests.harness.paths import ROOT
 from tests.harness.thread_switches import apply_switch_interval
 from vard_http._programs.ctl.commands.coordination.pidfd import pidfd_open
-
-ROOT = Path(__file__).parents[2]
 
 COMMAND = [sys.executable, "-m"]
 """A fork server can run the command lines that begin with these words."""

@@ -20,6 +20,7 @@ from typing import Literal
 from tests.harness import fork_server, http_server
 from tests.harness.children import die_with_parent
 from tests.harness.fork_server import ForkedProcess
+from tests.harness.paths import ROOT
 from tests.harness.ports import PortLease, lease_port
 from tests.harness.readiness import is_ready
 from tests.harness.timeouts import TIMEOUT_SECONDS
@@ -194,7 +195,7 @@ class Server:
                     stdin=subprocess.DEVNULL,
                     stdout=log,
                     stderr=subprocess.STDOUT,
-                    cwd=fork_server.ROOT,
+                    cwd=ROOT,
                     start_new_session=True,
                     preexec_fn=functools.partial(die_with_parent, os.getpid(), self.limits),
                 )

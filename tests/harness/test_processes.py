@@ -11,14 +11,13 @@ from pathlib import Path
 import pytest
 
 from tests.harness.cluster import running_cluster
+from tests.harness.paths import ROOT
 from tests.harness.ports import lease_port
 from tests.harness.processes import EtcdMissing, Server, StartFailed, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM, ReadTimeout
 
 pytestmark = pytest.mark.ci
-
-ROOT = Path(__file__).parents[2]
 
 
 def test_a_leased_port_is_not_given_twice() -> None:

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.harness.fork_server import ROOT
+from tests.harness.paths import ROOT
 from tests.harness.skips import ALLOWED_REASONS
 
 pytestmark = pytest.mark.ci

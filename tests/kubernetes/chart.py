@@ -4,7 +4,7 @@ import json
 import shutil
 import subprocess
 
-from tests.kubernetes.pods import ROOT
+from tests.harness.paths import ROOT
 from tests.kubernetes.process import Failure
 
 CHART = ROOT / "config/helm/vard-http"

@@ -4,9 +4,9 @@ import re
 from pathlib import Path
 
 from tests.cluster.secure import Authority
+from tests.harness.paths import DOCS
 from tests.kubernetes.chart import CHART, helm
 from tests.kubernetes.node.cluster import NAMESPACE, manifest, running_node
-from tests.kubernetes.pods import ROOT
 from tests.kubernetes.process import require, step
 from tests.kubernetes.releases import IMAGE, RESOURCES, Release, Writer, commands_in
 from tests.releases import VERSIONS
@@ -58,7 +58,7 @@ def correct_installation(release):
 
 
 def upgrade_with_a_pod_down(release):
-    manual = (ROOT / "docs/helm-reference.md").read_text()
+    manual = (DOCS / "helm-reference.md").read_text()
     pause, resume = re.findall("kubectl patch statefulset vard-http -p '(.*)'", manual)
     release.refuses("Forbidden", image=IMAGE, persistence={"storageClass": "immutable"})
     with release.node.unmountable("store-0"):

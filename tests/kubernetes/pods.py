@@ -13,10 +13,10 @@ from typing import Any
 
 import yaml
 
+from tests.harness.paths import ROOT
 from tests.harness.ports import PortLease, lease_port
 from tests.kubernetes.process import HOST, Process, wait
 
-ROOT = Path(__file__).parents[2]
 MANIFESTS = ROOT / "config" / "kubernetes"
 ETCD_COMMAND = ("/bin/sh", str(ROOT / "config" / "etcd.sh"))
 PROBES = ("startupProbe", "livenessProbe", "readinessProbe")

@@ -8,10 +8,12 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.harness.paths import ROOT
+
 PROGRAM_NAMES = ("kube-apiserver", "kube-controller-manager", "kubeadm")
 DIRECTORY_VARIABLE = "KUBERNETES_BIN"
 PACKAGE = "kubernetes-server"
-INSTALL_PREFIX = Path(__file__).parents[2] / "build" / "kubernetes"
+INSTALL_PREFIX = ROOT / "build" / "kubernetes"
 
 
 class Programs(NamedTuple):

@@ -7,11 +7,11 @@ import shutil
 import pytest
 
 from tests.cluster.secure import Authority
+from tests.harness.paths import DOCS, ROOT
 from tests.kubernetes import soak, stateful_set
 from tests.kubernetes.pods import (
     ETCD_COMMAND,
     MANIFESTS,
-    ROOT,
     Network,
     Pod,
     image_variables,
@@ -95,7 +95,7 @@ def test_a_file_has_the_current_version_and_the_advised_claim(name):
     text = (MANIFESTS / name).read_text()
     assert re.findall(r"image(?:Tag: |: \S+:)(\S+)", text) == [__version__]
     assert re.findall(r"claim-version(?:=|\s+value: )([\d.]+)", text) == [CLAIM]
-    assert f"`--claim-version={CLAIM}`" in (ROOT / "docs/compatibility.md").read_text()
+    assert f"`--claim-version={CLAIM}`" in (DOCS / "compatibility.md").read_text()
 
 
 @pytest.mark.parametrize("field", ["memory_bytes", "file_bytes"])

@@ -14,7 +14,6 @@ import subprocess
 from contextlib import contextmanager
 from dataclasses import replace
 from itertools import accumulate
-from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -22,6 +21,7 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.ctl.in_process import run_with_environment
+from tests.harness.paths import ROOT
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from tests.monitoring.support import send
@@ -29,7 +29,7 @@ from vard_http._features.monitoring.diagnosis import rules
 from vard_http._features.monitoring.diagnosis.poll import Observer, Prober
 from vard_http.client import AsyncClient
 
-ALERTS_FILE = Path(__file__).parents[2] / "config" / "prometheus" / "alerts.yml"
+ALERTS_FILE = ROOT / "config" / "prometheus" / "alerts.yml"
 ALERTS = {
     rule["alert"]: rule for rule in yaml.safe_load(ALERTS_FILE.read_text())["groups"][0]["rules"]
 }

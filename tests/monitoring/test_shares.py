@@ -9,12 +9,12 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 from http.client import HTTPConnection
-from pathlib import Path
 from unittest import mock
 from urllib.parse import urlsplit
 
 import pytest
 
+from tests.harness.paths import DOCS
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from tests.monitoring.support import send, v3_client
@@ -176,5 +176,5 @@ def test_a_connection_leaves_room_for_others_of_its_address():
 
 
 def test_the_manual_lists_every_budget():
-    page = (Path(__file__).parents[2] / "docs" / "limits.md").read_text()
+    page = (DOCS / "limits.md").read_text()
     assert [budget for budget in Budget if f"| `{budget}` |" not in page] == []

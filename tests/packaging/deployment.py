@@ -12,9 +12,9 @@ import textwrap
 from contextlib import ExitStack
 from pathlib import Path
 
+from tests.harness.paths import DOCS
 from tests.harness.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.packaging.distributions import ROOT
 from vard_http._programs.deploy.bundle import read_bundle
 
 MACHINES = (1, 2, 3)
@@ -25,7 +25,7 @@ _DEFINITION = re.compile(r"(?m)^(?:export|\.) .*\n")
 
 def section(page, heading):
     """Returns the text of a page from a heading to the next one."""
-    text = (ROOT / "docs" / page).read_text()
+    text = (DOCS / page).read_text()
     return re.search(rf"(?ms)^#+ {re.escape(heading)}\n(.*?)(?=^#+ |\Z)", text)[1]
 
 

@@ -12,10 +12,9 @@ import zipfile
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.harness.paths import DOCS
 from tests.harness.processes import Server
 from tests.harness.wire import FORM
-
-ROOT = Path(__file__).parents[2]
 
 _NOT_SOURCE = shutil.ignore_patterns(
     *(".git", ".venv*", ".*cache", "__pycache__", ".hypothesis"),
@@ -106,7 +105,7 @@ def run_embedding_examples(commands: Path, directory: Path) -> str:
 
     Each example becomes a test file in `directory`. One that is a program runs when it is imported.
     """
-    page = (ROOT / "docs" / "embedding.md").read_text()
+    page = (DOCS / "embedding.md").read_text()
     for number, example in enumerate(re.findall(r"```python\n(.*?)```", page, re.DOTALL)):
         (directory / f"test_example_{number}.py").write_text(example)
     return _run(str(commands / "python"), "-m", "pytest", "-q", cwd=directory)

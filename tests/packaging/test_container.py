@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.harness.paths import DOCS, ROOT
 from tests.harness.processes import start_server
-from tests.packaging.distributions import ROOT
 from vard_http._base.config import check_bootstrap, load
 
 pytestmark = pytest.mark.ci
@@ -58,7 +58,7 @@ def test_the_image_runs_as_a_dedicated_numeric_user_and_group() -> None:
 
 
 def test_the_commands_and_the_compose_file_publish_ports_to_this_machine_only() -> None:
-    pages = (DOCKERFILE, (ROOT / "docs" / "deploy.md").read_text())
+    pages = (DOCKERFILE, (DOCS / "deploy.md").read_text())
     published = [port for page in pages for port in re.findall(r"docker run -p (\S+)", page)]
     assert len(published) == 2
     published += [port for entry in COMPOSE["services"].values() for port in entry["ports"]]

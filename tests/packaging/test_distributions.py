@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.paths import ROOT
 from tests.packaging.distributions import (
-    ROOT,
     build,
     install,
     names,

@@ -10,13 +10,12 @@ import subprocess
 import pytest
 
 from tests.ctl.in_process import run_with_environment
+from tests.harness.paths import DOCS, ROOT
 from tests.harness.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.packaging.distributions import ROOT
 from tests.packaging.examples import find_examples, normalize, output_matches, run_example
 from vard_http._server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 
-DOCS = ROOT / "docs"
 PAGES = ("README.md", "docs/api.md", "docs/quickstart.md")
 INTERNALS = tuple(
     f"docs/internals/{name}.md"

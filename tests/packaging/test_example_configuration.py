@@ -8,7 +8,7 @@ import re
 import pytest
 import yaml
 
-from tests.packaging.distributions import ROOT
+from tests.harness.paths import ROOT
 from vard_http._base.config.config_file import SECTIONS
 from vard_http._base.config.setting import Setting
 from vard_http._base.config.table import ETCD_SETTINGS

@@ -11,8 +11,8 @@ from dataclasses import replace
 import pytest
 
 from tests.harness.curl import needs_curl
+from tests.harness.paths import ROOT
 from tests.harness.processes import Server
-from tests.packaging.distributions import ROOT
 from tests.packaging.examples import find_examples, output_matches, run_example
 from vard_http._base.config import load
 

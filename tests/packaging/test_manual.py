@@ -6,12 +6,11 @@ import tomllib
 import pytest
 import yaml
 
-from tests.packaging.distributions import ROOT
+from tests.harness.paths import DOCS, ROOT
 from vard_http._features.monitoring.diagnosis.runbooks import runbook
 
 pytestmark = pytest.mark.smoke
 
-DOCS = ROOT / "docs"
 PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
 
 

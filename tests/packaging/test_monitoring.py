@@ -14,8 +14,8 @@ import pytest
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.harness.paths import ROOT
 from tests.harness.processes import start_server
-from tests.packaging.distributions import ROOT
 
 pytestmark = pytest.mark.ci
 

@@ -11,15 +11,15 @@ from pathlib import Path
 import pytest
 
 from tests.ctl.in_process import run_with_environment
+from tests.harness.paths import DOCS, ROOT
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import FORM, Connection
-from tests.packaging.distributions import ROOT
 
 pytestmark = pytest.mark.ci
 
 
 def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:
-    page = (ROOT / "docs" / "http-servers.md").read_text()
+    page = (DOCS / "http-servers.md").read_text()
     source, _ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     command = [sys.executable, "-c", source, "0"]
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as program:
@@ -43,7 +43,7 @@ def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:
 
 
 def test_the_test_on_the_page_is_one_of_ours() -> None:
-    page = (ROOT / "docs" / "http-servers.md").read_text()
+    page = (DOCS / "http-servers.md").read_text()
     _, shown = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     (path,) = (ROOT / "tests").rglob("test_manual_example.py")
     assert path.read_text().endswith(f"\n\n{shown}")

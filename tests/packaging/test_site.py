@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from scripts import client_reference
-from tests.packaging.distributions import ROOT
+from tests.harness.paths import ROOT
 
 
 @pytest.fixture(scope="module")

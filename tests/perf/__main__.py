@@ -6,7 +6,8 @@ import tempfile
 from pathlib import Path
 
 from tests import releases
-from tests.perf.cost import WORKING_TREE, measure
+from tests.harness.paths import ROOT
+from tests.perf.cost import measure
 from tests.perf.stepped_cluster import Member, ValgrindMember
 
 OPERATIONS = {1: 512, 64: 2048}
@@ -34,7 +35,7 @@ def print_row(*cells):
 def main():
     options = parse_arguments()
     with tempfile.TemporaryDirectory() as directory:
-        source = WORKING_TREE
+        source = ROOT
         if options.release:
             source = releases.unpack(options.release, Path(directory))
         # Counting calls takes instructions, and valgrind writes bytes, so each has its own run.

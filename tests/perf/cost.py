@@ -2,12 +2,10 @@
 
 from collections import Counter
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
+from tests.harness.paths import ROOT
 from tests.perf.stepped_cluster import Member, stepped_cluster
 from tests.perf.workloads import WORKLOADS
-
-WORKING_TREE = Path(__file__).parents[2]
 
 WARM_UP_OPERATIONS = 128
 """These create the keys, fill the caches, and let Python specialize its code."""
@@ -21,7 +19,7 @@ PAUSE_SECONDS = 10
 """In this time a member does the work that it keeps for idle times, which is not counted."""
 
 
-def measure(operations, source=WORKING_TREE, members=1, member_type=Member, prefix="", flags=()):
+def measure(operations, source=ROOT, members=1, member_type=Member, prefix="", flags=()):
     """Returns the counts per operation, for each width of the workloads with this prefix.
 
     `operations` maps a width, which is the number of concurrent operations, to their total.

@@ -7,13 +7,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.paths import ROOT
+
 HERE = Path(__file__).parent
 
 
 def assert_passes(*command, **variables):
     result = subprocess.run(
         [sys.executable, "-m", *command],
-        cwd=HERE.parents[1],
+        cwd=ROOT,
         env=os.environ | variables,
         capture_output=True,
         text=True,

@@ -6,7 +6,7 @@ import lzma
 import subprocess
 import tarfile
 
-from tests.harness.fork_server import ROOT
+from tests.harness.paths import ROOT
 from tests.harness.processes import Server
 from tests.releases import ARCHIVES, unpack
 from tests.releases.content import FLAGS, fill, summarize

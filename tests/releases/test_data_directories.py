@@ -9,7 +9,7 @@ import pytest
 
 from tests.cluster.client import write
 from tests.cluster.transfers import run
-from tests.harness.fork_server import ROOT
+from tests.harness.paths import ROOT
 from tests.harness.processes import Server
 from tests.harness.tiers import first_in_smoke
 from tests.releases import ARCHIVES, VERSIONS, source_of, unpack

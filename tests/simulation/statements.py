@@ -1,11 +1,12 @@
 """Measures which share of the server's statements a simulation executes."""
 
 from contextlib import contextmanager
-from pathlib import Path
 
 import coverage
 
-PACKAGE = Path(__file__).parents[2] / "vard_http"
+from tests.harness.paths import ROOT
+
+PACKAGE = ROOT / "vard_http"
 
 PARTS = (
     "raft",

@@ -11,7 +11,7 @@ from pathlib import Path
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.harness.cluster import running_cluster
-from tests.harness.fork_server import ROOT
+from tests.harness.paths import ROOT
 from tests.harness.tables import tables
 from tests.harness.v3 import put
 from tests.releases import source_of

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from tests.harness.fork_server import ROOT
+from tests.harness.paths import ROOT
 from tests.releases import source_of
 from tests.surface.import_paths import modules_in
 from tests.surface.surface import recorded

@@ -6,9 +6,10 @@ import tomllib
 from pathlib import Path
 
 import vard_http
+from tests.harness.paths import ROOT
 
 PACKAGE = Path(vard_http.__file__).parent
-TESTS = Path(__file__).parents[1]
+TESTS = ROOT / "tests"
 
 MEMBER_PACKAGES = (
     "_member/peer",

@@ -8,18 +8,18 @@ import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import cast
 
 import pytest
 
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.paths import DOCS
 from tests.harness.processes import Kind, Server, etcd_release
 from vard_http.client.v3 import Client
 
 pytestmark = pytest.mark.ci
 
-PAGE = (Path(__file__).parents[3] / "docs" / "python-client.md").read_text()
+PAGE = (DOCS / "python-client.md").read_text()
 BLOCKS = re.findall(r"```python\n(.*?)```", PAGE.partition("\n## v2\n")[0], re.DOTALL)
 CONFIGURATION, WORKER, REGISTRY = BLOCKS[4:]
 

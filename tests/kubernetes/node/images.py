@@ -12,7 +12,7 @@ import tempfile
 import tomllib
 from pathlib import Path
 
-from tests.kubernetes.pods import ROOT
+from tests.harness.paths import ROOT
 from tests.releases import VERSIONS, unpack
 from vard_http import __version__
 

@@ -10,7 +10,8 @@ from loadtest import cases, compare, servers
 from loadtest.cases import GROUPS, UnknownRow, choose
 from loadtest.report import SUMMARY_ROWS
 from loadtest.results import Results
-from loadtest.servers import ROOT, Server
+from loadtest.servers import Server
+from tests.harness.paths import DOCS, ROOT
 
 pytestmark = pytest.mark.ci
 
@@ -193,7 +194,7 @@ def test_a_release_is_measured_beside_the_etcd_of_each_api(fakes, run):
 
 def test_a_whole_run_puts_every_row_in_the_report_and_the_main_rows_on_the_page(tmp_path, run):
     page = tmp_path / "benchmarks.md"
-    shutil.copy(ROOT / "docs" / "benchmarks.md", page)
+    shutil.copy(DOCS / "benchmarks.md", page)
 
     assert run(f"--page={page}") == 0
 

@@ -2,16 +2,15 @@
 
 import re
 from fnmatch import fnmatch
-from pathlib import Path
 
 import grimp
 
 from loadtest.cases import choose
 from loadtest.report import SUMMARY_ROWS
 from scripts.release.steps import FOLLOWED_PAGES, MAIN_ROWS, STEPS
+from tests.harness.paths import ROOT
 from tests.simulation.run import PROFILES
 
-ROOT = Path(__file__).parents[3]
 COMMANDS = [part.command for step in STEPS for part in step.parts]
 PACKAGES = {
     "simulation": "tests.simulation",

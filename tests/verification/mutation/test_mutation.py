@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
+from tests.harness.paths import ROOT
 from tests.verification.model.scopes import SCOPES
 from tests.verification.mutation import checks as checking
 from tests.verification.mutation.checks import ModelCheck
@@ -46,7 +45,7 @@ def test_every_patch_target_and_named_test_exists() -> None:
             stale.append(f"{mutant.name}: {error}")
         for check in mutant.checks:
             if isinstance(check, checking.PytestCheck):
-                path = Path(__file__).parents[2] / check.test.partition("::")[0]
+                path = ROOT / "tests" / check.test.partition("::")[0]
                 if not path.exists() or f"def {check.names[0]}(" not in path.read_text("utf-8"):
                     stale.append(f"{mutant.name}: no test {check.test}")
     assert not stale, "\n".join(stale)

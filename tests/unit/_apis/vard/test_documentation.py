@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
+from tests.harness.paths import DOCS
 from tests.unit._member.statemachine.v2.support import NOW
 from vard_http._apis.vard.codec import encode_response, parse_client_id, parse_request
 from vard_http._member.statemachine import ServerMachine
 from vard_http._member.statemachine.vard_sessions import ClientRequest, Operation
 
-PAGE = (Path(__file__).parents[4] / "docs/internals/vard-protocol.md").read_text()
+PAGE = (DOCS / "internals/vard-protocol.md").read_text()
 FRAMES = re.findall(r"^    (client|server)  ((?:[0-9a-f]{2} ){4}) (.*)$", PAGE, re.MULTILINE)
 ROWS = re.findall(r"^\| `(1 [A-Z]{3} .*?)` \| .* \| `(.*?)` \| `(.*?)` \|$", PAGE, re.MULTILINE)
 

@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.harness.paths import ROOT
 from vard_http._base.config import Config, ConfigError, check_bootstrap, load
 
-EXAMPLE = Path(__file__).parents[4] / "config" / "vard-http.example.yaml"
+EXAMPLE = ROOT / "config" / "vard-http.example.yaml"
 
 
 @pytest.fixture

@@ -6,11 +6,11 @@ those terms. The decision sees only the facts and the reports.
 
 from dataclasses import replace
 from itertools import product
-from pathlib import Path
 
 import msgspec
 import pytest
 
+from tests.harness.paths import DOCS
 from tests.harness.tiers import first_in_smoke
 from vard_http._features.rejoin.messages import exit_error, explain
 from vard_http._features.rejoin.report import EntryDigest, ListedMember, NoReport, Report, Silence
@@ -295,7 +295,7 @@ def test_forcing_past_failed_disks_loses_no_entry_that_a_quorum_may_have_stored(
 
 
 def test_the_manual_has_a_row_for_each_cause():
-    page = (Path(__file__).parents[4] / "docs/internals/start.md").read_text()
+    page = (DOCS / "internals/start.md").read_text()
     assert [each for each in (*Cause, *Proof) if f"`{each.name}`" not in page] == []
 
 
