@@ -8,11 +8,11 @@ import shlex
 import shutil
 import subprocess
 import sys
-import tarfile
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from tempfile import TemporaryDirectory
+
+from loadtest import releases
 
 ROOT = Path(__file__).parents[1]
 
@@ -55,21 +55,9 @@ def reference(command_line: str) -> Server:
 
 def release(version: str) -> Server:
     """Unpacks an archived release into build/, and returns it. Raises ServerMissing."""
-    path = ROOT / "tests" / "data" / "releases" / version / "source.tar.xz"
-    if not path.is_file():
-        raise ServerMissing(f"the release {version} is not archived: there is no {path}")
-    source = ROOT / "build" / "releases" / version
-    source.parent.mkdir(parents=True, exist_ok=True)
-    # Another process may be running this source, so it appears whole and is never overwritten.
-    with tarfile.open(path) as archive, TemporaryDirectory(dir=source.parent) as draft:
-        # Python 3.11.2 has no filters, and later versions warn without one.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(Path(draft, version))
-        try:
-            Path(draft, version).rename(source)
-        except OSError:
-            if not source.is_dir():
-                raise
+    if version not in releases.VERSIONS:
+        raise ServerMissing(f"the release {version} is not archived in {releases.ARCHIVES}")
+    source = releases.source_of(version)
     return Server(f"{VARD.name} {version}", VARD.command, {"PYTHONPATH": str(source)})
 
 

@@ -5,11 +5,11 @@ import sys
 
 import pytest
 
+from loadtest.releases import VERSIONS, source_of
 from tests.backups.support import keys, metric, state_in
 from tests.harness.processes import start_server
 from tests.harness.v3 import put
 from tests.harness.waiting import wait_until
-from tests.releases import VERSIONS, source_of
 
 pytestmark = pytest.mark.ci
 

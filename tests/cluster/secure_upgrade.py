@@ -7,6 +7,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 
+from loadtest.releases import VERSIONS, source_of
 from tests.cluster.clusters import STABLE_LEADER
 from tests.cluster.secure import Authority, secure_peers
 from tests.ctl.in_process import run_with_environment
@@ -14,7 +15,6 @@ from tests.harness.cluster import leader_name
 from tests.harness.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from tests.releases import VERSIONS, source_of
 from vard_http import client as v2
 from vard_http._member.statemachine.mvcc.errors import NOT_FOUND, UNAVAILABLE
 from vard_http.client import v3

@@ -6,6 +6,7 @@ from contextlib import closing
 
 import pytest
 
+from loadtest.releases import source_of
 from tests.cluster.client import list_keys, value_of, wait_converged, write
 from tests.cluster.clusters import STABLE_LEADER, leader_first, stable_cluster
 from tests.cluster.membership import add_member
@@ -20,7 +21,6 @@ from tests.cluster.repairs import (
 )
 from tests.cluster.transfers import run
 from tests.harness.cluster import Cluster
-from tests.releases import source_of
 
 
 def history_of(server):

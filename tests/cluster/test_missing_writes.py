@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from loadtest.releases import source_of
 from tests.cluster.client import get, list_keys, write, write_with_retry
 from tests.cluster.clusters import leader_first
 from tests.cluster.repairs import REJOIN, assert_healthy, failure_of, wait_for_log
@@ -13,7 +14,6 @@ from tests.cluster.transfers import cluster_created_by, only, run
 from tests.harness.cluster import running_cluster
 from tests.harness.processes import Server, start_server
 from tests.harness.waiting import wait_until
-from tests.releases import source_of
 from vard_http._member.storage.commit_record import read_record
 
 MISSING = "its latest writes are missing"

@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 
+from loadtest.releases import VERSIONS, source_of
 from tests.cluster.client import value_of, wait_converged, write
 from tests.cluster.clusters import STABLE_LEADER, leader_first
 from tests.cluster.membership import add_member, joining_server, members
@@ -22,7 +23,6 @@ from tests.cluster.repairs import (
 from tests.cluster.test_resize import FLAGS, resize, start_alone
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Endpoint, Server
-from tests.releases import VERSIONS, source_of
 from vard_http._features.rejoin import detection
 
 IDLE_SECONDS = 2 * detection.SERVING_INTERVAL_SECONDS + 2

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from loadtest.releases import VERSIONS, has_v3, source_of
 from tests.cluster.client import list_keys, wait_converged, write
 from tests.cluster.clusters import STABLE_LEADER, leader_first
 from tests.cluster.load import writing
@@ -30,7 +31,6 @@ from tests.harness.cluster import Cluster
 from tests.harness.processes import Server
 from tests.harness.rpc import Rpc
 from tests.harness.waiting import wait_until
-from tests.releases import VERSIONS, has_v3, source_of
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb.messages import (
     Headed,

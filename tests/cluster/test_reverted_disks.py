@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 
+from loadtest.releases import VERSIONS, source_of
 from tests.cluster.client import wait_converged
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.repairs import (
@@ -21,7 +22,6 @@ from tests.cluster.transfers import run
 from tests.harness import v3
 from tests.harness.processes import Server
 from tests.harness.waiting import wait_until
-from tests.releases import VERSIONS, source_of
 
 
 def take_image(server):

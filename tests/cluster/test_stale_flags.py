@@ -6,6 +6,7 @@ from contextlib import closing
 
 import pytest
 
+from loadtest.releases import unpack
 from tests.cluster.client import value_of, wait_converged, write, write_with_retry
 from tests.cluster.clusters import STABLE_LEADER, leader_first, stable_cluster
 from tests.cluster.membership import NO_RECONFIG_CHECK, dynamic_cluster
@@ -21,7 +22,6 @@ from tests.cluster.repairs import (
 )
 from tests.cluster.transfers import run
 from tests.harness.cluster import Cluster, running_cluster
-from tests.releases import unpack
 
 FORCE = "--force-new-cluster"
 STARTED = "listening for peers"

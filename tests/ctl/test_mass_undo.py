@@ -8,11 +8,11 @@ from unittest import mock
 
 import pytest
 
+from loadtest.releases import source_of
 from tests.ctl.in_process import run_with_environment
 from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
 from tests.monitoring.support import enable_v3_auth, report, v2_client, v3_client
-from tests.releases import source_of
 from vard_http._apis.httpapi import history_queries
 from vard_http._features.backup.background import room
 from vard_http._programs.ctl.apis.recent_writes import history_query

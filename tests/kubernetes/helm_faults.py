@@ -3,13 +3,13 @@
 import re
 from pathlib import Path
 
+from loadtest.releases import VERSIONS
 from tests.cluster.secure import Authority
 from tests.harness.paths import DOCS
 from tests.kubernetes.chart import CHART, helm
 from tests.kubernetes.node.cluster import NAMESPACE, manifest, running_node
 from tests.kubernetes.process import require, step
 from tests.kubernetes.releases import IMAGE, RESOURCES, Release, Writer, commands_in
-from tests.releases import VERSIONS
 
 LIMITED = RESOURCES | {"limits": {"cpu": "2"}}
 GENERATED_KEYS = {"certFilename": "tls.crt", "certKeyFilename": "tls.key"}

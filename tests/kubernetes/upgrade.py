@@ -9,6 +9,7 @@ import json
 import threading
 from pathlib import Path
 
+from loadtest.releases import VERSIONS, unpack
 from tests.cluster.client import get
 from tests.harness.processes import Server
 from tests.kubernetes import faults, workload
@@ -17,7 +18,6 @@ from tests.kubernetes.control_plane import ControlPlane
 from tests.kubernetes.process import Failure, step
 from tests.kubernetes.programs import Programs
 from tests.kubernetes.workload import Change, Object
-from tests.releases import VERSIONS, unpack
 from vard_http import __version__
 
 RELEASE = VERSIONS[-1]

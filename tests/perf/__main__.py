@@ -2,10 +2,9 @@
 
 import argparse
 import json
-import tempfile
 from pathlib import Path
 
-from tests import releases
+from loadtest import releases
 from tests.harness.paths import ROOT
 from tests.perf.cost import measure
 from tests.perf.stepped_cluster import Member, ValgrindMember
@@ -34,17 +33,12 @@ def print_row(*cells):
 
 def main():
     options = parse_arguments()
-    with tempfile.TemporaryDirectory() as directory:
-        source = ROOT
-        if options.release:
-            source = releases.unpack(options.release, Path(directory))
-        # Counting calls takes instructions, and valgrind writes bytes, so each has its own run.
-        native, emulated = (
-            measure(
-                OPERATIONS, source, options.members, member_type, options.only or "", options.flags
-            )
-            for member_type in (Member, ValgrindMember)
-        )
+    source = releases.source_of(options.release) if options.release else ROOT
+    # Counting calls takes instructions, and valgrind writes bytes, so each has its own run.
+    native, emulated = (
+        measure(OPERATIONS, source, options.members, member_type, options.only or "", options.flags)
+        for member_type in (Member, ValgrindMember)
+    )
     print_row("operation", *DECIMALS)
     print_row("---", *["---:"] * len(DECIMALS))
     for row in native:

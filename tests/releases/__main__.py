@@ -6,9 +6,9 @@ import lzma
 import subprocess
 import tarfile
 
+from loadtest.releases import ARCHIVES, unpack
 from tests.harness.paths import ROOT
 from tests.harness.processes import Server
-from tests.releases import ARCHIVES, unpack
 from tests.releases.content import FLAGS, fill, summarize
 
 

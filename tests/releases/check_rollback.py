@@ -10,6 +10,7 @@ from contextlib import closing
 
 import pytest
 
+from loadtest.releases import VERSIONS, unpack
 from loadtest.servers import PYPI_ETCD
 from tests.cluster.client import wait_converged
 from tests.cluster.clusters import STABLE_LEADER
@@ -17,7 +18,6 @@ from tests.cluster.load import writing
 from tests.harness.cluster import Cluster, running_cluster
 from tests.harness.processes import etcd_release
 from tests.harness.waiting import wait_until
-from tests.releases import VERSIONS, unpack
 
 
 def restart_each(cluster, source=None):

@@ -4,11 +4,11 @@ import hashlib
 import json
 import random
 
+from loadtest.releases import has_v3
 from tests.cluster.client import list_keys, write
 from tests.cluster.releases import compact, current_revision, hash_kv
 from tests.harness import v3
 from tests.harness.rpc import Rpc
-from tests.releases import has_v3
 from vard_http._base.pb.messages import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 
 FLAGS = ["--snapshot-count=50", "--bcrypt-cost=4"]

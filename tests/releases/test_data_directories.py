@@ -7,12 +7,12 @@ import sys
 
 import pytest
 
+from loadtest.releases import ARCHIVES, VERSIONS, source_of, unpack
 from tests.cluster.client import write
 from tests.cluster.transfers import run
 from tests.harness.paths import ROOT
 from tests.harness.processes import Server
 from tests.harness.tiers import first_in_smoke
-from tests.releases import ARCHIVES, VERSIONS, source_of, unpack
 from tests.releases.content import FLAGS, summarize
 from vard_http import __version__
 

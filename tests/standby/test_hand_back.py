@@ -14,12 +14,12 @@ from urllib.request import Request, urlopen
 import pytest
 from msgspec.structs import replace
 
+from loadtest.releases import source_of
 from tests.cluster.transfers import run
 from tests.harness.processes import Endpoint, Server, etcd_release, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import post_v3, to_base64
 from tests.harness.waiting import wait_until
-from tests.releases import source_of
 from tests.standby.support import (
     SOURCE_FLAGS,
     client,

@@ -4,9 +4,9 @@ from contextlib import closing
 
 import pytest
 
+from loadtest.releases import source_of
 from tests.harness.cluster import Cluster
 from tests.harness.v3 import put
-from tests.releases import source_of
 from tests.standby.support import await_equal, await_status, fails, succeeds, url_of
 
 pytestmark = pytest.mark.etcd

@@ -4,7 +4,7 @@ import ast
 import pkgutil
 import re
 
-from tests.releases import version_key
+from loadtest.releases import version_key
 
 ALL_PATHS_KEPT_SINCE = (0, 7, 0)
 CLIENT_PATHS_KEPT_SINCE = (0, 5, 0)

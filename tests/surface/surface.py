@@ -10,11 +10,11 @@ from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from loadtest.releases import source_of
 from tests.harness.cluster import running_cluster
 from tests.harness.paths import ROOT
 from tests.harness.tables import tables
 from tests.harness.v3 import put
-from tests.releases import source_of
 from tests.surface.import_paths import can_import, import_lines
 
 RECORD = Path(__file__).with_name("surface.txt")

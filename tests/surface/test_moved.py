@@ -11,8 +11,8 @@ from unittest import mock
 
 import pytest
 
+from loadtest.releases import source_of
 from tests.harness.paths import ROOT
-from tests.releases import source_of
 from tests.surface.import_paths import modules_in
 from tests.surface.surface import recorded
 from vard_http._compat.old_methods import OLD_METHODS

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.releases import VERSIONS, source_of, version_key
+from loadtest.releases import VERSIONS, source_of, version_key
 from tests.surface.extract import attributes
 from tests.surface.import_paths import ALL_PATHS_KEPT_SINCE, frozen_modules_in
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.releases import VERSIONS
+from loadtest.releases import VERSIONS
 from tests.surface.surface import current, recorded, released
 
 pytestmark = pytest.mark.smoke

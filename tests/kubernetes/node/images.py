@@ -12,8 +12,8 @@ import tempfile
 import tomllib
 from pathlib import Path
 
+from loadtest.releases import VERSIONS, unpack
 from tests.harness.paths import ROOT
-from tests.releases import VERSIONS, unpack
 from vard_http import __version__
 
 CACHE = ROOT / "build/node"

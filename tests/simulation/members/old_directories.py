@@ -10,7 +10,7 @@ import tempfile
 from base64 import b64encode
 from pathlib import Path
 
-from tests.releases import ARCHIVES, VERSIONS, has_v3, unpack
+from loadtest.releases import ARCHIVES, VERSIONS, has_v3, unpack
 from tests.releases.content import LEASE, digest
 from tests.simulation.durability import require
 from tests.simulation.members.api import Failed

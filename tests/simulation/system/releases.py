@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.releases import VERSIONS, unpack
+from loadtest.releases import VERSIONS, unpack
 
 _UNPACKED = Path(__file__).parent / "__pycache__"
 """It stays there with its bytecode, which takes seconds to compile."""

@@ -5,7 +5,7 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from tests.releases import VERSIONS, unpack
+from loadtest.releases import VERSIONS, unpack
 from tests.simulation.durability import require
 from tests.simulation.members.script import Script, suite
 from vard_http._member.storage.drafts import PAGE_SIZE

@@ -1,0 +1,50 @@
+"""Unpacks earlier releases for the benchmarks and the tests: their source, and data they wrote.
+
+Both are checked in under tests/data/releases/, because a shallow clone or an sdist has no history.
+"""
+
+import tarfile
+import tempfile
+import zlib
+from contextlib import suppress
+from pathlib import Path
+
+_ROOT = Path(__file__).parents[1]
+ARCHIVES = _ROOT / "tests" / "data" / "releases"
+_UNPACKED = _ROOT / "build" / "releases"
+
+
+def version_key(version: str) -> tuple[int, ...]:
+    return tuple(map(int, version.split(".")))
+
+
+VERSIONS = sorted((path.parent.name for path in ARCHIVES.glob("*/source.tar.xz")), key=version_key)
+
+
+def has_v3(version: str) -> bool:
+    return version != "0.1.0"
+
+
+def unpack(version: str, directory: Path, part: str = "source") -> Path:
+    """Extracts `vard_http/`, or `data/` for the part "data", into `directory`, and returns that."""
+    with tarfile.open(ARCHIVES / version / f"{part}.tar.xz") as archive:
+        # Python 3.11.2 has no filters, and later versions warn without one.
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(directory)
+    return directory
+
+
+def source_of(version: str) -> Path:
+    """Returns a directory with that release's `vard_http/`, which the caller must not change.
+
+    All callers share it, because compiling a new copy takes seconds of processor time.
+    """
+    checksum = zlib.crc32((ARCHIVES / version / "source.tar.xz").read_bytes())
+    directory = _UNPACKED / f"{version}-{checksum:08x}"
+    if not directory.exists():
+        _UNPACKED.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=_UNPACKED) as scratch:
+            draft = unpack(version, Path(scratch) / "source")
+            with suppress(OSError):  # Another process has been faster.
+                draft.rename(directory)
+    return directory
