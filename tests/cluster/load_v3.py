@@ -19,6 +19,7 @@ import grpc
 from tests.cluster.failover_client import REQUESTS_PER_SYNC
 from tests.cluster.load import REQUEST_INTERVAL_SECONDS
 from tests.conformance.v3client import types_of
+from tests.harness.channels import open_channel
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
@@ -90,9 +91,7 @@ class Client:
             raise
 
     def _connect(self) -> None:
-        # Channels otherwise share their reconnect backoff, which would delay this one.
-        options = [("grpc.use_local_subchannel_pool", 1)]
-        self._channel = grpc.insecure_channel(f"127.0.0.1:{self.ports[0]}", options)
+        self._channel = open_channel(self.ports[0])
 
     def sync(self) -> None:
         """Refreshes `ports` from the member list. Raises grpc.RpcError."""

@@ -13,6 +13,7 @@ import pytest
 
 from tests.cluster.etcd_tools import etcdctl
 from tests.cluster.secure import Authority, https_status, secure_server
+from tests.harness.channels import open_channel
 from tests.harness.cluster import running_cluster
 from tests.harness.curl import curl, needs_curl
 from tests.harness.processes import start_server
@@ -36,8 +37,7 @@ AIOHTTP = "--http-server=aiohttp"
 
 def secure_channel(port: int, authority: Authority, pair: CertificateFiles | None) -> grpc.Channel:
     files = (authority.ca_file, *((pair.key_file, pair.cert_file) if pair else ()))
-    credentials = grpc.ssl_channel_credentials(*(Path(name).read_bytes() for name in files))
-    return grpc.secure_channel(f"127.0.0.1:{port}", credentials)
+    return open_channel(port, tls_files=files)
 
 
 def served_by(*arguments: str) -> tuple[str, str]:
@@ -64,11 +64,11 @@ def test_a_cluster_serves_http_and_grpc_and_stops_with_open_watches() -> None:
         assert b'"value":"1"' in watch.wait_end().body
 
         put(first, "k", "2")
-        with grpc.insecure_channel(f"127.0.0.1:{second.port}") as channel:
+        with open_channel(second.port) as channel:
             assert read_by_grpc(channel, b"k") == [b"2"]
 
         pending = open_watch(leader.port, "/v2/keys/k?wait=true")
-        with grpc.insecure_channel(f"127.0.0.1:{leader.port}") as channel:
+        with open_channel(leader.port) as channel:
             request = encode(WatchRequest(create_request=WatchCreateRequest(key=b"k")))
             call = channel.stream_stream("/etcdserverpb.Watch/Watch")
             responses = call(iter([request]), timeout=TIMEOUT_SECONDS)
@@ -161,7 +161,7 @@ def test_one_unix_socket_serves_http_and_grpc() -> None:
             server.extra_flags += (f"--listen-client-urls={server.endpoint.client_url},{url}",)
             server.restart()
             assert [each.name for each in Path(directory).iterdir()] == ["client"]
-            with grpc.insecure_channel(url) as channel:
+            with open_channel(url) as channel:
                 assert read_by_grpc(channel, b"k") == [b"v"]
             with socket.socket(socket.AF_UNIX) as client:
                 client.connect(f"{directory}/client")

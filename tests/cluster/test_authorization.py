@@ -20,6 +20,7 @@ import aiohttp
 import grpc
 import pytest
 
+from tests.harness.channels import open_channel
 from tests.harness.processes import Server, start_server
 from tests.harness.tables import tables
 from tests.harness.timeouts import TIMEOUT_SECONDS
@@ -405,7 +406,7 @@ def test_rpcs_reject_callers_without_permission(server: Server, setup: Setup) ->
         # All RPCs are open and many would change the member, so two samples must suffice.
         rpcs = [rpc for rpc in rpcs if short_name(rpc) in ("KV/Range", "Cluster/MemberRemove")]
     mismatches = []
-    with grpc.insecure_channel(f"127.0.0.1:{server.port}") as channel:
+    with open_channel(server.port) as channel:
         for rpc, (api, token) in itertools.product(rpcs, callers.items()):
             allowed, request = RPCS[short_name(rpc)]
             responses = {rpc: call(channel, rpc, request, token)}

@@ -12,6 +12,7 @@ import pytest
 
 from tests.cluster.client import watcher_count
 from tests.cluster.secure import Authority, https_status
+from tests.harness.channels import open_channel
 from tests.harness.curl import curl, needs_curl, streaming_curl
 from tests.harness.ports import lease_port
 from tests.harness.processes import Endpoint, Server
@@ -80,7 +81,7 @@ def test_the_client_urls_do_not_serve_http(ports, protocol):
 
 def test_the_http_urls_do_not_serve_grpc(ports):
     with (
-        grpc.insecure_channel(f"127.0.0.1:{ports.server.port}") as channel,
+        open_channel(ports.server.port) as channel,
         pytest.raises(grpc.RpcError) as raised,
     ):
         channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", TIMEOUT_SECONDS)
@@ -90,7 +91,7 @@ def test_the_http_urls_do_not_serve_grpc(ports):
 def test_grpc_messages_may_be_compressed(ports):
     value = bytes(1_000_000)
     target = f"unix://{ports.grpc_socket}"
-    with grpc.insecure_channel(target, compression=grpc.Compression.Gzip) as channel:
+    with open_channel(target, compression=grpc.Compression.Gzip) as channel:
         put = channel.unary_unary("/etcdserverpb.KV/Put", encode)
         create = messages.WatchRequest(create_request=messages.WatchCreateRequest(key=b"gzip"))
         watch = channel.stream_stream("/etcdserverpb.Watch/Watch", encode)(iter([create]))

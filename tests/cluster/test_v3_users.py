@@ -13,6 +13,7 @@ import pytest
 
 from tests.cluster.clusters import leader_first, stable_cluster
 from tests.cluster.secure import Authority, secure_server
+from tests.harness.channels import open_channel
 from tests.harness.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.v3 import enable_auth, log_in, post_v3, to_base64
@@ -59,8 +60,7 @@ def test_a_certificate_names_its_user(tmp_path: Path) -> None:
         for name, code in (("u", None), ("x", grpc.StatusCode.PERMISSION_DENIED)):
             certificate = authority.issue(name)
             files = (authority.ca_file, certificate.key_file, certificate.cert_file)
-            credentials = grpc.ssl_channel_credentials(*(Path(file).read_bytes() for file in files))
-            with grpc.secure_channel(address, credentials) as channel:
+            with open_channel(address, tls_files=files) as channel:
                 call = channel.unary_unary("/etcdserverpb.KV/Put")
                 if code is None:
                     assert call(put, timeout=TIMEOUT_SECONDS)

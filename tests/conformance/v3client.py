@@ -16,6 +16,7 @@ from typing import Any, Final
 
 import grpc
 
+from tests.harness.channels import open_channel
 from tests.harness.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._base.pb import administration, messages
@@ -218,9 +219,7 @@ class Client:
 
     def __init__(self, server: Server) -> None:
         self.port = server.port
-        # By default grpcio would reuse a connection to an earlier server on the same port.
-        options = [("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1)]
-        self.channel = grpc.insecure_channel(f"127.0.0.1:{self.port}", options)
+        self.channel = open_channel(self.port)
 
     def close(self) -> None:
         self.channel.close()

@@ -12,11 +12,11 @@ import subprocess
 import sys
 import urllib.request
 
-import grpc
 import pytest
 import trustme
 
 from tests.embed.requests import call, connect, get, put, send
+from tests.harness.channels import open_channel
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._member.storage import StorageError, StorageFailed
 from vard_http.embed import ConfigError, Server
@@ -40,7 +40,7 @@ def test_servers_in_one_process_are_independent():
 def test_it_serves_grpc(http_server):
     with (
         Server(http_server=http_server) as server,
-        grpc.insecure_channel(server.address) as channel,
+        open_channel(server.address) as channel,
     ):
         # These bytes are a PutRequest with the key "k" (field 1) and the value "v" (field 2).
         channel.unary_unary("/etcdserverpb.KV/Put")(b"\x0a\x01k\x12\x01v", TIMEOUT_SECONDS)

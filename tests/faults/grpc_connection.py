@@ -10,13 +10,13 @@ from typing import NamedTuple
 import grpc
 
 from tests.faults.http import CONNECT_SECONDS, REQUEST_TIMEOUT_SECONDS, NoResponse, NotSent
+from tests.harness.channels import open_async_channel
 from vard_http._apis.v3.services.catalog import PATHS
 from vard_http._base.pb import jsonpb
 from vard_http._base.pb import messages as pb
 from vard_http._base.pb.protobuf import decode, encode
 
 # The history would be wrong if grpcio sent a write twice.
-_OPTIONS = (("grpc.enable_retries", 0), ("grpc.use_local_subchannel_pool", 1))
 
 _CONNECTION_FAILURES = (
     grpc.StatusCode.CANCELLED,
@@ -63,7 +63,7 @@ class GrpcConnection:
 
     async def _start(self, target, fields, timeout):
         if self._channel is None:
-            self._channel = grpc.aio.insecure_channel(f"127.0.0.1:{self._port}", _OPTIONS)
+            self._channel = open_async_channel(self._port, enable_retries=0)
         try:
             await asyncio.wait_for(self._channel.channel_ready(), CONNECT_SECONDS)
         except TimeoutError:

@@ -13,7 +13,6 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Any, Final
 
-import grpc
 import msgspec
 
 from tests.faults.history import Event, Hold, UniqueWrite
@@ -21,6 +20,7 @@ from tests.faults.http import NoResponse, parsed, send_request
 from tests.faults.register import Kind, Request, Result
 from tests.faults.watching import IDLE_TIMEOUT_SECONDS, Watcher
 from tests.faults.workload import Client, ClientContext, RegisterClient
+from tests.harness.channels import open_channel
 from tests.harness.http1 import Response
 from tests.harness.v3 import to_base64
 from vard_http._base.pb.administration import HashKVRequest, HashKVResponse
@@ -136,7 +136,7 @@ async def hash_kv(port: int) -> tuple[int, int]:
     """Returns a member's HashKV and compaction revision, which the JSON gateway lacks."""
 
     def call() -> HashKVResponse:
-        with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
+        with open_channel(port) as channel:
             method = channel.unary_unary("/etcdserverpb.Maintenance/HashKV")
             return decode(HashKVResponse, method(encode(HashKVRequest()), timeout=60))
 

@@ -13,8 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import count
 
-import grpc
-
+from tests.harness.channels import open_channel
 from tests.harness.namespaces import SlowLink
 from vard_http._base.pb import administration, messages
 from vard_http._base.pb.protobuf import decode, encode
@@ -31,7 +30,7 @@ STARTUP_SECONDS = 10 + 24 * 10
 class Client:
     def __init__(self, server):
         address = server.endpoint.client_url.removeprefix("http://")
-        self._channel = grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)])
+        self._channel = open_channel(address)
 
     def call(self, method, request, response_type=administration.Headed, timeout=5):
         call = self._channel.unary_unary(f"/etcdserverpb.{method}")

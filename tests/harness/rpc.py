@@ -1,18 +1,15 @@
 """Calls a server's v3 API over gRPC, with grpcio as the client."""
 
-import grpc
-
+from tests.harness.channels import open_channel
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._base.pb.protobuf import decode, encode
-
-_OPTIONS = (("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1))
 
 
 class Rpc:
     """One gRPC connection. Failed calls raise grpc.RpcError."""
 
     def __init__(self, server, token=""):
-        self.channel = grpc.insecure_channel(f"127.0.0.1:{server.port}", _OPTIONS)
+        self.channel = open_channel(server.port)
         self.metadata = (("token", token),) if token else ()
 
     def __enter__(self):

@@ -6,10 +6,8 @@ import itertools
 import random
 import threading
 from collections.abc import Iterable
-from pathlib import Path
 
-import grpc
-
+from tests.harness.channels import open_channel
 from tests.kubernetes.apiserver import StoreAccess
 from tests.kubernetes.process import WAIT_TIMEOUT_SECONDS
 from vard_http._base.pb.messages import PutRequest, RangeRequest
@@ -38,9 +36,7 @@ def _send(
     store: StoreAccess, url: str, method: str, requests: Iterable[Message], stop: threading.Event
 ) -> None:
     files = (store.ca_file, store.key_file, store.cert_file)
-    credentials = grpc.ssl_channel_credentials(*(Path(file).read_bytes() for file in files))
-    options = [("grpc.max_receive_message_length", -1), ("grpc.enable_http_proxy", 0)]
-    with grpc.secure_channel(url.removeprefix("https://"), credentials, options) as channel:
+    with open_channel(url.removeprefix("https://"), tls_files=files) as channel:
         call = channel.unary_unary(f"/etcdserverpb.KV/{method}")
         for request in requests:
             if stop.is_set():

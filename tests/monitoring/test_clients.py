@@ -5,9 +5,9 @@ import json
 import logging
 from contextlib import closing
 
-import grpc
 import pytest
 
+from tests.harness.channels import open_channel
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from tests.monitoring.support import (
@@ -44,7 +44,7 @@ def watching(server, method, target, body=None, **headers):
 
 
 def channel_to(server, agent):
-    return grpc.insecure_channel(server.address, [("grpc.primary_user_agent", agent)])
+    return open_channel(server.address, primary_user_agent=agent)
 
 
 def test_any_member_finds_the_flooding_and_the_listing_client_and_names_a_dead_member():

@@ -5,9 +5,9 @@ from collections import Counter
 from contextlib import ExitStack
 from urllib.parse import urlsplit
 
-import grpc
 import pytest
 
+from tests.harness.channels import open_channel
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.wire import Connection, open_watch
 from vard_http.embed import Server
@@ -37,8 +37,7 @@ def connect_clients(server, stack):
         stack.enter_context(Connection(port))
         watch = open_watch(port, "/v2/keys/key?wait=true")
         stack.enter_context(watch.connection)
-        options = [("grpc.use_local_subchannel_pool", 1)]
-        channel = stack.enter_context(grpc.insecure_channel(server.address, options))
+        channel = stack.enter_context(open_channel(server.address))
         channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", TIMEOUT_SECONDS)
 
 
