@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import socket
 import threading
 from collections.abc import Callable, Iterator
@@ -10,13 +11,47 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.client.clients import ClientKind, open_client
-from tests.client.cutting_proxy import CuttingProxy, cutting_proxy
+from tests.harness.http1 import ResponseParser
 from tests.harness.ports import lease_port
 from tests.harness.processes import Server, start_server
+from tests.harness.proxy import Proxy
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import AsyncClient, Client, ClusterUnavailable, OutcomeUnknown
 
 pytestmark = pytest.mark.ci
+
+
+class CuttingProxy(Proxy):
+    """Closes connections around responses. It serves one request at a time.
+
+    While `cutting` is set, it discards the response and closes the connection. While `closing` is
+    set, it closes the connection after each response, without a `Connection: close` header, and
+    sets `closed`. `seen` lists the method of every request.
+    """
+
+    def __init__(self, port):
+        self.cutting = False
+        self.closing = False
+        self.seen = []
+        self.closed = threading.Event()
+        self._response = None
+        super().__init__(port)
+
+    async def forward(self, connection, writer, data):
+        if writer is connection.server:
+            if request := re.match(rb"([A-Z]+) /", data):
+                self.seen.append(request[1].decode())
+                self._response = ResponseParser(self.seen[-1])
+            await super().forward(connection, writer, data)
+            return
+        cutting, closing = self.cutting, self.closing  # The test changes them after a response.
+        if not cutting:
+            await super().forward(connection, writer, data)
+        self._response.feed(data)
+        if self._response.finished and (cutting or closing):
+            writer.close()
+            await writer.wait_closed()
+            self.closed.set()
 
 
 @pytest.fixture(scope="module")
@@ -27,7 +62,7 @@ def vard() -> Iterator[Server]:
 
 @pytest.fixture
 def proxy(vard: Server) -> Iterator[CuttingProxy]:
-    with cutting_proxy(vard.port) as proxy:
+    with CuttingProxy(vard.port) as proxy:
         yield proxy
 
 

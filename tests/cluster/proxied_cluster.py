@@ -4,7 +4,7 @@ from contextlib import closing, contextmanager
 
 from tests.faults.members import create_members
 from tests.harness.cluster import Cluster
-from tests.harness.peer_proxy import PeerProxy
+from tests.harness.peer_links import PeerLinks
 
 
 class ProxiedCluster(Cluster):
@@ -12,7 +12,7 @@ class ProxiedCluster(Cluster):
 
     def __init__(self, kind, size, flags=(), library=None):
         self.servers = create_members(size, library, flags, kind)
-        self.links = PeerProxy(self.servers)
+        self.links = PeerLinks(self.servers)
 
     def close(self):
         self.links.close()

@@ -1,10 +1,12 @@
 """Tests that a stream delivers each frame once, however its connections break."""
 
+import asyncio
+from math import inf
 from random import Random
 
 import pytest
 
-from tests.harness.throttle import Throttle
+from tests.harness.proxy import Proxy
 from tests.harness.waiting import until
 from tests.unit._member.peer.support import Server
 from vard_http._member.peer import outbound
@@ -52,14 +54,33 @@ def proposal(data):
     return Propose((Proposal(NORMAL, data),))
 
 
+class Throttle(Proxy):
+    """Limits the rate toward the server, and resets a connection after `break_every` bytes."""
+
+    read_bytes = 8192
+    bytes_per_second = 2_000_000
+    break_every = inf
+    breaks = 0
+    _passed = 0
+
+    async def forward(self, connection, writer, data):
+        if writer is connection.server:
+            await asyncio.sleep(len(data) / self.bytes_per_second)
+            self._passed += len(data)
+        await super().forward(connection, writer, data)
+        if self._passed >= self.break_every:
+            self._passed = 0
+            self.breaks += 1
+            connection.reset()
+
+
 @pytest.fixture
 async def link():
     """Yields a sender, a proxy of 2 MB/s, and the receiver behind it."""
     sender, receiver = Server(1), Server(2)
     await receiver.listen()
-    proxy = Throttle(int(receiver.url.rpartition(":")[2]), 2_000_000)
-    async with proxy.listening() as port:
-        sender.transport.set_peers({2: [f"http://127.0.0.1:{port}"]})
+    with Throttle(int(receiver.url.rpartition(":")[2])) as proxy:
+        sender.transport.set_peers({2: [proxy.url]})
         await until(lambda: sender.transport.can_send(2))
         yield sender.transport, proxy, receiver
         await sender.close()
@@ -81,7 +102,7 @@ async def test_a_restarted_receiver_gets_no_proposal_again(link):
     transport.send([(2, proposal(b"first")), (2, proposal(bytes(5_000_000)))])
     await receiver.received.get()
     receiver.guard.streams = IncomingStreams()
-    proxy.break_connections()
+    proxy.reset_connections()
     await until(lambda: transport.peers[2].disconnects and transport.can_send(2))
     transport.send([(2, proposal(b"next"))])
     assert await receiver.received.get() == (1, proposal(b"next"))
@@ -90,7 +111,7 @@ async def test_a_restarted_receiver_gets_no_proposal_again(link):
 async def test_a_connection_that_a_proxy_has_stopped_forwarding_is_closed(link, monkeypatch):
     transport, proxy, _ = link
     monkeypatch.setattr(outbound, "STALL_SECONDS", 0.01)
-    proxy.break_connections()
+    proxy.reset_connections()
     await until(lambda: transport.peers[2].disconnects and transport.can_send(2))
     proxy.bytes_per_second = 1e-3
     transport.send([(2, proposal(b"stuck"))])
