@@ -33,12 +33,12 @@ from tests.cluster.transfers import cluster_created_by, run
 from tests.ctl import in_process
 from tests.ctl.in_process import run_with_environment
 from tests.harness import processes, v3
+from tests.harness.backups_0_8 import SAMPLES
 from tests.harness.cluster import running_cluster
 from tests.harness.paths import DOCS
 from tests.harness.ports import lease_port
 from tests.harness.processes import start_server
 from tests.harness.waiting import wait_until
-from tests.unit._features.backup.test_sample import SAMPLES
 from vard_http._features.backup.download import NoBackupEndpoint
 from vard_http._features.backup.places import s3 as s3_place
 from vard_http._features.backup.places.address import open_place

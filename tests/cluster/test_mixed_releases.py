@@ -20,7 +20,7 @@ from tests.cluster.repairs import (
     wait_for_log,
     wipe,
 )
-from tests.cluster.test_resize import FLAGS, resize, start_alone
+from tests.cluster.resizing import FLAGS, resize, start_alone
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Endpoint, Server
 from vard_http._features.rejoin import detection

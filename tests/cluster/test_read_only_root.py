@@ -12,22 +12,7 @@ from tests.cluster.client import put, value_of
 from tests.cluster.etcd_tools import etcdctl
 from tests.harness import v3
 from tests.harness.processes import Server
-
-ONLY_ONE_WRITABLE = """
-set -e
-mount --bind "$0" "$0"
-for point in / /tmp /var/tmp /usr/tmp "${TMPDIR:-/tmp}" "$PWD"; do
-    [ -d "$point" ] || continue
-    mount -o remount,bind,ro "$(findmnt -no TARGET -T "$point" | tail -1)"
-done
-test ! -w /tmp
-test -w "$0"
-exec "$@"
-"""
-"""Runs a command for which only the directory `$0` is writable.
-
-It remounts every place where SQLite and Python look for a temporary directory as read-only.
-"""
+from tests.harness.read_only import ONLY_ONE_WRITABLE
 
 
 def confined(writable: Path, *command: str) -> list[str]:

@@ -8,35 +8,17 @@ from contextlib import closing, suppress
 import pytest
 
 from tests.cluster.client import CONNECTION_ERRORS
+from tests.cluster.resizing import FLAGS, command, resize, start_alone
 from tests.harness.cluster import Cluster
 from tests.harness.processes import Server, start_server
 from tests.harness.v3 import get, log_in, post_v3, put
 from tests.harness.waiting import wait_until
 from vard_http._member.storage import Identity, open_storage
 
-FLAGS = ["--auto-rejoin", "--auto-resize", "--strict-reconfig-check=false"]
-
-
-def command(*arguments):
-    arguments = [sys.executable, "-m", "vard_http", *arguments]
-    return subprocess.run(arguments, capture_output=True, text=True)
-
-
-def resize(keep, remove, *flags):
-    kept = (f"--keep={server.endpoint.peer_url}" for server in keep)
-    removed = (f"--remove={server.endpoint.peer_url}" for server in remove)
-    return command("resize", *kept, *removed, *flags)
-
 
 def voters(server):
     members = post_v3(server, "cluster/member/list")["members"]
     return {member["ID"] for member in members if not member.get("isLearner")}
-
-
-def start_alone(first):
-    first.extra_flags += (f"--initial-cluster=n1={first.endpoint.peer_url}",)
-    first.members = 1
-    first.start()
 
 
 def await_value(server, value):

@@ -8,9 +8,10 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 import pytest
 from pytest_aiohttp import AiohttpClient
 
-from tests.conformance import golden, test_today_golden, test_v3_golden, v3golden
+from tests.conformance import golden, v3golden
 from tests.conformance.aiohttp_replay import BlockingClient, V2Replay, V3Replay, running_member
 from tests.conformance.clock import driven_clock
+from tests.conformance.departures import SKIPPED_SCENARIOS, TODAY_DEPARTURES, V3_DEPARTURES
 from vard_http.httpapi import create_app
 
 pytestmark = pytest.mark.ci
@@ -40,7 +41,7 @@ def with_http(scenarios: Mapping[str, Sequence[v3golden.Step]]) -> list[str]:
         name
         for name, steps in scenarios.items()
         if {"http", "server"} & {step["via"] for step in steps} == {"http"}
-        and name not in test_v3_golden.SKIPPED_SCENARIOS
+        and name not in SKIPPED_SCENARIOS
     ]
 
 
@@ -60,13 +61,13 @@ async def test_v2_responds_as_recorded(name: str, aiohttp_client: AiohttpClient)
 
 @pytest.mark.parametrize("name", with_smoke_marks(with_http(V3)))
 async def test_v3_responds_as_recorded(name: str, aiohttp_client: AiohttpClient) -> None:
-    departures = test_v3_golden.DEPARTURES.get(name, {})
+    departures = V3_DEPARTURES.get(name, {})
     assert await replay_v3(aiohttp_client, V3[name], [], departures) == []
 
 
 @pytest.mark.parametrize("name", with_http(TODAY))
 async def test_v3_responds_like_etcd_3_7(name: str, aiohttp_client: AiohttpClient) -> None:
-    departures = test_today_golden.DEPARTURES.get(name, {})
+    departures = TODAY_DEPARTURES.get(name, {})
     assert await replay_v3(aiohttp_client, TODAY[name], ["--claim-version=3.7.1"], departures) == []
 
 

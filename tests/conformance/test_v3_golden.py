@@ -2,46 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 import pytest
 
+from tests.conformance.departures import SKIPPED_SCENARIOS, V3_DEPARTURES
 from tests.conformance.v3golden import load, replay
 
 pytestmark = pytest.mark.smoke
 
-SKIPPED_SCENARIOS = {"v2v3": "--v2-data replaces this mode, with another key layout and with TTLs"}
-"""Maps the scenarios that are not replayed to the reason."""
-
-NEEDS_AUTH = "as in 3.4.42, an unauthenticated client is rejected"
-LATER_RPC = "the RPCs and paths of later versions are served under every claim"
-DEPARTURES: Mapping[str, Mapping[int, str]] = {
-    "auth-tokens": dict.fromkeys((21, 23), "as in 3.5.32, a token may follow the word Bearer"),
-    "gw-paths": dict.fromkeys((11, 12, 13), LATER_RPC),
-    "grpc-layer": dict.fromkeys((2, 3, 4), LATER_RPC),
-    "cluster-learner": {10: "as in 3.5.31, a learner stays a learner when its URLs change"},
-    "auth-kv": dict.fromkeys((56, 57), "as in 3.4.42, only root may compact"),
-    "auth-txn": {
-        18: "a put that returns the previous value needs read permission",
-        21: "permissions are checked in nested transactions too",
-        22: "permissions are checked in nested transactions too",
-        27: "step 18 would have created a revision",
-    },
-    "maint-alarm-nospace": dict.fromkeys((26, 27, 32), "as in 3.5.33, all puts count"),
-    "auth-watch": dict.fromkeys((17, 19, 23), "an unbounded range needs an unbounded permission"),
-    "auth-lease": dict.fromkeys((11, 12, *range(22, 28), 30, 31, 33, 34), NEEDS_AUTH),
-    "auth-admin": {
-        **dict.fromkeys((20, 24, 25, 26, 77, 82, 83), NEEDS_AUTH),
-        44: "as in 3.4.42, only root may move the leader",
-        67: "a snapshot has a different size",
-    },
-}
-"""Lists the steps that are skipped because vard_http differs on purpose, with the reason."""
-
 
 @pytest.mark.parametrize("name", [name for name in load() if name not in SKIPPED_SCENARIOS])
 def test_vard_responds_as_recorded(name: str) -> None:
-    assert replay("vard", name, DEPARTURES.get(name, {}).keys()) == []
+    assert replay("vard", name, V3_DEPARTURES.get(name, {}).keys()) == []
 
 
 @pytest.mark.etcd

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from tests.ctl.in_process import run
-from tests.ctl.test_escape_sequences import on_a_terminal
+from tests.ctl.terminal import on_a_terminal
 from tests.harness.awkward import AWKWARD, Store
 from tests.harness.processes import start_server
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import contextlib
-import io
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,39 +11,16 @@ import pytest
 
 import vard_http
 from tests.ctl.in_process import run
+from tests.ctl.terminal import Screen, on_a_terminal
 from tests.harness.processes import Server, start_server
 from vard_http._base.util.terminal import escape_controls
 from vard_http._features.backup.status import print_status
-from vard_http._programs.ctl.main import main
-from vard_http._programs.ctl.output.console import console
 from vard_http.client import Client
 
 pytestmark = pytest.mark.ci
 
 HOSTILE = "\x1b]0;title\x07\x9b2J\u202e"
 """Sets the window's title, clears the screen by the 8-bit CSI, and reverses the text after it."""
-
-
-class Screen(io.TextIOWrapper):
-    """Captures output while claiming to be a terminal."""
-
-    def __init__(self) -> None:
-        super().__init__(io.BytesIO(), encoding="utf-8", write_through=True)
-
-    def isatty(self) -> bool:
-        return True
-
-    def text(self) -> str:
-        return self.buffer.getvalue().decode(errors="replace")
-
-
-def on_a_terminal(server: Server, *arguments: str) -> str:
-    screen = Screen()
-    console.cache_clear()  # a console remembers whether its stream shows colours
-    with contextlib.redirect_stdout(screen), contextlib.redirect_stderr(screen):
-        main(["--endpoints", server.endpoint.client_url, *arguments])
-    console.cache_clear()
-    return screen.text()
 
 
 def assert_escaped(output: str) -> None:

@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from tests.unit._member.replica.conftest import trio
+from tests.unit._member.replica.fixtures import trio
 
 __all__ = ["trio"]

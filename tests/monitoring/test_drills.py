@@ -25,8 +25,8 @@ from tests.harness.processes import Endpoint
 from tests.harness.processes import Server as Process
 from tests.harness.waiting import wait_until
 from tests.monitoring.drills import ALERTS, Drill
+from tests.monitoring.greedy_client import WATCH, be_greedy, needs_second_address
 from tests.monitoring.support import report, send, v2_client, v3_client
-from tests.monitoring.test_shares import WATCH, be_greedy, needs_second_address
 from tests.standby.support import drain
 from vard_http._apis.v3.integrity import hash_check
 from vard_http._base.pb.fences import hand_back_fence

@@ -3,20 +3,23 @@
 import asyncio
 import itertools
 import json
-import sys
 from base64 import b64encode
 from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
-from http.client import HTTPConnection
 from unittest import mock
-from urllib.parse import urlsplit
 
 import pytest
 
 from tests.harness.paths import DOCS
-from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
+from tests.monitoring.greedy_client import (
+    GREEDY,
+    WATCH,
+    be_greedy,
+    connect,
+    needs_second_address,
+    post,
+)
 from tests.monitoring.support import send, v3_client
 from vard_http._member.net.fairness import shares
 from vard_http._member.net.fairness.shares import Budget, SharePolicy, Shares
@@ -24,19 +27,6 @@ from vard_http._member.statemachine.mvcc.keys.readers import Pause
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.ci
-
-GREEDY = "127.0.0.2"
-
-needs_second_address = pytest.mark.skipif(sys.platform != "linux", reason="needs 127.0.0.2")
-
-
-def post(path, times=1, **fields):
-    return "POST", f"/v3/{path}", json.dumps(fields) * times
-
-
-def connect(server, address):
-    port = urlsplit(server.endpoint).port
-    return closing(HTTPConnection("127.0.0.1", port, TIMEOUT_SECONDS, (address, 0)))
 
 
 def exchange(server, request):
@@ -75,7 +65,6 @@ class Case:
 
 VERSION = ("GET", "/version")
 V2_WATCH = ("GET", "/v2/keys/k?wait=true")
-WATCH = post("watch", create_request={"key": "aw=="})
 SORTED = post("kv/range", key="AA==", range_end="AA==", sort_target="VALUE", sort_order="ASCEND")
 SNAPSHOT = post("maintenance/snapshot")
 HISTORY = ("POST", "/vard/history", json.dumps({"key": "aw==", "api": 3}))
@@ -126,16 +115,6 @@ CASES = {
         patches={"_apis.httpapi.key_history.flush_history": lambda _: asyncio.sleep(0.2, True)},
     ),
 }
-
-
-def be_greedy(server, requests):
-    """Returns a context manager that closes the connections."""
-    with ExitStack() as stack:
-        for request in requests:
-            connection = stack.enter_context(connect(server, GREEDY))
-            with suppress(ConnectionError):
-                connection.request(*request)
-        return stack.pop_all()
 
 
 @needs_second_address

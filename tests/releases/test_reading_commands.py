@@ -11,11 +11,11 @@ import pytest
 from pyrage import x25519
 
 from loadtest.releases import ARCHIVES, VERSIONS, source_of, unpack
-from tests.cluster.test_read_only_root import ONLY_ONE_WRITABLE
 from tests.cluster.transfers import cluster_created_by, only, run
 from tests.ctl.in_process import run as vardctl
 from tests.harness.namespaces import needs_namespaces
 from tests.harness.processes import Server, start_server
+from tests.harness.read_only import ONLY_ONE_WRITABLE
 from tests.releases.content import FLAGS, summarize
 from vard_http._features.backup.command import COMMANDS
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from tests.client.steps import make_response, play
-from tests.client.v3.test_watching import event, revision_response
+from tests.client.v3.responses import event, revision_response
 from vard_http.client import ClusterUnavailable
 from vard_http.client.key_api import Lease
 from vard_http.client.model import Response

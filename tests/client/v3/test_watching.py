@@ -7,6 +7,7 @@ import json
 import pytest
 
 from tests.client.steps import REFUSED, RESET, attempted_endpoints, make_response, play
+from tests.client.v3.responses import event, revision_response, watch_response
 from vard_http.client.model import Response
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import Attempt, Open, Outcome, Step
@@ -19,19 +20,6 @@ pytestmark = pytest.mark.ci
 A, B = "http://a:1", "http://b:1"
 SILENCE = Open(Response(200, {}, b""))
 """A watch stream that stays open and delivers nothing."""
-
-
-def watch_response(**result: object) -> Open:
-    return Open(Response(200, {}, json.dumps({"result": result}).encode() + b"\n"))
-
-
-def event(revision: int) -> Open:
-    kv = {"key": to_base64(b"k"), "mod_revision": str(revision)}
-    return watch_response(header={"revision": str(revision)}, events=[{"kv": kv}])
-
-
-def revision_response(revision: int) -> Response:
-    return make_response(200, {"header": {"revision": str(revision)}})
 
 
 def watch() -> Watcher:

@@ -12,8 +12,8 @@ from math import inf
 import pytest
 
 from tests.simulation.members.api import Api, Failed
+from tests.simulation.members.loaded_cluster import DEFAULTS
 from tests.simulation.members.run import simulated_world
-from tests.simulation.members.test_slow_disks import DEFAULTS
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.process import Machine, Process
 from vard_http._base.pb.messages import (

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
+from tests.simulation.members.loaded_cluster import leader_of, load, simulate, start
 from tests.simulation.members.nemesis import links_between
-from tests.simulation.members.test_one_slow_disk import leader_of, load, simulate, start
 
 pytestmark = pytest.mark.ci
 

@@ -5,9 +5,7 @@ from statistics import median
 
 import pytest
 
-from tests.simulation.members.nemesis import links_between
-from tests.simulation.members.script import attempt, until
-from tests.simulation.members.test_one_slow_disk import (
+from tests.simulation.members.loaded_cluster import (
     REQUESTS,
     follower_of,
     leader_of,
@@ -15,6 +13,8 @@ from tests.simulation.members.test_one_slow_disk import (
     simulate,
     start,
 )
+from tests.simulation.members.nemesis import links_between
+from tests.simulation.members.script import attempt, until
 from tests.simulation.system.clock import SECOND
 from vard_http._base.pb.messages import LeaseGrantRequest
 

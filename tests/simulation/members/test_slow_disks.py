@@ -6,12 +6,12 @@ import contextlib
 import pytest
 
 from tests.simulation.members.api import Failed
+from tests.simulation.members.loaded_cluster import DEFAULTS
 from tests.simulation.members.run import simulated_world
 from tests.simulation.schedule import Schedule
 from tests.simulation.system.clock import SECOND
 from vard_http._base.pb.messages import LeaseGrantRequest, PutRequest
 
-DEFAULTS = "budget_percent=0,append_bytes=80000,skew_percent=0,election_ms=1000,snapshot_count=9999"
 WRITE_TIME = SECOND * 8 // 10
 ROUND_TIME = 4 * WRITE_TIME
 """A message waits for the write in progress and then for its own, at both ends."""

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from loadtest.cases import nodes
-from tests.unit.loadtest.test_v3 import BENCH, RESULT
+from tests.unit.loadtest.samples import BENCH, RESULT
 
 
 @pytest.mark.parametrize("overload", [{"p99_ms": 100}, {"errors": 1}, {"seconds": 70}])

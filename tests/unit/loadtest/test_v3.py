@@ -3,26 +3,9 @@
 import msgspec
 import pytest
 
-from loadtest.case import Bench
 from loadtest.cases.v3 import setup_cells, to_measurement
-from loadtest.servers import VARD
-from loadtest.workloads import CellResult, WorkloadFailed
-
-BENCH = Bench(VARD, round=1, seconds=2)
-RESULT = CellResult(
-    operations=1000,
-    seconds=2.0,
-    p50_ms=1.0,
-    p99_ms=9.0,
-    errors=0,
-    incorrect=0,
-    first_error="",
-    cpu_seconds=[0.25, 0.5, 0.25],
-    client_cpu_seconds=0.125,
-    disk_bytes=1200,
-    value_bytes=100,
-    elections=0,
-)
+from loadtest.workloads import WorkloadFailed
+from tests.unit.loadtest.samples import BENCH, RESULT
 
 
 def test_totals_become_rates_and_costs_per_operation():

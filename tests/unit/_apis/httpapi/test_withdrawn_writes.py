@@ -12,8 +12,7 @@ import pytest
 
 from tests.harness.v3 import to_base64
 from tests.harness.waiting import until
-from tests.unit._apis.httpapi.serving import AIOHTTP, BUILTIN, MOUNTED, serving
-from tests.unit._apis.httpapi.test_departed_clients import (
+from tests.unit._apis.httpapi.departing import (
     TLS,
     as_http1,
     as_http2,
@@ -23,6 +22,7 @@ from tests.unit._apis.httpapi.test_departed_clients import (
     reset,
     send,
 )
+from tests.unit._apis.httpapi.serving import AIOHTTP, BUILTIN, MOUNTED, serving
 from vard_http._apis.v3.leases.lessor import Lessor
 from vard_http._apis.v3.rpc.calls import LocalCall
 from vard_http._base.pb import messages as pb

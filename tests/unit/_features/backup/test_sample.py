@@ -12,11 +12,9 @@ import pytest
 
 from tests.backups.support import inspect, new_key, restored
 from tests.cluster.transfers import run
+from tests.harness.backups_0_8 import KEY, SAMPLES
 from tests.harness.tiers import first_in_smoke
 from vard_http._features.backup.stopped_member import read_member
-
-SAMPLES = Path(__file__).with_name("continuous-0.8.0")
-KEY = ("--identity", SAMPLES / "identity.txt")
 
 
 @pytest.fixture(params=["plain", "encrypted"])

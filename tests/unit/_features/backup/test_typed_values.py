@@ -15,7 +15,7 @@ from loadtest.s3 import aws_environment
 from tests.backups.support import keys, rejection
 from tests.cluster.transfers import run
 from tests.ctl.in_process import run_with_environment
-from tests.unit._features.backup.test_sample import KEY, SAMPLES
+from tests.harness.backups_0_8 import KEY, SAMPLES
 from vard_http._base.config import ConfigError, load
 from vard_http._features.backup.command import COMMANDS
 from vard_http._features.backup.places.address import looks_like_file

@@ -3,26 +3,19 @@
 import asyncio
 from functools import partial
 
-import h2.connection
-import h2.events
 import orjson
 import pytest
 
-from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import until
+from tests.unit._apis.v3.h2_client import H2Client, read_until
 from tests.unit._apis.v3.support import (
     FakeMember,
-    FakeTransport,
-    headers,
-    message,
     methods_of,
     run_loop,
-    split_messages,
 )
 from tests.unit._member.statemachine.mvcc.outcomes import finished
 from vard_http._apis.v3.rpc import large_response as streaming
 from vard_http._apis.v3.rpc.grpc import GrpcLimits, GrpcServer
-from vard_http._apis.v3.rpc.grpc_connection import GrpcConnection
 from vard_http._apis.v3.rpc.json_gateway import handle_request
 from vard_http._apis.v3.rpc.large_response import LargeResponse
 from vard_http._base.pb import messages as pb
@@ -37,53 +30,6 @@ from vard_http._member.statemachine.mvcc.reads import deferred
 ALL = pb.RangeRequest(key=b"\0", range_end=b"\0")
 VALUE = bytes(100_000)
 KEYS = 50
-
-
-class H2Client:
-    """Speaks HTTP/2 through the h2 library, and receives data only when `read` is called."""
-
-    def __init__(self, server, limiter):
-        self.transport = FakeTransport()
-        self.grpc = GrpcConnection(server, limiter)
-        self.grpc.connection_made(self.transport)
-        self.h2 = h2.connection.H2Connection()
-        self.h2.initiate_connection()
-        self.bodies = {}
-        self.statuses = {}
-
-    def open(self, method, request, *, end=True):
-        """Starts a call with one request, and returns its stream id."""
-        stream = self.h2.get_next_available_stream_id()
-        self.bodies[stream] = bytearray()
-        self.h2.send_headers(stream, [(b":authority", b"test"), *headers(method)])
-        self.send(stream, request, end=end)
-        return stream
-
-    def send(self, stream, request, *, end=False):
-        self.h2.send_data(stream, message(request), end_stream=end)
-        self.grpc.data_received(self.h2.data_to_send())
-
-    def read(self):
-        """Receives what the server has written, and reopens the flow control windows."""
-        for event in self.h2.receive_data(self.transport.take()):
-            if isinstance(event, h2.events.DataReceived):
-                self.bodies[event.stream_id] += event.data
-                self.h2.acknowledge_received_data(len(event.data), event.stream_id)
-            elif isinstance(event, h2.events.TrailersReceived | h2.events.ResponseReceived):
-                self.statuses[event.stream_id] = dict(event.headers).get(b"grpc-status")
-        self.grpc.data_received(self.h2.data_to_send())
-
-    def messages(self, stream, message_type):
-        """Returns the complete messages that `stream` has received so far."""
-        return [decode(message_type, data) for data in split_messages(self.bodies[stream])]
-
-
-async def read_until(clients, done):
-    async with asyncio.timeout(TIMEOUT_SECONDS):
-        while not done():
-            for client in clients:
-                client.read()
-            await asyncio.sleep(0)
 
 
 @pytest.fixture

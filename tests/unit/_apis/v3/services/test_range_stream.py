@@ -3,7 +3,7 @@ reads."""
 
 import pytest
 
-from tests.unit._apis.v3.rpc.test_large_responses import H2Client, read_until
+from tests.unit._apis.v3.h2_client import H2Client, read_until
 from tests.unit._apis.v3.support import FakeMember, methods_of, run_loop
 from tests.unit._member.statemachine.mvcc.outcomes import finished
 from vard_http._apis.v3.rpc.grpc import GrpcLimits, GrpcServer

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from tests.harness.waiting import until
-from tests.unit._member.replica.cycle.test_ready import DiskSpy
+from tests.unit._member.replica.cycle.disk_spy import DiskSpy
 from tests.unit._member.replica.support import propose, put
 from vard_http._member.replica import scheduler
 

@@ -6,59 +6,16 @@ from unittest.mock import Mock
 import pytest
 
 from tests.harness.tiers import first_in_smoke
-from tests.unit._member.statemachine.mvcc.log.test_batches import WatchedMember, random_request
+from tests.unit._member.statemachine.mvcc.random_requests import (
+    WatchedMember,
+    is_valid,
+    random_request,
+    random_txn,
+)
 from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from tests.unit._member.statemachine.mvcc.support import batch_of
-from vard_http._base.pb import messages as pb
 from vard_http._member.statemachine.mvcc import store, validation
-from vard_http._member.statemachine.mvcc.errors import StatusError
 from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
-
-KEYS = (b"a", b"b", b"c", b"d")
-
-
-def rarely(rng, value, default):
-    return value if rng.random() < 0.1 else default
-
-
-def random_operation(rng):
-    key = rng.choice(KEYS)
-    end = rarely(rng, b"d", b"")
-    flag = rng.random() < 0.5
-    put = pb.PutRequest(key, rng.randbytes(2), rarely(rng, rng.randrange(3), 0), prev_kv=flag)
-    put = rarely(rng, pb.PutRequest(key, ignore_value=flag, ignore_lease=not flag), put)
-    read = pb.RangeRequest(key, end, revision=rarely(rng, rng.randint(-1, 99), 0), keys_only=flag)
-    operations = (
-        pb.RequestOp(request_put=put),
-        pb.RequestOp(request_range=read),
-        pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key, end, prev_kv=flag)),
-    )
-    operation = rng.choice(operations)
-    return rarely(rng, pb.RequestOp(request_txn=pb.TxnRequest(success=[operation])), operation)
-
-
-def random_txn(rng):
-    """Includes a target and an operator that are outside their enums."""
-    fields = ("version", "create_revision", "mod_revision", "lease")
-    compares = [
-        pb.Compare(
-            result=rng.randrange(5),
-            target=rng.randrange(6),
-            key=rng.choice(KEYS),
-            **{rng.choice(fields): rng.randrange(3)},
-        )
-        for _ in range(rng.randrange(3))
-    ]
-    branches = [[random_operation(rng) for _ in range(rng.randrange(4))] for _ in range(2)]
-    return pb.TxnRequest(compares, *branches)
-
-
-def is_valid(request):
-    try:
-        validation.check_txn(request)
-    except StatusError:
-        return False
-    return True
 
 
 def test_conflicts_within_a_txn_are_found_alike(monkeypatch):

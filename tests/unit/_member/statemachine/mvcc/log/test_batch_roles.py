@@ -5,15 +5,14 @@ import random
 import pytest
 
 from tests.harness.tiers import first_in_smoke
-from tests.unit._member.statemachine.mvcc.log.test_batches import (
-    FakeWatchClient,
+from tests.unit._member.statemachine.mvcc.random_requests import (
     WatchedMember,
-    batch_of,
-    create_watch,
+    is_valid,
     random_request,
+    random_txn,
     visible,
 )
-from tests.unit._member.statemachine.mvcc.test_fast_paths import is_valid, random_txn
+from tests.unit._member.statemachine.mvcc.support import FakeWatchClient, batch_of, create_watch
 from vard_http._base.pb import messages as pb
 from vard_http._base.pb.protobuf import decode, encode
 from vard_http._member.statemachine import REQUEST_NUMBER_BYTES, ApplierCommand

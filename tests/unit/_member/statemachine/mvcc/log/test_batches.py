@@ -5,79 +5,28 @@ import random
 import msgspec
 import pytest
 
-from tests.unit._member.statemachine.mvcc.outcomes import finished
+from tests.unit._member.statemachine.mvcc.random_requests import (
+    KEYS,
+    WatchedMember,
+    random_compare,
+    random_request,
+    visible,
+)
 from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from tests.unit._member.statemachine.mvcc.support import (
-    FakeWatchClient,
-    Member,
     batch_of,
-    create_watch,
     swap,
 )
 from vard_http._base.pb import administration
 from vard_http._base.pb import messages as pb
 from vard_http._base.pb.protobuf import encode
 from vard_http._member.statemachine.mvcc import errors
-from vard_http._member.statemachine.mvcc.errors import StatusError
 from vard_http._member.statemachine.mvcc.log import batches
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH, TOO_COSTLY, WORK_BUDGET_KEYS
 from vard_http._member.statemachine.mvcc.log.old_batches import KIND_PUTS, KIND_SWAPS
-from vard_http._member.statemachine.mvcc.watch.watch_stream import WatchStream
 
-KEYS = (b"a", b"ab", b"b" * 127, b"c")
 PUT = pb.PutRequest(b"k", b"v")
-
-
-class WatchedMember(Member):
-    """Has a watcher of all keys, and can apply batches."""
-
-    def __init__(self):
-        super().__init__()
-        self.client = FakeWatchClient()
-        stream = WatchStream(self.applier.hub, self.client, 1 << 20)
-        stream.receive(create_watch(b"\0", b"\0", prev_kv=True))
-
-    def apply_batch(self, body, kind=KIND_BATCH):
-        self.applier.check(kind, body)
-        self._index += 1
-        return [visible(outcome) for outcome in self.applier.apply(self._index, kind, body)]
-
-    def state(self):
-        store = self.applier.store
-        leases = [(lease.id, lease.keys) for lease in store.leases]
-        events = [event for response in self.client.responses for event in response.events]
-        return list(store.revisions.since(0)), leases, store.counters, events
-
-
-def visible(outcome):
-    """Returns the status of an error, or else the complete response."""
-    return outcome.status if isinstance(outcome, StatusError) else finished(outcome)
-
-
-def random_compare(rng):
-    compare = pb.Compare(key=rng.choice(KEYS), result=rng.randrange(5), target=rng.randrange(5))
-    operand = ("version", "create_revision", "mod_revision", "value", "lease")[compare.target]
-    setattr(compare, operand, b"v" if operand == "value" else rng.randrange(8))
-    return compare
-
-
-def random_request(rng):
-    key = rng.choice(KEYS)
-    lease = rng.choice((1, 2, -3))
-    put = pb.PutRequest(key, b"v" * rng.choice((0, 1, 300)), rng.choice((0, lease)), prev_kv=True)
-    delete = pb.DeleteRangeRequest(key, rng.choice((b"", b"c")), prev_kv=True)
-    read = pb.RequestOp(request_range=pb.RangeRequest(b"a", b"\0"))
-    nested = pb.TxnRequest(success=[pb.RequestOp(request_delete_range=delete), read])
-    branches = [pb.RequestOp(request_put=put), read], [read, pb.RequestOp(request_txn=nested)]
-    return rng.choice((
-        put,
-        pb.PutRequest(key, ignore_value=True, ignore_lease=True),
-        delete,
-        pb.TxnRequest([random_compare(rng)], *branches),
-        pb.LeaseGrantRequest(60, lease),
-        pb.LeaseRevokeRequest(lease),
-    ))  # fmt: skip
 
 
 @pytest.mark.parametrize("seed", range(20))

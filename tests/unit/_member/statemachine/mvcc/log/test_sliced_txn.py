@@ -4,13 +4,13 @@ import random
 
 import pytest
 
-from tests.unit._member.statemachine.mvcc.log.test_batches import (
+from tests.unit._member.statemachine.mvcc.outcomes import finished, steps_of
+from tests.unit._member.statemachine.mvcc.random_requests import (
     WatchedMember,
     random_compare,
     random_request,
     visible,
 )
-from tests.unit._member.statemachine.mvcc.outcomes import finished, steps_of
 from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from tests.unit._member.statemachine.mvcc.support import batch_of
 from vard_http._apis.v3.rpc.large_response import LargeResponse
