@@ -32,6 +32,7 @@ def main() -> int:
     parser.add_argument(
         "--local-reads", action="store_true", help="read without a quorum, which is not safe"
     )
+    parser.add_argument("--mutant", default="", help="run members with this deliberate lease bug")
     parser.add_argument("--http-server", choices=http_server.CHOICES, default="builtin")
     parser.add_argument("--out", type=Path, help="directory for histories and logs")
     options = parser.parse_args()
@@ -49,6 +50,7 @@ def main() -> int:
             faults,
             options.clients,
             quorum_reads=not options.local_reads,
+            mutant=options.mutant,
         )
         directory = out / f"seed-{seed}"
         directory.mkdir(parents=True, exist_ok=True)

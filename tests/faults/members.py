@@ -62,7 +62,7 @@ class Member(Server):
             extra_flags=(*flags, listen),
         )
         self.mutant = ""
-        """Names a deliberate bug to run with; see mutated.py."""
+        """Names a deliberate bug to run with; see `Plan.mutant`."""
         self.shim: Shim | None = None
         if library is not None:
             self.shim = Shim(library, self.directory / "data", self.directory / "control")
@@ -78,7 +78,7 @@ class Member(Server):
     def command(self) -> list[str]:
         program = super().command()
         if self.mutant:
-            program[program.index(self.module)] = "tests.faults.mutated"
+            program[program.index(self.module)] = "tests.verification.mutation.mutated_member"
             program.append(self.mutant)
         return program if self.shim is None else ["env", *self.shim.environment(), *program]
 

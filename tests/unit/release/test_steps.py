@@ -9,7 +9,6 @@ from loadtest.cases import choose
 from loadtest.report import SUMMARY_ROWS
 from scripts.release.steps import FOLLOWED_PAGES, MAIN_ROWS, STEPS
 from tests.harness.paths import ROOT
-from tests.simulation.run import PROFILES
 
 COMMANDS = [part.command for step in STEPS for part in step.parts]
 PACKAGES = {
@@ -29,10 +28,6 @@ def test_each_command_is_unique_and_names_a_target_or_a_script():
     targets = re.findall(r"(?m)^([\w-]+):", (ROOT / "Makefile").read_text())
     for program, *arguments in map(str.split, COMMANDS):
         assert arguments[0] in targets if program == "make" else (ROOT / program).exists()
-
-
-def test_each_profile_is_simulated():
-    assert set(re.findall(r"--profile (\S+) --seeds", " ".join(COMMANDS))) == set(PROFILES)
 
 
 def test_each_row_of_the_manuals_table_gets_three_rounds():

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import io
+import json
+import subprocess
+import sys
 import tempfile
 from pathlib import Path
 from typing import Protocol
@@ -12,8 +14,7 @@ from typing import Protocol
 import msgspec
 import pytest
 
-from tests.faults import campaign
-from tests.faults.checks import LONG_HOLDS
+from tests.harness.paths import ROOT
 from tests.simulation.run import SimulationFailed, play
 from tests.verification.model.scopes import SCOPES
 from tests.verification.model.search import explore
@@ -22,6 +23,8 @@ SEEDS = 300
 CORE_STEPS = 600
 CAMPAIGNS = 3
 CAMPAIGN_SECONDS = 20
+LONG_HOLDS = "v3: no lock is lost within its TTL"
+"""The name of a verdict in a campaign's report."""
 
 _STALE_MUTANT_ERRORS = ("AttributeError", "NameError", "TypeError")
 """These errors suggest that a mutant uses a name or a signature that has since changed."""
@@ -84,13 +87,25 @@ class CampaignCheck(msgspec.Struct, frozen=True):
 
     def run(self) -> Catch | None:
         for seed in range(CAMPAIGNS):
-            plan = campaign.Plan(3, CAMPAIGN_SECONDS, seed, [self.fault], mutant=self.mutant)
-            with tempfile.TemporaryDirectory() as out:
-                report = asyncio.run(campaign.run(plan, Path(out)))
-            if any(v.name == LONG_HOLDS and v.outcome == "violated" for v in report.verdicts):
+            if self._outcomes(seed)[LONG_HOLDS] == "violated":
                 after = f"{(seed + 1) * CAMPAIGN_SECONDS} s"
                 return Catch(f"campaign, {self.fault}", LONG_HOLDS, after)
         return None
+
+    def _outcomes(self, seed: int) -> dict[str, str]:
+        """Runs one campaign, and returns the outcome of each verdict by its name."""
+        options = {
+            "mutant": self.mutant,
+            "faults": self.fault,
+            "seconds": CAMPAIGN_SECONDS,
+            "seed": seed,
+        }
+        with tempfile.TemporaryDirectory() as out:
+            flags = [f"--{name}={value}" for name, value in (options | {"out": out}).items()]
+            command = [sys.executable, "-m", "tests.faults", *flags]
+            subprocess.run(command, cwd=ROOT, stdout=subprocess.DEVNULL, check=False)
+            report = json.loads(Path(out, f"seed-{seed}", "report.json").read_text())
+        return {verdict["name"]: verdict["outcome"] for verdict in report["verdicts"]}
 
 
 class PytestCheck(msgspec.Struct, frozen=True):

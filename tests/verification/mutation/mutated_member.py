@@ -1,6 +1,6 @@
 """Runs a member with a deliberate bug in its lessor.
 
-python -m tests.faults.mutated FLAGS... NAME
+python -m tests.verification.mutation.mutated_member FLAGS... NAME
 """
 
 from __future__ import annotations
