@@ -6,8 +6,8 @@ It runs the page's commands against a new member and writes their real output in
 import sys
 from pathlib import Path
 
-from tests.harness.processes import start_server
-from tests.packaging.examples import find_examples, output_matches, run_example
+from tests.harness.servers.processes import start_server
+from tests.release.packaging.examples import find_examples, output_matches, run_example
 
 
 def update(page: Path) -> None:

@@ -6,7 +6,7 @@ does it. The result is the reach right after a compaction, when it is shortest.
 
 from itertools import count
 
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.v3_rows import MemoryRows
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._member.statemachine.mvcc.keys.key_history import (
     DEFAULT_EXCLUDED_PREFIXES,

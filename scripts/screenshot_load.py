@@ -16,11 +16,11 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from tests.harness.cluster import Cluster
-from tests.harness.processes import Server
+from tests.e2e.ui.steps import call_v3, contend, kubernetes_object, put
+from tests.harness.clients.wire import FORM
+from tests.harness.servers.cluster import Cluster
+from tests.harness.servers.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.harness.wire import FORM
-from tests.ui.steps import call_v3, contend, kubernetes_object, put
 
 SETTINGS: Final = {
     "/config/billing/currency": "EUR",

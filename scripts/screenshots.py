@@ -15,10 +15,10 @@ from PIL import Image
 from playwright.sync_api import Browser, Page
 
 from scripts.screenshot_load import SETTINGS, background_load
-from tests.harness.cluster import Cluster, running_cluster
-from tests.harness.processes import Server
-from tests.ui.browser import open_page, running_browser
-from tests.ui.steps import edit, node, open_v3, put_v3, records
+from tests.e2e.ui.steps import edit, node, open_v3, put_v3, records
+from tests.harness.clients.browser import open_page, running_browser
+from tests.harness.servers.cluster import Cluster, running_cluster
+from tests.harness.servers.processes import Server
 
 IMAGES: Final = Path(__file__).parents[1] / "docs" / "images"
 RECORDING_SECONDS: Final = 105

@@ -2,8 +2,8 @@
 
 import re
 
-from tests.kubernetes.chart import render
-from tests.kubernetes.pods import MANIFESTS
+from tests.e2e.kubernetes.chart import render
+from tests.e2e.kubernetes.pods import MANIFESTS
 
 PATH = MANIFESTS / "statefulset.yaml"
 

@@ -1,4 +1,4 @@
-"""Records the walkthroughs of tests/ui/jobs.py as animated pictures in docs/images.
+"""Records the walkthroughs of tests/e2e/ui/jobs.py as animated pictures in docs/images.
 
 Run it with `python -m scripts.ui_walkthroughs`. Each step becomes one frame with a caption.
 """
@@ -12,9 +12,9 @@ from typing import Final
 from PIL import Image, ImageDraw
 from playwright.sync_api import expect
 
-from tests.harness.cluster import running_cluster
-from tests.ui import jobs
-from tests.ui.browser import TIMEOUT_MS, running_browser
+from tests.e2e.ui import jobs
+from tests.harness.clients.browser import TIMEOUT_MS, running_browser
+from tests.harness.servers.cluster import running_cluster
 
 IMAGES: Final = Path(__file__).parents[1] / "docs" / "images"
 CAPTION_HEIGHT_PX: Final = 48

@@ -5,7 +5,7 @@ import subprocess
 import sys
 import time
 
-from tests.harness.cluster import running_cluster
+from tests.harness.servers.cluster import running_cluster
 from vard_http.client import v3
 from vard_http.client.v3.keys import commit, put_operation
 

@@ -30,7 +30,7 @@ pytest_plugins = ["tests.harness.http_server", "tests.harness.skips"]
 
 TESTS = Path(__file__).parent
 
-IN_PROCESS_FOLDERS = {"fuzz", "simulation", "unit", "verification"}
+IN_PROCESS_FOLDERS = {"simulated", "unit"}
 """Tests in any other folder are marked `e2e`."""
 
 TIERS = ("smoke", "ci", "slow")

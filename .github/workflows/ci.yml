@@ -48,7 +48,7 @@ jobs:
           python-version: "3.14"
       - run: python -m venv .venv
       - run: .venv/bin/pip install -c constraints.txt -e . hypothesis pytest-asyncio pytest-timeout trustme
-      - run: .venv/bin/pytest tests/portability/on_macos.py
+      - run: .venv/bin/pytest tests/release/portability/on_macos.py
 
   release:
     if: github.ref_type == 'tag'

@@ -15,12 +15,12 @@ from typing import Final
 from loadtest.case import MAIN_SYNC_MS
 from loadtest.cases import GROUPS
 from scripts.release.model import Part, Step
-from tests.fuzz.targets import TARGETS
-from tests.kubernetes import __main__ as kubernetes
-from tests.kubernetes import loopback, programs
-from tests.kubernetes.node import isolation
-from tests.kubernetes.soak import MINUTES_TO_JUDGE
-from tests.simulation.profiles import PROFILES as CORE_PROFILES
+from tests.e2e.kubernetes import __main__ as kubernetes
+from tests.e2e.kubernetes import loopback, programs
+from tests.e2e.kubernetes.node import isolation
+from tests.e2e.kubernetes.soak import MINUTES_TO_JUDGE
+from tests.simulated.fuzz.targets import TARGETS
+from tests.simulated.simulator.profiles import PROFILES as CORE_PROFILES
 from vard_http import __version__
 
 SEEDS: Final = 200
@@ -43,13 +43,13 @@ OTHER_PAGES: Final = tuple(
     if path.name not in FOLLOWED_PAGES
 )
 
-UPGRADE_CHECKS: Final = "tests/releases/check_*.py"
+UPGRADE_CHECKS: Final = "tests/release/upgrade/check_*.py"
 
 HARNESSES: Final = (
-    "tests/simulation",
-    "tests/faults",
-    "tests/fuzz",
-    "tests/kubernetes",
+    "tests/simulated/simulator",
+    "tests/e2e/faults",
+    "tests/simulated/fuzz",
+    "tests/e2e/kubernetes",
     UPGRADE_CHECKS,
 )
 """None of these imports another, so a fix in one keeps the results of the others."""
@@ -96,7 +96,7 @@ def _kubernetes_step(name: str, scenarios: Sequence[str]) -> Step:
         Part(_make("kubernetes", f"--only {scenario}"), partial(_missing_for_kubernetes, scenario))
         for scenario in scenarios
     ]
-    unread = (*OTHER_PAGES, *_tests_except("tests/kubernetes"))
+    unread = (*OTHER_PAGES, *_tests_except("tests/e2e/kubernetes"))
     return Step(name, parts, unread, shares_machine=True)
 
 
@@ -133,7 +133,7 @@ STEPS: Final = (
                 partial(_missing_for_kubernetes, "soak"),
             )
         ],
-        (*MANUAL, *_tests_except("tests/kubernetes")),
+        (*MANUAL, *_tests_except("tests/e2e/kubernetes")),
         shares_machine=True,
     ),
     Step(
@@ -142,19 +142,19 @@ STEPS: Final = (
             Part(_make("simulate", f"--profile {profile} --seeds 0:{SEEDS}"))
             for profile in (*CORE_PROFILES, "members")
         ],
-        (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
+        (*MANUAL, CHART, *_tests_except("tests/simulated/simulator"), "loadtest"),
         shares_machine=True,
     ),
     Step(
         "liveness",
         [Part(_make("simulate", "--profile liveness --seconds 120"))],
-        (*MANUAL, CHART, *_tests_except("tests/simulation"), "loadtest"),
+        (*MANUAL, CHART, *_tests_except("tests/simulated/simulator"), "loadtest"),
         shares_machine=True,
     ),
     Step(
         "faults",
         [Part(_make("faults", "--nodes 5 --seconds 120"))],
-        (*MANUAL, CHART, *_tests_except("tests/faults"), "loadtest"),
+        (*MANUAL, CHART, *_tests_except("tests/e2e/faults"), "loadtest"),
         shares_machine=True,
     ),
     Step(
@@ -166,7 +166,7 @@ STEPS: Final = (
     Step(
         "fuzz",
         [Part(_make("fuzz", f"--target {target} --seconds 10")) for target in TARGETS],
-        (*MANUAL, CHART, *_tests_except("tests/fuzz")),
+        (*MANUAL, CHART, *_tests_except("tests/simulated/fuzz")),
         shares_machine=True,
     ),
     Step("benchmarks", _benchmark_parts(), (*MANUAL, CHART, *NOT_RUN, *HARNESSES)),

@@ -1,1 +1,1 @@
-"""Starts real server processes for tests, and has byte-exact clients for them."""
+"""What the tests of more than one folder share. It imports from none of those folders."""

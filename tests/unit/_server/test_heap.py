@@ -3,7 +3,7 @@
 import asyncio
 import gc
 
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.v3_rows import MemoryRows
 from vard_http._member.statemachine.mvcc.keys.key_index import MAX_CHUNK_KEYS
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._server import heap

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.unit._apis.v3.support import FakeMember, Services
+from tests.harness.in_process.v3_api import FakeMember, Services
 from vard_http._apis.gateway.protocol import WatchCompacted
 from vard_http._apis.v3.rpc.calls import LocalCall, Streaming
 from vard_http._apis.v3.rpc.local_stream import MAX_UNREAD_BYTES, LocalStream

@@ -10,7 +10,7 @@ import pytest
 from loadtest import bench
 from loadtest.bench import Load, Sample, report
 from loadtest.cluster import NoLeader, find_leader, free_port
-from tests.harness.processes import Server, start_server
+from tests.harness.servers.processes import Server, start_server
 
 pytestmark = pytest.mark.ci
 

@@ -1,4 +1,4 @@
-"""Tests of `python -m loadtest locust` on invented recordings. tests/benchmarks/ runs Locust."""
+"""Tests `python -m loadtest locust` on invented recordings. tests/e2e/benchmarks/ runs Locust."""
 
 import re
 from pathlib import Path

@@ -12,7 +12,7 @@ import pytest
 
 from loadtest.client import FORM, request_ok
 from loadtest.watchers import WatchFailed, open_watchers
-from tests.harness.processes import start_server
+from tests.harness.servers.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 
 NOT_FOUND_RESPONSE = b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"

@@ -8,7 +8,7 @@ import pytest
 
 from loadtest import wrk
 from loadtest.wrk import WrkFailed, parse
-from tests.harness.processes import start_server
+from tests.harness.servers.processes import start_server
 
 pytestmark = pytest.mark.ci
 

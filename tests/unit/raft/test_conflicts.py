@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from tests.unit.raft.support import THREE, entries, sent_messages, server, time_out
+from tests.harness.in_process.raft import THREE, entries, sent_messages, server, time_out
 from vard_http.raft import SnapshotMeta
 from vard_http.raft.messages import AppendEntries, InstallSnapshot, RequestVote
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.unit.raft.support import (
+from tests.harness.in_process.raft import (
     SETTINGS,
     THREE,
     drain_ready,

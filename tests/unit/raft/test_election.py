@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec import structs
 
-from tests.unit.raft.support import (
+from tests.harness.in_process.raft import (
     SETTINGS,
     THREE,
     change_entry,

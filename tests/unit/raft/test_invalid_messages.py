@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.raft.support import entries, leader, sent_to
+from tests.harness.in_process.raft import entries, leader, sent_to
 from vard_http.raft import AnyMessage
 from vard_http.raft.dispatch import MAX_TERMS_AHEAD
 from vard_http.raft.messages import (

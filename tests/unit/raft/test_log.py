@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.raft.support import THREE, change_entry, entries
+from tests.harness.in_process.raft import THREE, change_entry, entries
 from vard_http.raft import Configuration, SnapshotMeta
 from vard_http.raft.log import ITEM_OVERHEAD_BYTES, Log
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.raft.support import THREE, drain_ready, leader, sent_to, server
+from tests.harness.in_process.raft import THREE, drain_ready, leader, sent_to, server
 from vard_http.raft import Configuration, Raft, ReadState
 from vard_http.raft.messages import (
     AppendEntries,

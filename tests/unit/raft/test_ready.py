@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.unit.raft.support import drain_ready, entries, leader, propose, server, time_out
+from tests.harness.in_process.raft import drain_ready, entries, leader, propose, server, time_out
 from vard_http.raft import Change, Configuration, HardState, SnapshotMeta
 from vard_http.raft.core import MAX_COMMIT_LAG_ENTRIES
 from vard_http.raft.messages import (

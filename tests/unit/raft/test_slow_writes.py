@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.raft.support import (
+from tests.harness.in_process.raft import (
     SETTINGS,
     THREE,
     ListArchive,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.raft.support import (
+from tests.harness.in_process.raft import (
     THREE,
     change_entry,
     drain_ready,

@@ -12,12 +12,12 @@ from tests.harness.paths import ROOT
 
 COMMANDS = [part.command for step in STEPS for part in step.parts]
 PACKAGES = {
-    "simulation": "tests.simulation",
-    "faults": "tests.faults",
-    "upgrade": "tests.releases",
-    "fuzz": "tests.fuzz",
-    "kubernetes": "tests.kubernetes",
-    "soak": "tests.kubernetes",
+    "simulation": "tests.simulated.simulator",
+    "faults": "tests.e2e.faults",
+    "upgrade": "tests.release.upgrade",
+    "fuzz": "tests.simulated.fuzz",
+    "kubernetes": "tests.e2e.kubernetes",
+    "soak": "tests.e2e.kubernetes",
     "benchmarks": "loadtest",
 }
 """The package that each step runs."""
@@ -53,6 +53,6 @@ def test_no_step_imports_a_module_whose_changes_it_ignores():
 
 
 def test_the_followed_pages_are_those_that_the_kubernetes_scenarios_read():
-    files = (ROOT / "tests" / "kubernetes").rglob("*.py")
+    files = (ROOT / "tests" / "e2e" / "kubernetes").rglob("*.py")
     source = "".join(file.read_text() for file in files if not file.name.startswith("test_"))
     assert set(re.findall(r'([\w-]+\.md)"', source)) == set(FOLLOWED_PAGES)

@@ -1,7 +1,7 @@
 """Holds the system calls that differ between Linux and macOS.
 
 Each is chosen by whether it exists, not by the system's name. That also covers a Linux without
-/proc, and lets tests/portability run the other branches on Linux.
+/proc, and lets tests/release/portability run the other branches on Linux.
 """
 
 import contextlib

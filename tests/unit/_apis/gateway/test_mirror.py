@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit._member.statemachine.mvcc.outcomes import finished
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
-from tests.unit._member.statemachine.v2.support import NOW, SECOND, commands
+from tests.harness.in_process.v2_store import NOW, SECOND, commands
+from tests.harness.in_process.v3_outcomes import finished
+from tests.harness.in_process.v3_rows import MemoryRows
 from vard_http._apis.gateway.layout import Transaction, lease_id
 from vard_http._apis.gateway.mirror import KeyChange, ReloadRequired, TreeMirror, build_content
 from vard_http._apis.gateway.planning import PlannedWrite

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.unit._apis.httpapi.support import Client, make_service, running_replica
+from tests.harness.in_process.http_api import Client, make_service, running_replica
 from vard_http._apis.httpapi.handler import ClientHandler
 from vard_http._apis.httpapi.service import Service
 from vard_http._member.net import DateClock

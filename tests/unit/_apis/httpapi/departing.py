@@ -10,7 +10,7 @@ from unittest import mock
 
 import h2.connection
 
-from tests.harness.wire import FORM, request_bytes
+from tests.harness.clients.wire import FORM, request_bytes
 from vard_http._member.net.fairness import queues
 from vard_http._member.net.fairness.scheduler import FairScheduler
 

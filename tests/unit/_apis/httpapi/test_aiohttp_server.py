@@ -13,9 +13,9 @@ from aiohttp import web
 from aiohttp.http import StreamWriter
 from yarl import URL
 
-from tests.harness.http1 import ResponseParser
+from tests.harness.clients.http1 import ResponseParser
+from tests.harness.clients.wire import FORM, request_bytes
 from tests.harness.waiting import until
-from tests.harness.wire import FORM, request_bytes
 from tests.unit._apis.httpapi.serving import AIOHTTP, BUILTIN, serving
 from vard_http._apis.httpapi import aiohttp_server
 from vard_http._member.net import connection as net_connection

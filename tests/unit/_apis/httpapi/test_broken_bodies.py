@@ -5,8 +5,8 @@ from __future__ import annotations
 import orjson
 import pytest
 
-from tests.harness.wire import FORM, request_bytes
-from tests.unit._apis.httpapi.support import Client
+from tests.harness.clients.wire import FORM, request_bytes
+from tests.harness.in_process.http_api import Client
 from vard_http._apis.httpapi.handler import ClientHandler
 from vard_http._apis.httpapi.peers import PeerHandler
 from vard_http._member.replica.peer_calls import CONFIRM_PATH

@@ -8,9 +8,9 @@ from itertools import pairwise
 
 import pytest
 
+from tests.harness.clients.wire import FORM, request_bytes
+from tests.harness.in_process.http_api import Client
 from tests.harness.waiting import until
-from tests.harness.wire import FORM, request_bytes
-from tests.unit._apis.httpapi.support import Client
 from vard_http._apis.httpapi.handler import ClientHandler
 from vard_http._apis.httpapi.service import Service
 from vard_http._apis.v2 import execution

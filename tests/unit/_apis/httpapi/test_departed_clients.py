@@ -6,8 +6,9 @@ from unittest import mock
 
 import pytest
 
+from tests.harness.clients.wire import request_bytes
+from tests.harness.in_process.http_api import Client
 from tests.harness.waiting import until
-from tests.harness.wire import request_bytes
 from tests.unit._apis.httpapi.departing import (
     TLS,
     as_http1,
@@ -20,7 +21,6 @@ from tests.unit._apis.httpapi.departing import (
     unverified_context,
 )
 from tests.unit._apis.httpapi.serving import AIOHTTP, BUILTIN, MOUNTED, serving
-from tests.unit._apis.httpapi.support import Client
 from vard_http._apis.httpapi import aiohttp_requests
 from vard_http._apis.v3.services.catalog import WAITING_PATHS
 from vard_http._base.config import load

@@ -11,9 +11,9 @@ import h2.connection
 import h2.events
 import pytest
 
-from tests.harness.http1 import ResponseParser
+from tests.harness.clients.http1 import ResponseParser
+from tests.harness.clients.wire import request_bytes
 from tests.harness.waiting import until
-from tests.harness.wire import request_bytes
 from tests.unit._apis.httpapi.serving import AIOHTTP, BUILTIN, MOUNTED, serving
 from vard_http._apis.v3.rpc import json_requests
 from vard_http._apis.v3.rpc.json_requests import ValueScanner

@@ -8,11 +8,11 @@ from base64 import b64encode
 import orjson
 import pytest
 
+from tests.harness.clients.wire import FORM, request_bytes
+from tests.harness.in_process.http_api import Client, listening
+from tests.harness.in_process.replicas import propose, put
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import until
-from tests.harness.wire import FORM, request_bytes
-from tests.unit._apis.httpapi.support import Client, listening
-from tests.unit._member.replica.support import propose, put
 from vard_http._apis.httpapi.service import Service
 from vard_http._apis.v2.keys import MAX_FORM_BYTES
 from vard_http._base.pb.administration import AuthUserAddRequest, AuthUserGrantRoleRequest

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.unit._apis.httpapi.support import running_replica
+from tests.harness.in_process.http_api import running_replica
 from vard_http import __version__
 from vard_http._apis.httpapi.metrics import vard_metrics
 

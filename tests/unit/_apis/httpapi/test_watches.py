@@ -6,10 +6,10 @@ import orjson
 import pytest
 from structlog.testing import capture_logs
 
-from tests.harness.stores import dump
-from tests.harness.wire import request_bytes
-from tests.unit._apis.httpapi.support import Client
-from tests.unit._member.replica.support import propose, put
+from tests.harness.clients.wire import request_bytes
+from tests.harness.in_process.http_api import Client
+from tests.harness.in_process.replicas import propose, put
+from tests.harness.in_process.v2_snapshots import dump
 from vard_http._apis.httpapi.handler import ClientHandler
 from vard_http._apis.httpapi.service import Service
 from vard_http._apis.v2.keys_handler import MAX_BACKLOG_EVENTS

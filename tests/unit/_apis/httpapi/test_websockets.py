@@ -9,8 +9,8 @@ import orjson
 import pytest
 from aiohttp import WSCloseCode, WSMsgType
 
+from tests.harness.clients.wire import request_bytes
 from tests.harness.waiting import until
-from tests.harness.wire import request_bytes
 from tests.unit._apis.httpapi.serving import AIOHTTP, BUILTIN, MOUNTED, serving
 from vard_http._apis.httpapi import aiohttp_requests
 

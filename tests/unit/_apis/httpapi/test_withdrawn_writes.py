@@ -1,6 +1,6 @@
 """A v3 write whose client has left does not wait for a leader, on any HTTP server.
 
-tests/conformance/test_given_up.py compares all calls with etcd, in real clusters.
+tests/e2e/conformance/test_given_up.py compares all calls with etcd, in real clusters.
 """
 
 import asyncio
@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from tests.harness.v3 import to_base64
+from tests.harness.clients.v3 import to_base64
 from tests.harness.waiting import until
 from tests.unit._apis.httpapi.departing import (
     TLS,

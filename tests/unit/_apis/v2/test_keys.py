@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from tests.conformance.vocabulary import BAD_BOOLS, BAD_INDEXES, BAD_TTLS
+from tests.harness.samples.v2_vocabulary import BAD_BOOLS, BAD_INDEXES, BAD_TTLS
 from vard_http._apis.v2.keys import (
     MAX_FORM_BYTES,
     Get,

@@ -5,13 +5,13 @@ import asyncio
 import h2.connection
 import h2.events
 
-from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.unit._apis.v3.support import (
+from tests.harness.in_process.v3_api import (
     FakeTransport,
     headers,
     message,
     split_messages,
 )
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._apis.v3.rpc.grpc_connection import GrpcConnection
 from vard_http._base.pb.protobuf import decode
 

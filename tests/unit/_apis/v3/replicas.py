@@ -6,7 +6,7 @@ import random
 import time
 from typing import Any
 
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     SLOW_ELECTIONS,
     FixedTimeoutSettings,
     InMemoryTransport,

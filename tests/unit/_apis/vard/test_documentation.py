@@ -6,8 +6,8 @@ import re
 
 import pytest
 
+from tests.harness.in_process.v2_store import NOW
 from tests.harness.paths import DOCS
-from tests.unit._member.statemachine.v2.support import NOW
 from vard_http._apis.vard.codec import encode_response, parse_client_id, parse_request
 from vard_http._member.statemachine import ServerMachine
 from vard_http._member.statemachine.vard_sessions import ClientRequest, Operation

@@ -10,10 +10,8 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.harness.waiting import until
-from tests.unit._apis.httpapi.support import running_replica
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.http_api import running_replica
+from tests.harness.in_process.replicas import (
     Network,
     make_replica,
     new_storage,
@@ -21,6 +19,8 @@ from tests.unit._member.replica.support import (
     put,
     wait_until_ready,
 )
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from vard_http._apis.vard.codec import Request
 from vard_http._apis.vard.requests import RequestProposer
 from vard_http._member.replica import ServerReplica

@@ -9,9 +9,9 @@ import pytest
 import pytest_asyncio
 from structlog.testing import capture_logs
 
+from tests.harness.in_process.http_api import running_replica
+from tests.harness.in_process.vard_api import ALICE, BOB, FakeVardClient, framed
 from tests.harness.waiting import until
-from tests.unit._apis.httpapi.support import running_replica
-from tests.unit._apis.vard.support import ALICE, BOB, FakeVardClient, framed
 from vard_http._apis.vard import VardServer
 from vard_http._apis.vard.codec import MAX_FRAME_BYTES
 from vard_http._apis.vard.session import MAX_FRAMES_PER_BATCH, MAX_PENDING_REQUESTS

@@ -8,7 +8,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.unit._base.kube.values import in_json, message, metadata, pod, protobuf, secret
+from tests.harness.samples.kube_values import in_json, message, metadata, pod, protobuf, secret
 from vard_http._base.kube import decoding, schema
 from vard_http._base.kube.decoding import decode
 from vard_http._base.kube.display import render, render_pair, to_yaml

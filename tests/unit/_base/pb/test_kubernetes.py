@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.monitoring.support import kubernetes_value
+from tests.harness.clients.reports import kubernetes_value
 from vard_http._base.pb.kubernetes import describe
 
 POD = kubernetes_value("Pod", "default", "web-0", b"spec" * 1000)

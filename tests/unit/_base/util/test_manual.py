@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import vard_http
-from tests.ctl.in_process import run_with_environment
+from tests.harness.clients.vardctl import run_with_environment
 from vard_http._base.util import manual
 from vard_http._features.monitoring.diagnosis import runbooks
 from vard_http.embed import Server

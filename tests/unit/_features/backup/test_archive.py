@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.stores import dump
-from tests.unit._features.backup.support import sample_content
+from tests.harness.in_process.v2_snapshots import dump
+from tests.harness.samples.backup_content import sample_content
 from vard_http._features.backup import TransferError
 from vard_http._features.backup.archive import (
     MAGIC,

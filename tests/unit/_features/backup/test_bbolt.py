@@ -6,7 +6,7 @@ import io
 
 import pytest
 
-from tests.unit._features.backup.etcd_files import written
+from tests.harness.samples.etcd_files import written
 from vard_http._features.backup import TransferError
 from vard_http._features.backup.etcd.bbolt import PAGE_BYTES, DatabaseReader
 

@@ -9,8 +9,8 @@ import bcrypt
 import msgspec
 import pytest
 
-from tests.unit._features.backup.support import files, sample_content, unpack
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.samples.backup_content import files, sample_content, unpack
 from vard_http._base.pb.administration import AuthUserAddRequest, User, UserAddOptions
 from vard_http._features.backup.archive import read_backup, write_archive
 from vard_http._features.backup.new_cluster import make_data_directory, plan_cluster

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.unit._features.backup.etcd_files import write_file
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.samples.etcd_files import write_file
 from vard_http._features.backup.etcd import read_snapshot_file
 from vard_http._member.statemachine import ServerMachine
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier

@@ -8,9 +8,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.harness.stores import digest
-from tests.unit._features.backup.support import sample_content, tree_json
-from tests.unit._member.statemachine.v2.support import NOW
+from tests.harness.in_process.v2_snapshots import digest
+from tests.harness.in_process.v2_store import NOW
+from tests.harness.samples.backup_content import sample_content, tree_json
 from vard_http._features.backup import TransferError
 from vard_http._features.backup.archive import Content
 from vard_http._features.backup.new_cluster import make_data_directory, plan_cluster

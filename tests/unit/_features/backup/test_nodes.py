@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.harness.stores import dump
-from tests.unit._features.backup.support import sample_content
-from tests.unit._member.statemachine.v2.support import NOW
+from tests.harness.in_process.v2_snapshots import dump
+from tests.harness.in_process.v2_store import NOW
+from tests.harness.samples.backup_content import sample_content
 from vard_http._features.backup import TransferError
 from vard_http._features.backup.archive import Header, read_nodes, write_archive
 from vard_http._member.statemachine.v2 import Store

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.etcd_content import without_ttl
-from tests.unit._features.backup.support import files, first_event, recorded, tree_json, unpack
+from tests.harness.samples.backup_content import files, first_event, recorded, tree_json, unpack
+from tests.harness.samples.etcd_content import without_ttl
 from vard_http._features.backup import TransferError
 from vard_http._features.backup.etcd import read_data_directory
 from vard_http._member.statemachine.members import read_cluster

@@ -6,9 +6,9 @@ from base64 import b64encode
 
 import pytest
 
-from tests.unit._features.backup.etcd_files import K, message, put
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
-from tests.unit._member.statemachine.v2.support import NOW
+from tests.harness.in_process.v2_store import NOW
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.samples.etcd_files import K, message, put
 from vard_http._base.pb.administration import AuthUserAddRequest
 from vard_http._base.pb.protobuf import decode, encode
 from vard_http._features.backup import TransferError

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.cluster.transfers import run
-from tests.unit._features.backup.etcd_files import write_file
-from tests.unit._features.backup.support import sample_content
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.samples.backup_content import sample_content
+from tests.harness.samples.etcd_files import write_file
+from tests.harness.servers.transfers import run
 from vard_http._features.backup.archive import write_archive
 from vard_http._features.backup.stopped_member import read_member
 from vard_http._member.statemachine import ServerMachine

@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.faults.file_operations.member import SteppedMember, v3_values, value_of
+from tests.harness.in_process.stepped_member import SteppedMember, v3_values, value_of
+from tests.harness.samples.backup_content import files, tree_json
 from tests.harness.tiers import first_in_smoke
-from tests.unit._features.backup.support import files, tree_json
 from vard_http._member.statemachine.v2 import Set, encode
 from vard_http._member.storage.drafts import PAGE_SIZE
 from vard_http._programs.cli import main

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.backups.support import inspect, new_key, restored
-from tests.cluster.transfers import run
-from tests.harness.backups_0_8 import KEY, SAMPLES
+from tests.harness.samples.backups_0_8 import KEY, SAMPLES
+from tests.harness.servers.backups import inspect, new_key, restored
+from tests.harness.servers.transfers import run
 from tests.harness.tiers import first_in_smoke
 from vard_http._features.backup.stopped_member import read_member
 

@@ -13,7 +13,7 @@ from unittest import mock
 import pytest
 from hypothesis import given, strategies
 
-from tests.unit._apis.httpapi.support import running_replica
+from tests.harness.in_process.http_api import running_replica
 from vard_http._base.config import load
 from vard_http._features.backup.archive import read_backup
 from vard_http._features.backup.background import own_files, room

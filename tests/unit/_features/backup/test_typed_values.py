@@ -12,10 +12,10 @@ import click
 import pytest
 
 from loadtest.s3 import aws_environment
-from tests.backups.support import keys, rejection
-from tests.cluster.transfers import run
-from tests.ctl.in_process import run_with_environment
-from tests.harness.backups_0_8 import KEY, SAMPLES
+from tests.harness.clients.vardctl import run_with_environment
+from tests.harness.samples.backups_0_8 import KEY, SAMPLES
+from tests.harness.servers.backups import keys, rejection
+from tests.harness.servers.transfers import run
 from vard_http._base.config import ConfigError, load
 from vard_http._features.backup.command import COMMANDS
 from vard_http._features.backup.places.address import looks_like_file

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.v3_rows import MemoryRows
 from vard_http._base.pb import messages as pb
 from vard_http._base.pb.administration import AuthUserAddRequest
 from vard_http._base.pb.protobuf import encode

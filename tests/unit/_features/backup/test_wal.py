@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit._features.backup.etcd_files import ENTRY, METADATA, SNAPSHOT, STATE, Writer, message
+from tests.harness.samples.etcd_files import ENTRY, METADATA, SNAPSHOT, STATE, Writer, message
 from vard_http._features.backup import TransferError
 from vard_http._features.backup.etcd.messages import EtcdEntry, Position
 from vard_http._features.backup.etcd.wal import entries_after, read_wal, wal_files

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.conformance.malformed import UNUSUAL
+from tests.harness.samples.malformed_http import UNUSUAL
 from vard_http._member.net.http1 import (
     MAX_FIRST_LINE_BYTES,
     MAX_HEAD_BYTES,

@@ -9,8 +9,8 @@ import h2.events
 import pytest
 from h2.settings import SettingCodes
 
+from tests.harness.in_process.http_api import FakeTransport
 from tests.harness.waiting import until
-from tests.unit._apis.httpapi.support import FakeTransport
 from vard_http._member.net import (
     ConnectionLimiter,
     Cors,

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness.ports import lease_port
+from tests.harness.servers.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._member.net.addresses import ip_and_port
 from vard_http._member.net.listeners import BoundSocket, bind, bound_urls

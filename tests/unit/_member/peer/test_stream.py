@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
+from tests.harness.in_process.peer import Server
 from tests.harness.proxy import Proxy
 from tests.harness.waiting import until
-from tests.unit._member.peer.support import Server
 from vard_http._member.peer import outbound
 from vard_http._member.peer.incoming_streams import IncomingStreams
 from vard_http._member.peer.stream import MIN_WINDOW_BYTES, OutgoingStream

@@ -5,8 +5,8 @@ import socket
 
 import pytest
 
+from tests.harness.in_process.peer import CLUSTER, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.unit._member.peer.support import CLUSTER, Server
 from vard_http._member.peer import Handshake, HandshakeRejected, check, codec
 from vard_http._member.peer.outbound import Peer
 from vard_http.raft.messages import NORMAL, AppendEntries, AppendEntriesReply, Entry, TimeoutNow

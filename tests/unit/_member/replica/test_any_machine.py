@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.waiting import until
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     FixedTimeoutSettings,
     InMemoryTransport,
     Network,
     new_storage,
 )
+from tests.harness.waiting import until
 from tests.unit._member.replica.words import Words
 from vard_http._member.replica.replica import Replica
 from vard_http._member.replica.start import EMPTY_SNAPSHOT

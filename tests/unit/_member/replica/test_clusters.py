@@ -9,9 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.harness.tiers import first_in_smoke
-from tests.harness.waiting import until
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     SLOW_ELECTIONS,
     AdjustableClock,
     Network,
@@ -22,6 +20,8 @@ from tests.unit._member.replica.support import (
     start_with_first_as_leader,
     wait_until_ready,
 )
+from tests.harness.tiers import first_in_smoke
+from tests.harness.waiting import until
 from vard_http._member.replica import ServerReplica
 from vard_http._member.replica.disk import snapshotter
 from vard_http._member.statemachine import REQUEST_NUMBER_BYTES

@@ -6,8 +6,7 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.waiting import until
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     FAST_ELECTIONS,
     make_replica,
     make_snapshotter,
@@ -15,6 +14,7 @@ from tests.unit._member.replica.support import (
     put,
     wait_until_ready,
 )
+from tests.harness.waiting import until
 from vard_http._base.util.memory_limit import catch_up_factor
 from vard_http._member.replica.cycle import periodic
 from vard_http._member.replica.disk.snapshotter import RETAINED_LOG_BYTES

@@ -6,8 +6,8 @@ from contextlib import closing, contextmanager
 
 import pytest
 
+from tests.harness.in_process.replicas import make_replica, new_storage, propose, wait_until_ready
 from tests.harness.waiting import until
-from tests.unit._member.replica.support import make_replica, new_storage, propose, wait_until_ready
 from vard_http._member.replica.requests.proposals import PendingProposals
 from vard_http._member.statemachine.mvcc.keys.key_history import V2, Change
 from vard_http._member.storage import key_history

@@ -9,9 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.harness.waiting import until
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     SLOW_ELECTIONS,
     AdjustableClock,
     Network,
@@ -22,6 +20,8 @@ from tests.unit._member.replica.support import (
     read,
     start_with_first_as_leader,
 )
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from vard_http._member.replica import ReplicaError, ServerReplica
 from vard_http._member.replica.requests.proposals import PendingProposals
 from vard_http._member.replica.requests.reads import READ_BATCH_SECONDS, LinearizableReads

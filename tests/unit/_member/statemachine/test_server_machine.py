@@ -6,8 +6,8 @@ from itertools import pairwise
 
 import pytest
 
-from tests.unit._member.statemachine.list_applier import KIND, Lists
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.list_applier import KIND, Lists
+from tests.harness.in_process.v3_rows import MemoryRows
 from vard_http import __version__
 from vard_http._base.pb.messages import PutRequest
 from vard_http._member.statemachine import (

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit._member.statemachine.v2.support import NOW, SECOND, EventCollector
+from tests.harness.in_process.v2_store import NOW, SECOND, EventCollector
 from vard_http._member.statemachine import ServerMachine
 from vard_http._member.statemachine.v2 import Node, Store, StoreSnapshotError, encode_store_snapshot
 from vard_http._member.statemachine.vard_sessions import (

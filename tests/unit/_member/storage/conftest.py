@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit._member.storage.builders import IDENTITY
+from tests.harness.samples.storage import IDENTITY
 from vard_http._member.storage import Storage, drafts, open_storage
 from vard_http._member.storage.database import Database
 from vard_http._member.storage.schema import MIGRATIONS

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.unit._member.storage.builders import IDENTITY, entries, entry, meta, populate, read_all
+from tests.harness.samples.storage import IDENTITY, entries, entry, meta, populate, read_all
 from tests.unit._member.storage.full_disk import FillableDisk
 from vard_http._member.storage import Durable, Storage, StorageFailed, StorageFull, open_storage
 from vard_http.raft.messages import Entry, HardState
@@ -24,7 +24,7 @@ from vard_http.raft.messages import Entry, HardState
 APPEND_FOREVER = """
 import sys
 from pathlib import Path
-from tests.unit._member.storage.builders import IDENTITY, entries, meta
+from tests.harness.samples.storage import IDENTITY, entries, meta
 from vard_http.raft.messages import HardState
 from vard_http._member.storage import open_storage
 
@@ -48,7 +48,7 @@ while True:
 APPEND_COUNTED = """
 import sys
 from pathlib import Path
-from tests.unit._member.storage.builders import IDENTITY, entry
+from tests.harness.samples.storage import IDENTITY, entry
 from vard_http.raft.messages import HardState
 from vard_http._member.storage import StorageFailed, open_storage
 

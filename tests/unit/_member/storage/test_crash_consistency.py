@@ -13,12 +13,12 @@ from contextlib import contextmanager
 import pytest
 from msgspec import msgpack
 
-from tests.harness.tiers import first_in_smoke
-from tests.unit._member.storage.in_memory import (
+from tests.harness.in_process.database import (
     MemoryDatabase,
     discard_unwritten_rows_immediately,
     use_tiny_slices,
 )
+from tests.harness.tiers import first_in_smoke
 from vard_http._base.pb import messages as pb
 from vard_http._member.statemachine.mvcc.keys.keyvalue import fields_of, key_of
 from vard_http._member.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES

@@ -12,8 +12,8 @@ from random import Random
 
 import pytest
 
+from tests.harness.samples.storage import IDENTITY, Content, populate, read_all
 from tests.harness.tiers import first_in_smoke
-from tests.unit._member.storage.builders import IDENTITY, Content, populate, read_all
 from vard_http._member.storage import StorageError, open_storage
 from vard_http._member.storage.database import Database
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit._member.storage.builders import IDENTITY, entries, entry, meta, read_all, snapshot
+from tests.harness.samples.storage import IDENTITY, entries, entry, meta, read_all, snapshot
 from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
 from vard_http._member.storage import Storage, StorageError, open_storage
 from vard_http._member.storage import database as module

@@ -11,7 +11,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.unit._member.storage.builders import IDENTITY, populate, read_all
+from tests.harness.samples.storage import IDENTITY, populate, read_all
 from vard_http._member.storage import StorageError, open_storage, schema_script
 from vard_http._member.storage.errors import is_damage
 from vard_http._member.storage.sql import MIN_SQLITE_VERSION

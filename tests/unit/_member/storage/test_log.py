@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit._member.storage.builders import IDENTITY, entries, entry, meta, read_all, snapshot
+from tests.harness.samples.storage import IDENTITY, entries, entry, meta, read_all, snapshot
 from vard_http._member.storage import Durable, Storage, open_storage
 from vard_http.raft.messages import CONFIGURATION, NORMAL, Entry, HardState
 

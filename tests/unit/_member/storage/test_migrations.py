@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit._member.storage.builders import IDENTITY, build_migrations, populate, read_all
+from tests.harness.samples.storage import IDENTITY, build_migrations, populate, read_all
 from vard_http._member.storage import Storage, StorageError, open_storage
 
 

@@ -13,10 +13,10 @@ from typing import NamedTuple
 import msgspec
 import pytest
 
-from tests.faults.file_operations.member import TERM, SteppedMember
+from tests.harness.in_process.stepped_member import TERM, SteppedMember
+from tests.harness.samples.backup_content import files
 from tests.harness.tiers import first_in_smoke
 from tests.harness.waiting import wait_until
-from tests.unit._features.backup.support import files
 from vard_http._features.rejoin.detection import LossDetector
 from vard_http._member.replica.errors import DataLost
 from vard_http._member.replica.start import StartError

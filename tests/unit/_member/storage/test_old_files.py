@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 from msgspec.structs import astuple
 
-from tests.unit._member.storage.builders import CACHE_BYTES, build_migrations, row, write
+from tests.harness.samples.storage import CACHE_BYTES, build_migrations, row, write
 from vard_http._member.storage import StorageError, codec, files, row_table, schema
 from vard_http._member.storage.database import Database
 from vard_http._member.storage.legacy import auto_vacuum, old_rows

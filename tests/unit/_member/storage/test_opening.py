@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit._member.storage.builders import IDENTITY, populate, read_all
+from tests.harness.samples.storage import IDENTITY, populate, read_all
 from vard_http._member.storage import Identity, Storage, StorageError, exists, open_storage
 
 HOLD_LOCK = """

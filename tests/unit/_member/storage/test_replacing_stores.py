@@ -14,10 +14,10 @@ from itertools import chain
 import pytest
 from msgspec.structs import astuple
 
+from tests.harness.in_process.database import use_tiny_slices
+from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.tiers import first_in_smoke
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from tests.unit._member.storage.full_disk import FillableDisk
-from tests.unit._member.storage.in_memory import use_tiny_slices
 from vard_http._base.pb import messages as pb
 from vard_http._member.replica.disk.snapshot_receiver import SnapshotReceiver
 from vard_http._member.statemachine import ServerMachine

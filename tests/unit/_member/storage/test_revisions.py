@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.samples.storage import CACHE_BYTES, IDENTITY, row, write
 from tests.harness.tiers import first_in_smoke
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
-from tests.unit._member.storage.builders import CACHE_BYTES, IDENTITY, row, write
 from tests.unit._member.storage.full_disk import FillableDisk
 from vard_http._base.pb.messages import DeleteRangeRequest, PutRequest
 from vard_http._member.statemachine.mvcc.keys.revisions import Revisions

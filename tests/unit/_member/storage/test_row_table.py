@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from tests.harness.samples.storage import CACHE_BYTES, row, write
 from tests.harness.tiers import first_in_smoke
-from tests.unit._member.storage.builders import CACHE_BYTES, row, write
 from vard_http._member.statemachine.mvcc.keys.rows import Row
 from vard_http._member.storage import StorageError, revisions, row_table
 from vard_http._member.storage.database import Database

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit._member.storage.builders import IDENTITY
+from tests.harness.samples.storage import IDENTITY
 from vard_http._member.storage import open_storage, schema, schema_script
 
 

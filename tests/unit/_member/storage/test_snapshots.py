@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from tests.unit._member.storage.builders import IDENTITY, entries, entry, meta, read_all, snapshot
+from tests.harness.samples.storage import IDENTITY, entries, entry, meta, read_all, snapshot
 from vard_http._member.storage import Durable, SnapshotWriter, Storage, open_storage
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 

@@ -5,8 +5,8 @@ from contextlib import closing
 
 import pytest
 
+from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.tiers import first_in_smoke
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from vard_http._member.statemachine.mvcc.keys import revisions as revisions_module
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.statemachine.mvcc.snapshot import (

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.unit._member.storage.builders import IDENTITY, snapshot
+from tests.harness.samples.storage import IDENTITY, snapshot
 from vard_http._base.pb import messages as pb
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH, encode_batch, encode_write

@@ -14,7 +14,7 @@ import pytest
 import trustme
 from cryptography import x509
 
-from tests.unit._member.net.tls.support import handshake
+from tests.harness.servers.certificates import handshake
 from vard_http._base.config.model import peer_tls_settings
 from vard_http._base.dial.validity import first_to_expire
 from vard_http._member.net.tls import TlsContexts, TlsError

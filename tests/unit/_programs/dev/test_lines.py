@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit._programs.dev.support import healthy_view, set_status
+from tests.harness.servers.dev_support import healthy_view, set_status
 from vard_http._programs.dev.plan import Plan
 from vard_http._programs.dev.view import ClusterView, Process, log_line, row, summary
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.ports import lease_port
-from tests.unit._programs.dev.support import private_base_port
+from tests.harness.servers.dev_support import private_base_port
+from tests.harness.servers.ports import lease_port
 from vard_http._programs.dev.plan import Plan, PlanError, environment, reserve
 
 

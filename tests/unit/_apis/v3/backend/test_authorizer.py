@@ -4,7 +4,7 @@ import asyncio
 import gc
 import sys
 
-from tests.unit._apis.v3.support import FakeMember
+from tests.harness.in_process.v3_api import FakeMember
 from vard_http._apis.v3.backend.authorizer import Authorizer
 from vard_http._apis.v3.rpc.calls import LocalCall
 from vard_http._base.pb.messages import WatchCreateRequest

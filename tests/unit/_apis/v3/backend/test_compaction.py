@@ -3,9 +3,9 @@
 import asyncio
 from types import SimpleNamespace
 
+from tests.harness.in_process.replicas import AdjustableClock
+from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.waiting import until
-from tests.unit._member.replica.support import AdjustableClock
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from vard_http._apis.v3.backend.compaction import MIN_SLICE_ROWS, SWEPT_ROWS_PER_NEW_ROW, Compactor
 from vard_http._base.pb.messages import CompactionRequest, PutRequest
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier

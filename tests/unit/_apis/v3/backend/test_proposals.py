@@ -2,10 +2,10 @@
 
 import pytest
 
+from tests.harness.in_process.http_api import running_replica
+from tests.harness.in_process.v3_outcomes import finished
 from tests.harness.waiting import until
-from tests.unit._apis.httpapi.support import running_replica
 from tests.unit._apis.v3.services.support import drop_batch_support
-from tests.unit._member.statemachine.mvcc.outcomes import finished
 from vard_http._apis.v3.backend.proposals import Proposer
 from vard_http._base.pb import messages as pb
 from vard_http._base.pb.administration import AuthRoleAddRequest

@@ -5,16 +5,16 @@ import contextlib
 
 import pytest
 
-from tests.harness.tiers import first_in_smoke
-from tests.harness.waiting import until
-from tests.unit._apis.v3.replicas import put, write
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     SLOW_ELECTIONS,
     Network,
     make_replica,
     new_storage,
     start_with_first_as_leader,
 )
+from tests.harness.tiers import first_in_smoke
+from tests.harness.waiting import until
+from tests.unit._apis.v3.replicas import put, write
 from vard_http._apis.v3.backend.authorizer import Authorizer
 from vard_http._apis.v3.backend.backend import V3Backend
 from vard_http._apis.v3.backend.executor import RequestExecutor

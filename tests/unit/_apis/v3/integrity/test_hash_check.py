@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.waiting import until
-from tests.unit._apis.v3.replicas import command_of, put, stored_replica, write
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     AdjustableClock,
     Network,
     new_storage,
     start_with_first_as_leader,
 )
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.waiting import until
+from tests.unit._apis.v3.replicas import command_of, put, stored_replica, write
 from vard_http._apis.v3.integrity import hash_check, peer_hashes
 from vard_http._apis.v3.integrity.hash_check import (
     UNKNOWN_MEMBER,

@@ -6,10 +6,7 @@ import asyncio
 import contextlib
 from functools import partial
 
-from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.harness.waiting import until
-from tests.unit._apis.v3.support import methods_of
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     AdjustableClock,
     Network,
     make_replica,
@@ -17,6 +14,9 @@ from tests.unit._member.replica.support import (
     start_with_first_as_leader,
     wait_until_ready,
 )
+from tests.harness.in_process.v3_api import methods_of
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from vard_http._apis.v3.backend.backend import V3Backend
 from vard_http._apis.v3.leases.lease_forwarding import LeaseForwarder
 from vard_http._apis.v3.leases.lessor import LeaseQuery, Lessor

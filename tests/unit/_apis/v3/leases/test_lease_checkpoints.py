@@ -5,10 +5,10 @@ from functools import partial
 
 import pytest
 
+from tests.harness.in_process.replicas import make_replica, propose, wait_until_ready
+from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.waiting import until
 from tests.unit._apis.v3.leases.clusters import NO_ELECTIONS, RENEW, cluster, elect
-from tests.unit._member.replica.support import make_replica, propose, wait_until_ready
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from vard_http._apis.v3.leases import lease_checkpoints, lessor
 from vard_http._apis.v3.leases.lessor import UNDECIDED, LeaseQuery, Lessor
 from vard_http._base.pb import messages as pb

@@ -8,9 +8,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer as HttpServer
 
+from tests.harness.in_process.v3_api import run_loop
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import until
-from tests.unit._apis.v3.support import run_loop
 from vard_http._apis.v3.leases import lease_forwarding
 from vard_http._apis.v3.leases.lease_forwarding import LeaseForwarder, PeerClient
 from vard_http._apis.v3.leases.lessor import UNDECIDED, LeaseQuery

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit._apis.v3.support import (
+from tests.harness.in_process.v3_api import (
     Client,
     FakeMember,
     head,

@@ -10,15 +10,15 @@ from functools import partial
 
 import pytest
 
+from tests.harness.in_process.replicas import (
+    put,
+)
 from tests.harness.waiting import until
 from tests.unit._apis.v3.leases.clusters import (
     LONG_DELETE,
     RENEW,
     cluster,
     elect,
-)
-from tests.unit._member.replica.support import (
-    put,
 )
 from vard_http._apis.v3.leases import lessor
 from vard_http._apis.v3.leases.lessor import UNDECIDED, LeaseQuery

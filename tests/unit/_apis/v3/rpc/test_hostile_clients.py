@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
+from tests.harness.in_process.v3_api import Client, call, head, message, run_loop
 from tests.harness.waiting import until
-from tests.unit._apis.v3.support import Client, call, head, message, run_loop
 from vard_http._apis.v3.rpc.grpc_call import MAX_FIELDS, MAX_MESSAGES_PER_BURST
 from vard_http._apis.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
 from vard_http._base.pb.messages import (

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from tests.unit._apis.v3.support import FakeMember, methods_of
+from tests.harness.in_process.v3_api import FakeMember, methods_of
 from vard_http._apis.v3.rpc.json_gateway import handle_request
 from vard_http._apis.v3.rpc.json_shortcut import JsonShortcut
 from vard_http._apis.v3.rpc.metrics import CallCounters

@@ -6,14 +6,14 @@ from functools import partial
 import orjson
 import pytest
 
-from tests.harness.waiting import until
-from tests.unit._apis.v3.h2_client import H2Client, read_until
-from tests.unit._apis.v3.support import (
+from tests.harness.in_process.v3_api import (
     FakeMember,
     methods_of,
     run_loop,
 )
-from tests.unit._member.statemachine.mvcc.outcomes import finished
+from tests.harness.in_process.v3_outcomes import finished
+from tests.harness.waiting import until
+from tests.unit._apis.v3.h2_client import H2Client, read_until
 from vard_http._apis.v3.rpc import large_response as streaming
 from vard_http._apis.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http._apis.v3.rpc.json_gateway import handle_request

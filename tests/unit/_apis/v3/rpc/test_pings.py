@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.harness.in_process.v3_api import Client
 from tests.harness.waiting import until
-from tests.unit._apis.v3.support import Client
 from vard_http._member.net.http2_frames import ACK, PING, frame
 from vard_http._member.net.http2_output import BANDWIDTH_PROBE
 

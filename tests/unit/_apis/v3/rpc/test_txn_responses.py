@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.unit._member.statemachine.mvcc.rows import ColdRows
-from tests.unit._member.statemachine.mvcc.support import finished
+from tests.harness.in_process.v3_rows import ColdRows
+from tests.harness.in_process.v3_store import finished
 from vard_http._apis.v3.rpc.large_response import LargeResponse
 from vard_http._base.pb import messages as pb
 from vard_http._base.pb.jsonpb import to_json

@@ -1,4 +1,4 @@
-"""Properties of all declared RPCs. tests/cluster/test_authorization.py tries their permissions."""
+"""Properties of all declared RPCs. test_authorization.py tries their permissions."""
 
 from vard_http._apis.v3.services.catalog import PATHS, RPCS
 

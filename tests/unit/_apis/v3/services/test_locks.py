@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.unit._apis.v3.support import FakeMember, Services
+from tests.harness.in_process.v3_api import FakeMember, Services
 from vard_http._apis.v3.rpc.calls import LocalCall, call_locally
 from vard_http._apis.v3.services.locks import LockService
 from vard_http._base.pb import administration as pb

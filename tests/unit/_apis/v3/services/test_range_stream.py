@@ -3,9 +3,9 @@ reads."""
 
 import pytest
 
+from tests.harness.in_process.v3_api import FakeMember, methods_of, run_loop
+from tests.harness.in_process.v3_outcomes import finished
 from tests.unit._apis.v3.h2_client import H2Client, read_until
-from tests.unit._apis.v3.support import FakeMember, methods_of, run_loop
-from tests.unit._member.statemachine.mvcc.outcomes import finished
 from vard_http._apis.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http._base.pb import messages as pb
 from vard_http._member.net.limits import ConnectionLimiter

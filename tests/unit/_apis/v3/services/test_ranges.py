@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from tests.harness.in_process.http_api import running_replica
+from tests.harness.in_process.v3_api import Client, call, headers, message, server_of
 from tests.harness.waiting import until
-from tests.unit._apis.httpapi.support import running_replica
-from tests.unit._apis.v3.support import Client, call, headers, message, server_of
 from vard_http._apis.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http._base.pb.messages import PutRequest, RangeRequest
 from vard_http._base.pb.protobuf import Message, encode

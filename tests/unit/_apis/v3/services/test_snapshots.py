@@ -16,18 +16,18 @@ from unittest.mock import Mock
 import orjson
 import pytest
 
-from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.harness.waiting import until
-from tests.unit._apis.v3.replicas import command_of, put, stored_replica, write
-from tests.unit._apis.v3.support import FakeMember
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     AdjustableClock,
     new_storage,
     propose,
     wait_until_ready,
 )
-from tests.unit._member.replica.support import put as v2_put
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.replicas import put as v2_put
+from tests.harness.in_process.v3_api import FakeMember
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
+from tests.unit._apis.v3.replicas import command_of, put, stored_replica, write
 from vard_http._apis.httpapi.peers import PeerHandler
 from vard_http._apis.v3.backend.backend import V3Backend
 from vard_http._apis.v3.backend.compaction_hash import CompactionHasher

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.unit._apis.v3.support import FakeMember, Services, run_loop
-from tests.unit._member.statemachine.mvcc.rows import ColdRows
+from tests.harness.in_process.v3_api import FakeMember, Services, run_loop
+from tests.harness.in_process.v3_rows import ColdRows
 from vard_http._apis.v3.rpc import large_response as streaming
 from vard_http._apis.v3.rpc.calls import LocalCall
 from vard_http._base.pb.messages import PutRequest, RangeRequest

@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from tests.unit._features.monitoring.diagnosis.snapshots import CLUSTER
+from tests.harness.samples.cluster_snapshots import CLUSTER
 from vard_http.client import ClusterUnavailable, Member, Response
 
 

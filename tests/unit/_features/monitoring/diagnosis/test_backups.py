@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit._features.monitoring.diagnosis.observations import observed
-from tests.unit._features.monitoring.diagnosis.snapshots import HOUR, healthy_metrics
+from tests.harness.samples.cluster_snapshots import HOUR, healthy_metrics
+from tests.harness.samples.observations import observed
 from vard_http._features.monitoring.diagnosis.findings import Level
 from vard_http._features.monitoring.diagnosis.metrics import BackupStatus
 from vard_http._features.monitoring.diagnosis.rules import check_backups

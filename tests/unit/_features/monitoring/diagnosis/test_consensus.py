@@ -7,14 +7,14 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit._features.monitoring.diagnosis.observations import observation_from, observed
-from tests.unit._features.monitoring.diagnosis.snapshots import (
+from tests.harness.samples.cluster_snapshots import (
     HOUR,
     START,
     healthy_metrics,
     member,
     snapshot,
 )
+from tests.harness.samples.observations import observation_from, observed
 from vard_http._features.monitoring.diagnosis import rules
 from vard_http._features.monitoring.diagnosis.findings import Finding, Level
 from vard_http._features.monitoring.diagnosis.snapshot import (

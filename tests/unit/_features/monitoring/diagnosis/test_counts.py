@@ -1,7 +1,7 @@
 """The findings use the singular for a count of one."""
 
-from tests.unit._features.monitoring.diagnosis.observations import observed
-from tests.unit._features.monitoring.diagnosis.snapshots import healthy_metrics
+from tests.harness.samples.cluster_snapshots import healthy_metrics
+from tests.harness.samples.observations import observed
 from vard_http._features.monitoring.diagnosis import rules
 from vard_http._features.monitoring.diagnosis.metrics import ApiMetrics
 from vard_http._features.monitoring.diagnosis.snapshot import Observation

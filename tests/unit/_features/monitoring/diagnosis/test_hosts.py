@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.unit._features.monitoring.diagnosis.observations import observed
-from tests.unit._features.monitoring.diagnosis.snapshots import healthy_metrics
+from tests.harness.samples.cluster_snapshots import healthy_metrics
+from tests.harness.samples.observations import observed
 from vard_http._features.monitoring.diagnosis import rules
 from vard_http._features.monitoring.diagnosis.clock import ClockOffset
 from vard_http._features.monitoring.diagnosis.findings import Level, worst_level

@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from tests.unit._features.monitoring.diagnosis.observations import observed
-from tests.unit._features.monitoring.diagnosis.snapshots import (
+from tests.harness.samples.cluster_snapshots import (
     CLUSTER,
     healthy_metrics,
     member,
     sample,
 )
+from tests.harness.samples.observations import observed
 from vard_http._features.monitoring.diagnosis import rules
 from vard_http._features.monitoring.diagnosis.findings import Level
 from vard_http._features.monitoring.diagnosis.snapshot import MemberList, Observation, PollFailure

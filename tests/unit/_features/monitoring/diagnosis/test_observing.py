@@ -8,6 +8,7 @@ from email.utils import formatdate
 
 import pytest
 
+from tests.harness.samples.cluster_snapshots import member
 from tests.unit._features.monitoring.diagnosis.fake_members import (
     FakeMembers,
     members,
@@ -15,7 +16,6 @@ from tests.unit._features.monitoring.diagnosis.fake_members import (
     response,
     variables,
 )
-from tests.unit._features.monitoring.diagnosis.snapshots import member
 from vard_http._features.monitoring.diagnosis.poll import Observer, Prober, observe_cluster
 from vard_http._features.monitoring.diagnosis.snapshot import PollFailure
 from vard_http.client import Response

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from tests.harness.samples.cluster_snapshots import CLUSTER, member
 from tests.unit._features.monitoring.diagnosis.fake_members import (
     FakeMembers,
     members,
@@ -13,7 +14,6 @@ from tests.unit._features.monitoring.diagnosis.fake_members import (
     response,
     variables,
 )
-from tests.unit._features.monitoring.diagnosis.snapshots import CLUSTER, member
 from vard_http._features.monitoring.diagnosis.poll import MAX_SAMPLE_BYTES, Observer, Prober
 from vard_http._features.monitoring.diagnosis.snapshot import PollFailure
 from vard_http.client import AsyncClient, Member, Response

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from tests.unit._member.net.tls.support import CertificateFiles, issue
+from tests.harness.servers.certificates import CertificateFiles, issue
 
 
 @pytest.fixture(scope="session")

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
-from tests.unit._member.net.tls.support import LONG_AGO, handshake, issue
+from tests.harness.servers.certificates import LONG_AGO, handshake, issue
 from vard_http._base.dial import pem
 from vard_http._base.dial.errors import describe_error
 from vard_http._base.dial.tls import Tls

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.servers.certificates import handshake, issue, revoke, serials, trusting_context
 from tests.harness.tiers import first_in_smoke
-from tests.unit._member.net.tls.support import handshake, issue, revoke, serials, trusting_context
 from vard_http._base.dial import pem
 from vard_http._member.net.tls import TlsContexts, TlsSettings
 from vard_http._member.net.tls.contexts import HandshakeFailed

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from tests.unit._member.net.tls.support import CertificateFiles, handshake, issue, trusting_context
+from tests.harness.servers.certificates import CertificateFiles, handshake, issue, trusting_context
 from vard_http._base.dial.hostnames import common_name
 from vard_http._member.net.tls import TlsContexts, TlsError, TlsSettings
 from vard_http._member.net.tls.contexts import HandshakeFailed

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from tests.unit._member.net.tls.support import (
+from tests.harness.servers.certificates import (
     CertificateFiles,
     handshake,
     issue,

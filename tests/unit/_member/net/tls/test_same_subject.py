@@ -9,7 +9,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from tests.unit._member.net.tls.support import LONG_AGO, handshake
+from tests.harness.servers.certificates import LONG_AGO, handshake
 from vard_http._member.net.tls import TlsContexts, TlsSettings, security
 
 PEM = serialization.Encoding.PEM

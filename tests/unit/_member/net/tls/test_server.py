@@ -14,7 +14,7 @@ import pytest
 import trustme
 from structlog.testing import capture_logs
 
-from tests.unit._member.net.tls.support import CertificateFiles, issue, trusting_context
+from tests.harness.servers.certificates import CertificateFiles, issue, trusting_context
 from vard_http._member.net.tls import TlsContexts, TlsServer, TlsSettings, server
 
 

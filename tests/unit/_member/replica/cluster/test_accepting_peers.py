@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from tests.unit._apis.httpapi.support import running_replica
+from tests.harness.in_process.http_api import running_replica
 from vard_http._member.peer import Handshake, HandshakeRejected
 from vard_http.raft.incarnation import Incarnation, IncarnationClaim
 

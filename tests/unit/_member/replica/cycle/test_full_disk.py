@@ -11,10 +11,7 @@ from functools import partial
 import pytest
 from structlog.testing import capture_logs
 
-from tests.harness.tiers import first_in_smoke
-from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.harness.waiting import until
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     KEY,
     SLOW_ELECTIONS,
     FixedTimeoutSettings,
@@ -27,6 +24,9 @@ from tests.unit._member.replica.support import (
     start_with_first_as_leader,
     wait_until_ready,
 )
+from tests.harness.tiers import first_in_smoke
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
 from tests.unit._member.storage.full_disk import FillableDisk
 from vard_http._base.pb.messages import PutRequest
 from vard_http._member.replica import DiskFull

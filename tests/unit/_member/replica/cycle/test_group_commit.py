@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
+from tests.harness.in_process.replicas import propose, put
 from tests.harness.waiting import until
 from tests.unit._member.replica.cycle.disk_spy import DiskSpy
-from tests.unit._member.replica.support import propose, put
 from vard_http._member.replica import scheduler
 
 

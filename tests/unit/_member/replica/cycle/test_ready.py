@@ -12,10 +12,7 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.harness.waiting import until
-from tests.unit._member.replica.cycle.disk_spy import DiskSpy
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     KEY,
     AdjustableClock,
     make_replica,
@@ -24,6 +21,9 @@ from tests.unit._member.replica.support import (
     read,
     wait_until_ready,
 )
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import until
+from tests.unit._member.replica.cycle.disk_spy import DiskSpy
 from vard_http._member.replica import ReplicaError, ServerReplica
 from vard_http._member.statemachine import machine as machine_module
 from vard_http._member.statemachine.members import VERSION, attributes_path

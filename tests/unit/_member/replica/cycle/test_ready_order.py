@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.unit.raft.support import THREE, entries, server
+from tests.harness.in_process.raft import THREE, entries, server
 from vard_http._member.replica.cycle.ready import process_ready
 from vard_http.raft import AppendEntries, InstallSnapshot, SnapshotMeta
 

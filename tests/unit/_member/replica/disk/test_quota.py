@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from structlog.testing import capture_logs
 
-from tests.unit._member.replica.support import make_snapshotter, propose, put
+from tests.harness.in_process.replicas import make_snapshotter, propose, put
 from vard_http._member.replica import ServerReplica
 from vard_http._member.replica.disk.quota import RESERVE_BYTES, WAL_RESERVE_BYTES, Quota
 from vard_http._member.statemachine import ServerMachine

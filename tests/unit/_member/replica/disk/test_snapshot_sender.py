@@ -8,9 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.unit._member.replica.support import new_storage
+from tests.harness.in_process.raft import leader
+from tests.harness.in_process.replicas import new_storage
 from tests.unit._member.replica.words import Words
-from tests.unit.raft.support import leader
 from vard_http._member.replica.disk import snapshot_sender
 from vard_http._member.replica.disk.snapshot_sender import (
     TRANSFER_IDLE_TIMEOUT_SECONDS,

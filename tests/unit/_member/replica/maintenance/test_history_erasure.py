@@ -7,14 +7,14 @@ from types import SimpleNamespace
 
 import msgspec
 
-from tests.harness.waiting import until
-from tests.unit._apis.v3.replicas import put, stored_replica
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     Network,
     new_storage,
     propose,
     start_with_first_as_leader,
 )
+from tests.harness.waiting import until
+from tests.unit._apis.v3.replicas import put, stored_replica
 from vard_http._member.replica.maintenance import history_erasure
 from vard_http._member.statemachine import ApplierCommand, purges
 from vard_http._member.statemachine.mvcc.keys.key_history import Purge

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.waiting import until
-from tests.unit._apis.v3.replicas import command_of, keys_of, put, stored_replica
-from tests.unit._member.replica.support import (
+from tests.harness.in_process.replicas import (
     CLUSTER,
     Network,
     start_with_first_as_leader,
     wait_until_ready,
 )
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.waiting import until
+from tests.unit._apis.v3.replicas import command_of, keys_of, put, stored_replica
 from vard_http._base.pb.messages import PutRequest
 from vard_http._features.backup.archive import read_backup, write_archive
 from vard_http._features.backup.new_cluster import make_data_directory, plan_cluster

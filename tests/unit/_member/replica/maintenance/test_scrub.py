@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit._member.replica.support import make_replica, propose, wait_until_ready
+from tests.harness.in_process.replicas import make_replica, propose, wait_until_ready
 from vard_http._member.replica.maintenance import scrub
 from vard_http._member.storage import StorageFailed
 from vard_http._member.storage.storage import STARTUP_VERIFY_SLICES

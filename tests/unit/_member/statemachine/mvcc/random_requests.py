@@ -1,7 +1,7 @@
 """Draws v3 requests, and collects what a client can observe of their effect."""
 
-from tests.unit._member.statemachine.mvcc.outcomes import finished
-from tests.unit._member.statemachine.mvcc.support import (
+from tests.harness.in_process.v3_outcomes import finished
+from tests.harness.in_process.v3_store import (
     FakeWatchClient,
     Member,
     create_watch,

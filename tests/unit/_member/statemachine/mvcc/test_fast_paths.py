@@ -5,6 +5,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.in_process.v3_store import batch_of
 from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.random_requests import (
     WatchedMember,
@@ -12,8 +14,6 @@ from tests.unit._member.statemachine.mvcc.random_requests import (
     random_request,
     random_txn,
 )
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
-from tests.unit._member.statemachine.mvcc.support import batch_of
 from vard_http._member.statemachine.mvcc import store, validation
 from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
 

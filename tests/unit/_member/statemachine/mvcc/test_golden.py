@@ -1,6 +1,6 @@
 """Tests that replay KV and Txn requests against the store and compare with etcd 3.4.23.
 
-The expected responses are the golden records of tests/conformance. No server is involved.
+The expected responses are the golden records of tests/e2e/conformance. No server is involved.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.v3client import expand, types_of
-from tests.conformance.v3golden import Step, load
-from tests.unit._member.statemachine.mvcc.outcomes import finished
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.clients.v3_golden import Step, load
+from tests.harness.clients.v3_messages import expand, types_of
+from tests.harness.in_process.v3_outcomes import finished
+from tests.harness.in_process.v3_rows import MemoryRows
 from vard_http._apis.v3.services.catalog import PATHS
 from vard_http._base.pb.jsonpb import from_json, read_value, to_json
 from vard_http._base.pb.protobuf import Message

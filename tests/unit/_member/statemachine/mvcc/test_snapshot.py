@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit._member.statemachine.mvcc.support import Member
+from tests.harness.in_process.v3_store import Member
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
 from vard_http._member.statemachine.mvcc import snapshot

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.harness.stores import dump
+from tests.harness.in_process.v2_snapshots import dump
 from vard_http._member.statemachine.v2 import Store
 from vard_http._member.statemachine.v2.auth_json import encode_role, encode_user
 from vard_http._member.statemachine.v2.auth_model import Permissions, Role, User

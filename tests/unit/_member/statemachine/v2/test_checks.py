@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.harness.stores import digest
-from tests.unit._member.statemachine.v2.support import NOW, store_with
+from tests.harness.in_process.v2_snapshots import digest
+from tests.harness.in_process.v2_store import NOW, store_with
 from vard_http._member.statemachine.v2 import Event, Store, StoreError
 
 Operation = Callable[[Store], Event]

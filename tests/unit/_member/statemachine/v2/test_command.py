@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.harness.stores import digest
-from tests.unit._member.statemachine.v2.support import NOW, SECOND, commands, run, store_with
+from tests.harness.in_process.v2_snapshots import digest
+from tests.harness.in_process.v2_store import NOW, SECOND, commands, run, store_with
 from vard_http._member.statemachine.v2 import (
     Command,
     CommandError,

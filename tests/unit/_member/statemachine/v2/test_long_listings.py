@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.unit._member.statemachine.v2.support import NOW, SECOND
+from tests.harness.in_process.v2_store import NOW, SECOND
 from vard_http._base.gocompat.encoding import escape
 from vard_http._member.statemachine.v2 import Directory, Listing, Node, Store
 from vard_http._member.statemachine.v2.event import render_node

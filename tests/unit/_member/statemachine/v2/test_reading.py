@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit._member.statemachine.v2.support import NOW, SECOND, body_of, keys, store_with
+from tests.harness.in_process.v2_store import NOW, SECOND, body_of, keys, store_with
 from vard_http._member.statemachine.v2 import Store
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.unit._member.statemachine.v2.support import NOW, SECOND, body_of, watch
+from tests.harness.in_process.v2_store import NOW, SECOND, body_of, watch
 from vard_http._member.statemachine.v2 import Event, Store
 
 LATER = NOW + 60 * SECOND

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.harness.stores import dump
-from tests.unit._member.statemachine.v2.support import NOW, SECOND, commands, run, swept
+from tests.harness.in_process.v2_snapshots import dump
+from tests.harness.in_process.v2_store import NOW, SECOND, commands, run, swept
 from vard_http._member.statemachine.v2 import Command, Store
 from vard_http._member.statemachine.v2.tree import NODE_BYTES, size_of
 

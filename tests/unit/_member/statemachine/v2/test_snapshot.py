@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.harness.stores import digest, dump, load
-from tests.unit._member.statemachine.v2.support import (
+from tests.harness.in_process.v2_snapshots import digest, dump, load
+from tests.harness.in_process.v2_store import (
     NOW,
     SECOND,
     EventCollector,

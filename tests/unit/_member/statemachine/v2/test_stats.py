@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.unit._member.statemachine.v2.support import NOW, store_with, watch
+from tests.harness.in_process.v2_store import NOW, store_with, watch
 from vard_http._member.statemachine.v2 import Store, StoreError
 
 COUNTS: list[tuple[str, Callable[[Store], object], dict[str, int]]] = [

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import sys
 
-from tests.unit._member.statemachine.v2.support import NOW, SECOND, store_with, swept
+from tests.harness.in_process.v2_store import NOW, SECOND, store_with, swept
 from vard_http._member.statemachine.v2 import Directory, Store
 
 

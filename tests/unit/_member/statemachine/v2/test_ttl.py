@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit._member.statemachine.v2.support import NOW, SECOND, body_of, store_with, swept
+from tests.harness.in_process.v2_store import NOW, SECOND, body_of, store_with, swept
 from vard_http._member.statemachine.v2 import Store, StoreError, expiration
 from vard_http._member.statemachine.v2.ttl import TTLIndex, remaining_seconds
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.harness.stores import dump, load
-from tests.unit._member.statemachine.v2.support import NOW, store_with, watch
+from tests.harness.in_process.v2_snapshots import dump, load
+from tests.harness.in_process.v2_store import NOW, store_with, watch
 from vard_http._member.statemachine.v2 import Store, StoreError, event_history
 
 

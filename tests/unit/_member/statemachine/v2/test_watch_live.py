@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from tests.unit._member.statemachine.v2.support import NOW, EventCollector, store_with, watch
+from tests.harness.in_process.v2_store import NOW, EventCollector, store_with, watch
 from vard_http._member.statemachine.v2 import Event, Store
 
 Write = Callable[[Store], Event]

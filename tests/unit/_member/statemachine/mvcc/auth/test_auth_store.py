@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
-from tests.unit._member.statemachine.mvcc.support import READ, READWRITE, WRITE, Member
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.in_process.v3_store import READ, READWRITE, WRITE, Member
 from vard_http._base.pb import administration as pb
 from vard_http._base.pb.messages import (
     CompactionRequest,

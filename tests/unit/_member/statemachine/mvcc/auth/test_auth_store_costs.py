@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.unit._member.statemachine.mvcc.support import READ, READWRITE, WRITE, Member
+from tests.harness.in_process.v3_store import READ, READWRITE, WRITE, Member
 from vard_http._base.pb import administration as pb
 from vard_http._base.pb.messages import (
     LeaseGrantRequest,

@@ -5,8 +5,8 @@ import string
 
 import pytest
 
+from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.tiers import first_in_smoke
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from vard_http._member.statemachine.mvcc.keys.key_history import DeletionLimits, HistoryRules
 from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
 

@@ -8,9 +8,9 @@ import random
 
 import pytest
 
+from tests.harness.in_process.v3_outcomes import finished
+from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.tiers import first_in_smoke
-from tests.unit._member.statemachine.mvcc.outcomes import finished
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
 from vard_http._base.pb.messages import KeyValue, RangeRequest
 from vard_http._base.pb.protobuf import encode
 from vard_http._member.statemachine.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError

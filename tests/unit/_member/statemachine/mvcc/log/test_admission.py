@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.v3_rows import MemoryRows
 from vard_http._base.pb import messages as pb
 from vard_http._member.statemachine.mvcc.errors import DENIED
 from vard_http._member.statemachine.mvcc.log import batches, commands

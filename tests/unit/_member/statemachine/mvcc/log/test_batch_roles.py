@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from tests.harness.in_process.v3_store import FakeWatchClient, batch_of, create_watch
 from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.random_requests import (
     WatchedMember,
@@ -12,7 +13,6 @@ from tests.unit._member.statemachine.mvcc.random_requests import (
     random_txn,
     visible,
 )
-from tests.unit._member.statemachine.mvcc.support import FakeWatchClient, batch_of, create_watch
 from vard_http._base.pb import messages as pb
 from vard_http._base.pb.protobuf import decode, encode
 from vard_http._member.statemachine import REQUEST_NUMBER_BYTES, ApplierCommand

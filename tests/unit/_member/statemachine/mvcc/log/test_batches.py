@@ -5,17 +5,17 @@ import random
 import msgspec
 import pytest
 
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.in_process.v3_store import (
+    batch_of,
+    swap,
+)
 from tests.unit._member.statemachine.mvcc.random_requests import (
     KEYS,
     WatchedMember,
     random_compare,
     random_request,
     visible,
-)
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
-from tests.unit._member.statemachine.mvcc.support import (
-    batch_of,
-    swap,
 )
 from vard_http._base.pb import administration
 from vard_http._base.pb import messages as pb

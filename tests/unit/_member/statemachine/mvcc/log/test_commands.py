@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.v3_rows import MemoryRows
 from vard_http._base.pb.messages import (
     AlarmAction,
     AlarmRequest,

@@ -4,15 +4,15 @@ import random
 
 import pytest
 
-from tests.unit._member.statemachine.mvcc.outcomes import finished, steps_of
+from tests.harness.in_process.v3_outcomes import finished, steps_of
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.in_process.v3_store import batch_of
 from tests.unit._member.statemachine.mvcc.random_requests import (
     WatchedMember,
     random_compare,
     random_request,
     visible,
 )
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
-from tests.unit._member.statemachine.mvcc.support import batch_of
 from vard_http._apis.v3.rpc.large_response import LargeResponse
 from vard_http._base.pb import administration as auth
 from vard_http._base.pb import messages as pb

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit._member.statemachine.mvcc.outcomes import finished, steps_of
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
+from tests.harness.in_process.v3_outcomes import finished, steps_of
+from tests.harness.in_process.v3_rows import MemoryRows
 from vard_http._base.pb.messages import (
     CompactionRequest,
     Compare,

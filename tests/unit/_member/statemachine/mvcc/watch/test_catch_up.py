@@ -4,9 +4,9 @@ import random
 
 import pytest
 
+from tests.harness.in_process.v3_rows import ColdRows
+from tests.harness.in_process.v3_store import FakeWatchClient, create_watch
 from tests.harness.tiers import first_in_smoke
-from tests.unit._member.statemachine.mvcc.rows import ColdRows
-from tests.unit._member.statemachine.mvcc.support import FakeWatchClient, create_watch
 from vard_http._base.pb import messages as pb
 from vard_http._base.pb.protobuf import decode
 from vard_http._member.statemachine.mvcc.keys.readers import Fetch

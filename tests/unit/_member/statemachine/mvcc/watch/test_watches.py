@@ -6,9 +6,9 @@ import random
 
 import pytest
 
+from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.in_process.v3_store import FakeWatchClient, create_watch
 from tests.harness.tiers import first_in_smoke
-from tests.unit._member.statemachine.mvcc.rows import MemoryRows
-from tests.unit._member.statemachine.mvcc.support import FakeWatchClient, create_watch
 from vard_http._base.pb.messages import (
     CompactionRequest,
     DeleteRangeRequest,

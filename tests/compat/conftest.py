@@ -1,5 +1,0 @@
-"""Makes pytest explain failed assertions in the shared python-etcd tests."""
-
-import pytest
-
-pytest.register_assert_rewrite("tests.compat.python_etcd_scenarios")

@@ -1,0 +1,1 @@
+"""Tests that use real servers in real time, as clients and operators do."""

@@ -1,0 +1,57 @@
+"""`keep` and `mirror` of the v2 clients, on etcd and on vard_http."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.harness.in_process.client_steps import error, make_response, play
+from vard_http.client import Client, KeyNotFound, Result
+from vard_http.client.key_api import KeyApi
+from vard_http.client.transport.endpoints import Endpoints
+
+pytestmark = pytest.mark.ci
+
+
+def test_keep_restores_a_deleted_key_and_removes_it_at_the_end(client: Client) -> None:
+    with client.keep("/s/1", "here", ttl=2) as keepalive:
+        found = client.get("/s/1").node
+        assert (found.value, found.ttl is None) == ("here", False)
+        keepalive.set("there")
+        deleted = client.delete("/s/1")
+        assert deleted.prev_node is not None
+        assert deleted.prev_node.value == "there"
+        with client.watch("/s/1", after_index=deleted.etcd_index) as events:
+            again = next(events)
+        assert isinstance(again, Result)
+        assert again.node.value == "there"
+    with pytest.raises(KeyNotFound):
+        client.get("/s/1")
+
+
+def test_a_mirror_follows_files_and_directories(client: Client) -> None:
+    client.set("/config/db/host", "a")
+    client.set("/configuration", "")
+    with client.mirror("config/") as config:
+
+        def after(change: Result) -> dict[str, str]:
+            while config.revision < change.etcd_index:
+                config.wait()
+            return dict(config)
+
+        first = config.items()
+        client.set("/config/_hidden", "x")
+        assert after(client.set("/config/empty", "")) == {"db/host": "a", "empty": ""}
+        assert after(client.delete("/config/db", recursive=True)) == {"empty": ""}
+        assert after(client.make_directory("/config/empty")) == {}
+        assert after(client.set("/config/size", "1")) == {"size": "1"}
+        assert after(client.delete("/config/size", prev_value="1")) == {}
+        assert after(client.delete("/config", recursive=True)) == {}
+        assert after(client.set("/config", "a file")) == {}
+        assert dict(first) == {"db/host": "a"}
+
+
+def test_lost_events_make_a_mirror_reload() -> None:
+    key_api = KeyApi(Endpoints("http://a:1"))
+    now = make_response(200, {"action": "get", "node": {"key": "/config", "dir": True}}, 5000)
+    changed, _ = play(key_api.change(key_api.watch("/config/", 7)), error(401), now)
+    assert changed is None

@@ -1,0 +1,156 @@
+"""Checks that v3 users and roles govern v2 requests, in a gateway and with --v2-data."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64encode
+from collections.abc import Iterator
+
+import pytest
+
+from tests.harness.clients import v3
+from tests.harness.clients.http1 import Response
+from tests.harness.servers.gateway import PREFIX, Gateway
+from tests.harness.servers.processes import Server, start_server
+from tests.harness.waiting import wait_until
+
+pytestmark = pytest.mark.ci
+
+ROLES = {
+    "app": ("READWRITE", f"{PREFIX}/app/", f"{PREFIX}/app0"),
+    "one": ("READWRITE", f"{PREFIX}/one", ""),
+    "writer": ("WRITE", f"{PREFIX}/one", ""),
+    "guest": ("READ", f"{PREFIX}/public", ""),
+    "gate": ("READWRITE", f"{PREFIX}/", f"{PREFIX}0"),
+    "outside": ("READ", "", "/a"),
+    "no/file": ("READ", f"{PREFIX}/one", ""),
+}
+USERS = {
+    "root": ["root"],
+    "ann": ["app"],
+    "bob": ["one"],
+    "eve": ["writer"],
+    "pat": ["one"],
+    "gate": ["gate", "guest"],
+}
+"""Maps users to their roles. Each password equals the user name, until a test changes pat's."""
+
+Pair = tuple[Server, Server]
+"""A Pair holds the server for v3 requests and the server for v2 requests."""
+
+
+@pytest.fixture(scope="module", params=[pytest.param("gateway", marks=pytest.mark.etcd), "member"])
+def servers(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Pair]:
+    if request.param == "member":
+        with start_server("vard", [f"--v2-data=v3:{PREFIX}", "--bcrypt-cost=4"]) as member:
+            _add_users_and_keys(member)
+            yield member, member
+        return
+    password = tmp_path_factory.mktemp("gateway") / "password"
+    password.write_text("gate\n")
+    flags = ["--user=gate", f"--password-file={password}"]
+    with (
+        start_server("etcd", ["--bcrypt-cost=4"]) as etcd,
+        Gateway([etcd.endpoint.client_url], flags) as gateway,
+    ):
+        gateway.start()
+        assert send(gateway, "GET", "app/x").status == 404
+        _add_users_and_keys(etcd)
+        wait_until(lambda: send(gateway, "GET", "app/x").status == 401, "the gateway enforces auth")
+        yield etcd, gateway
+
+
+def _add_users_and_keys(server: Server) -> None:
+    for role, (kind, key, end) in ROLES.items():
+        v3.post_v3(server, "auth/role/add", name=role)
+        perm = {"permType": kind, "key": v3.to_base64(key), "range_end": v3.to_base64(end)}
+        v3.post_v3(server, "auth/role/grant", name=role, perm=perm)
+    for user, roles in USERS.items():
+        v3.post_v3(server, "auth/user/add", name=user, password=user)
+        for role in roles:
+            v3.post_v3(server, "auth/user/grant", user=user, role=role)
+    for key in ("app/x", "one", "public", "other"):
+        v3.put(server, f"{PREFIX}/{key}", "1")
+    assert "error" not in v3.post_v3(server, "auth/enable")
+
+
+def send(server: Server, method: str, key: str, user: str = "", password: str = "") -> Response:
+    """Requests a key, or a path if `key` starts with "/". The password defaults to the user
+    name."""
+    headers = {}
+    if user:
+        credentials = b64encode(f"{user}:{password or user}".encode()).decode()
+        headers["Authorization"] = f"Basic {credentials}"
+    target = key if key.startswith("/") else f"/v2/keys/{key}"
+    with server.connect() as connection:
+        return connection.request(method, target, headers)
+
+
+@pytest.mark.parametrize(
+    ("user", "method", "key", "status"),
+    [
+        ("", "GET", "public", 200),
+        ("", "GET", "app/x", 401),
+        ("", "PUT", "public?value=2", 401),
+        ("ann", "GET", "app/x", 200),
+        ("ann", "GET", "app?recursive=true&quorum=true", 200),
+        ("ann", "GET", "app/none", 404),
+        ("ann", "GET", "other", 401),
+        ("ann", "GET", "none", 401),
+        ("ann", "GET", "", 401),
+        ("ann", "GET", "?wait=true&recursive=true", 401),
+        ("ann", "PUT", "app/new/y?value=2&ttl=100", 201),
+        ("ann", "PUT", "app/x?value=2&prevValue=0", 412),
+        ("ann", "PUT", "other?value=2&prevValue=0", 401),
+        ("ann", "POST", "app/queue?value=2", 201),
+        ("ann", "DELETE", "other", 401),
+        ("ann", "DELETE", "?recursive=true", 401),
+        ("bob", "PUT", "one?value=2", 200),
+        ("bob", "PUT", "one/x?value=2", 401),
+        ("bob", "PUT", "one?dir=true&ttl=1", 401),
+        ("eve", "PUT", "one?value=2", 401),
+        ("root", "PUT", "other?value=2", 200),
+        ("unknown", "GET", "public", 401),
+        ("root", "GET", "/v2/auth/users/ann", 200),
+        ("ann", "GET", "/v2/auth/users", 401),
+        ("root", "PUT", "/v2/auth/users/new", 403),
+    ],
+)
+def test_v2_requests_follow_v3_permissions(
+    servers: Pair, user: str, method: str, key: str, status: int
+) -> None:
+    response = send(servers[1], method, key, user)
+    assert response.status == status, response
+
+
+def test_a_user_may_create_and_delete_a_directory_with_a_ttl(servers: Pair) -> None:
+    assert send(servers[1], "PUT", "app/d?dir=true&ttl=100", "ann").status == 201
+    assert send(servers[1], "DELETE", "app/d?recursive=true", "ann").status == 200
+
+
+def test_a_wrong_password_is_rejected_after_a_successful_login(servers: Pair) -> None:
+    assert send(servers[1], "GET", "app/x", "ann").status == 200
+    assert send(servers[1], "GET", "app/x", "ann", "wrong").status == 401
+
+
+def test_users_and_roles_are_listed_in_v2_format(servers: Pair) -> None:
+    roles = json.loads(send(servers[1], "GET", "/v2/auth/roles", "root").body)["roles"]
+    read = {role["role"]: role["permissions"]["kv"]["read"] for role in roles}
+    assert read == {
+        "app": ["/app/*"], "outside": [], "gate": ["/*"], "guest": ["/public"], "one": ["/one"],
+        "writer": [], "root": ["/*"],
+    }  # fmt: skip
+    assert json.loads(send(servers[1], "GET", "/v2/auth/enable").body) == {"enabled": True}
+
+
+def test_changing_a_password_invalidates_the_old_one(servers: Pair) -> None:
+    v3_server, v2_server = servers
+    token = v3.log_in(v3_server, "root")
+    assert send(v2_server, "GET", "one", "pat").status == 200
+    v3.post_v3(v3_server, "auth/user/changepw", token=token, name="pat", password="new")
+    assert send(v2_server, "GET", "one", "pat", "new").status == 200
+    wait_until(
+        lambda: send(v2_server, "GET", "one", "pat").status == 401, "the old password expires"
+    )

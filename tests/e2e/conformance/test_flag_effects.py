@@ -1,0 +1,134 @@
+"""Compares vard_http with etcd under the flags that change what clients receive."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+import pytest
+
+from tests.e2e.conformance.runner import Runner, format_difference
+from tests.e2e.conformance.side import Side
+from tests.e2e.conformance.steps import MalformedRequest, SingleRequest, Step
+from tests.harness.clients.wire import FORM, ConnectionEnded, request_bytes
+from tests.harness.servers.processes import Server
+from tests.harness.waiting import wait_until
+
+pytestmark = [pytest.mark.etcd, pytest.mark.ci]
+
+
+@dataclass(frozen=True)
+class Case:
+    """Holds flags, and requests whose responses they may change."""
+
+    flags: tuple[str, ...]
+    steps: tuple[Step, ...]
+
+
+def request(method: str, target: str, **headers: str) -> SingleRequest:
+    named = {name.replace("_", "-").title(): value for name, value in headers.items()}
+    return SingleRequest("flag", request_bytes(method, target, named), method)
+
+
+def put(form: str) -> SingleRequest:
+    data = request_bytes("PUT", "/v2/keys/k", {"Content-Type": FORM}, form.encode())
+    return SingleRequest("flag", data, "PUT")
+
+
+def http_1_0_request(target: str) -> MalformedRequest:
+    """Returns an HTTP/1.0 request without a Host header."""
+    return MalformedRequest("flag", f"GET {target} HTTP/1.0\r\n\r\n".encode())
+
+
+TARGETS = ("/v2/keys/none", "/version", "/nope", "/v2/keys//a", "/v2/stats/self/")
+ORIGINS = ("http://a:1", "http://b:2", "http://c:3", "http://A:1", "http://a:1/", "http://a", "")
+HOSTS = (
+    "good",
+    "Good",
+    "good:99",
+    "127.0.0.1",
+    "127.0.0.1:1",
+    "[::1]",
+    "[::1]:2",
+    "x.good",
+    "::1",
+    "",
+)
+
+CASES = {
+    "cors": Case(
+        ("--cors=http://b:2,http://a:1",),
+        (
+            *(request("GET", "/v2/keys/none", origin=origin) for origin in ORIGINS),
+            *(request("GET", target, origin="http://a:1") for target in TARGETS),
+            *(request("OPTIONS", target, origin="http://b:2") for target in TARGETS),
+            request("OPTIONS", "/v2/keys", origin="http://c:3"),
+            request("POST", "/version", origin="http://a:1"),
+            request("GET", "/v2/keys/none"),
+        ),
+    ),
+    "host-whitelist": Case(
+        ("--host-whitelist=good,127.0.0.1,::1",),
+        (
+            *(request("GET", "/v2/keys/none", host=host) for host in HOSTS),
+            *(request("GET", target, host="evil<b>%22") for target in TARGETS),
+            *(request("OPTIONS", target, host="bad:1") for target in TARGETS),
+            request("PUT", "/v2/keys/none", host="bad"),
+            http_1_0_request("/v2/keys/none"),
+        ),
+    ),
+    "enable-v2": Case(
+        ("--enable-v2=false",),
+        tuple(
+            request(method, target)
+            for method in ("GET", "PUT", "OPTIONS", "PATCH")
+            for target in (
+                *("/v2/keys", "/v2/keys/a", "/v2//keys", "/v2/members", "/v2/machines"),
+                *("/v2/stats/self", "/v2/stats/store", "/v2/auth/users", "/v2/auth/enable"),
+                *("/version", "/health", "/", "/v2"),
+            )
+        ),
+    ),
+    "max-request-bytes": Case(
+        ("--max-request-bytes=99999999",),
+        (
+            put("value=" + "x" * ((10 << 20) - 6)),
+            put("value=" + "x" * ((10 << 20) - 5)),
+            put("value=" + "x" * ((10 << 20) + 100)),
+            put("ttl=99&value=" + "%20" * 1_200_000),
+        ),
+    ),
+}
+
+
+@contextmanager
+def started_pair(flags: Sequence[str]) -> Iterator[Runner]:
+    with (
+        Server("etcd", extra_flags=flags) as left,
+        Server("vard", extra_flags=[*flags]) as right,
+    ):
+        for server in (left, right):
+            server.spawn()
+        for server in (left, right):
+            wait_until(lambda server=server: is_ready(server), "the server to start")
+        yield Runner(Side("etcd", left), Side("vard", right))
+
+
+def is_ready(server: Server) -> bool:
+    """Returns whether the cluster version is known, which is the last of the initial entries."""
+    try:
+        with server.connect() as connection:
+            headers = {"Host": "good"}
+            return b"not_decided" not in connection.request("GET", "/version", headers).body
+    except (OSError, ConnectionEnded):
+        return False
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_vard_responds_like_etcd(name: str) -> None:
+    case = CASES[name]
+    with started_pair(case.flags) as pair:
+        for step in case.steps:
+            difference = pair.replay_one(step)
+            assert difference is None, format_difference(difference, ("etcd", "vard"))

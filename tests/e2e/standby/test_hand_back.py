@@ -1,0 +1,553 @@
+"""`vardctl standby hand-back`, from a cluster that never was a standby to a real etcd."""
+
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import closing, contextmanager, suppress
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import pytest
+from msgspec.structs import replace
+
+from loadtest.releases import source_of
+from tests.harness.clients.v3 import post_v3, to_base64
+from tests.harness.servers.processes import Endpoint, Server, etcd_release, start_server
+from tests.harness.servers.standby import (
+    SOURCE_FLAGS,
+    client,
+    content,
+    enable_auth,
+    etcdctl,
+    fails,
+    kill_command,
+    succeeds,
+    url_of,
+    vardctl,
+)
+from tests.harness.servers.transfers import run
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
+from vard_http._features.standby.hand_back.journal import Journal, Step
+from vard_http._features.standby.source import SourceConnection
+from vard_http.client import ClientError
+
+pytestmark = pytest.mark.etcd
+
+ACCEPT = "--accept-snapshot"
+ROOT = {"username": "root", "password": "secret"}
+
+
+class Killed(BaseException):
+    """Like SIGKILL, it gives vardctl no chance to recover."""
+
+
+class Site:
+    """Has the old cluster, and the shell commands that replace it by etcd."""
+
+    def __init__(self, old, directory, *, same_address):
+        self.old = old
+        self.etcd = Server("etcd", old.endpoint if same_address else None, extra_flags=SOURCE_FLAGS)
+        self.file = directory / "back.db"
+        self._pid_file = directory / "pid"
+        self._to = () if same_address else ("--to", url_of(self.etcd))
+        peer = self.etcd.endpoint.peer_url
+        self.restore = (
+            f"$(command -v etcdutl || echo etcdctl) snapshot restore {self.file}"
+            f" --data-dir {self.etcd.directory}/data"
+            f" --initial-cluster default={peer} --initial-advertise-peer-urls {peer}"
+        )
+        self.stop = kill_command(old)
+        self.start = f"{shlex.join(self.etcd.command())} 2>/dev/null & echo $! > {self._pid_file}"
+        self.switch = (self.stop, self.restore, self.start)
+
+    def command(self, *steps):
+        switch = "\n".join([f"set -e; PATH={shlex.quote(os.environ['PATH'])}", *steps])
+        return ("standby", "hand-back", str(self.file), "--yes", *self._to, "--switch", switch)
+
+    def stop_etcd(self):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            os.kill(int(self._pid_file.read_text()), signal.SIGKILL)
+        self._pid_file.unlink(missing_ok=True)
+
+    def close(self):
+        self.stop_etcd()
+        self.etcd.close()
+
+
+@pytest.fixture(autouse=True)
+def bystanders():
+    """etcd is not in service here."""
+
+
+@pytest.fixture
+def site(tmp_path, request):
+    same_address = getattr(request, "param", False)
+    with (
+        start_server("vard", SOURCE_FLAGS) as old,
+        closing(Site(old, tmp_path, same_address=same_address)) as site,
+    ):
+        assert accepts_writes(old)
+        yield site
+
+
+def accepts_writes(server):
+    with suppress(RuntimeError):  # It has ended, or was never started.
+        return "error" not in post_v3(server, "kv/put", key="aw==")
+    return False
+
+
+def when_serving(server, command):
+    program = f"etcdctl --endpoints {url_of(server)}"
+    return f"until {program} get k; do sleep 0.1; done; {program} {command}"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("site", [False, True], ids=["elsewhere", "same IDs"], indirect=True)
+def test_etcd_gets_everything_and_clients_log_in_again(site):
+    post_v3(site.old, "lease/grant", ID=7, TTL=600)
+    with client(site.old) as anonymous:
+        for number in range(50):
+            anonymous.put(f"k{number % 5}", "v", lease=7)
+        anonymous.delete("k0")
+    succeeds(site.old, "compact", "--yes")
+    enable_auth(site.old)
+    token = post_v3(site.old, "auth/authenticate", name="root", password="secret")["token"]
+    before = content(site.old)
+    assert "handed back" in succeeds(site.old, *site.command(*site.switch))
+    assert content(site.etcd) == before
+    request = Request(
+        f"{url_of(site.etcd)}/v3/kv/range", b'{"key": "aw=="}', {"Authorization": token}
+    )
+    with pytest.raises(HTTPError, match="Unauthorized") as rejection:
+        urlopen(request, timeout=TIMEOUT_SECONDS)
+    rejection.value.close()
+    with client(site.etcd, **ROOT) as root, client(site.etcd) as anonymous:
+        root.put("k", "after")
+        with pytest.raises(ClientError):
+            anonymous.put("k", "anonymous")
+    assert "already" in succeeds(site.old, *site.command("false"))
+    assert site.file.stat().st_mode & 0o777 == 0o600
+
+
+def test_the_release_before_keeps_the_fence_and_can_hand_back(site):
+    fails(site.old, *site.command(site.stop, "false"), "--wait=1")
+    site.old.source = source_of("0.9.0")
+    site.old.kill()
+    site.old.spawn()
+    assert "CORRUPT" in etcdctl(site.old, "alarm", "list")
+    assert not accepts_writes(site.old)
+    assert "undone" in fails(site.old, *site.command("false"))
+    assert accepts_writes(site.old)
+    before = content(site.old)
+    succeeds(site.old, *site.command(kill_command(site.old), site.restore, site.start))
+    assert content(site.etcd) == before
+
+
+def test_the_dry_run_changes_nothing(site):
+    succeeds(site.old, "set", "/k", "v")
+    result = vardctl(site.old, *site.command(*site.switch), "--dry-run")
+    assert (result.status, "has v2 keys" in result.err) == (0, True)
+    assert all(words in result.out for words in ("will pause", "v2", "key history", "tokens"))
+    assert accepts_writes(site.old)
+    assert not list(site.file.parent.iterdir())
+
+
+@pytest.mark.parametrize("effects", range(1, 6))
+def test_a_repetition_finishes_or_undoes_a_killed_run(site, effects, monkeypatch):
+    """It is killed after each record of the journal, and each change of an alarm."""
+    remaining = list(range(effects))
+    write, set_fence = Journal.write, SourceConnection.set_fence
+
+    def count(_):
+        remaining.pop()
+        if not remaining:
+            raise Killed
+
+    async def set_fence_and_count(*arguments):
+        count(await set_fence(*arguments))
+
+    with monkeypatch.context() as patch, pytest.raises(Killed):  # noqa: PT012
+        patch.setattr(Journal, "write", lambda *arguments: count(write(*arguments)))
+        patch.setattr(SourceConnection, "set_fence", set_fence_and_count)
+        vardctl(site.old, *site.command(*site.switch))
+    has_switched = not site.old.alive
+    if has_switched:
+        site.old.start()
+        assert "Repeat `vardctl standby hand-back`" in vardctl(site.old, "check").out
+        assert "still runs" in fails(site.old, *site.command(), "--wait=0.1")
+        assert not accepts_writes(site.old)
+        site.old.kill()
+    result = vardctl(site.old, *site.command("false"), ACCEPT)
+    assert (result.status == 0) == has_switched == (effects > 3), result
+    assert (accepts_writes(site.etcd), accepts_writes(site.old)) == (has_switched, not has_switched)
+
+
+@pytest.mark.parametrize("ending", ["finish", "undo"])
+def test_with_both_sides_down_the_one_that_is_started_wins(site, ending):
+    assert "unfinished" in fails(site.old, *site.command(site.stop, "false"), "--wait=1")
+    if ending == "finish":
+        subprocess.run(f"{site.restore}; {site.start}", shell=True, check=True)
+    else:
+        site.old.start()
+    assert (ACCEPT if ending == "finish" else "undone") in fails(site.old, *site.command())
+    if ending == "finish":
+        succeeds(site.old, *site.command(), ACCEPT)
+    assert accepts_writes(site.etcd if ending == "finish" else site.old)
+
+
+def test_etcd_stays_fenced_while_the_old_cluster_runs(site):
+    error = fails(site.old, *site.command(site.restore, site.start), "--wait=3")
+    assert "undone" in error
+    assert (accepts_writes(site.old), accepts_writes(site.etcd)) == (True, False)
+
+
+def test_an_etcd_without_the_snapshot_keeps_the_old_cluster_fenced(site):
+    interrupt(site, signal.SIGKILL)
+    site.etcd.start()
+    assert "accepts writes, so" in fails(site.old, *site.command(), "--wait=0.1")
+    assert not accepts_writes(site.old)
+    site.etcd.kill()
+    assert "undone" in fails(site.old, *site.command())
+
+
+def test_a_fence_that_is_removed_by_hand_ends_the_switch(site):
+    disarm = when_serving(site.old, "alarm disarm")
+    error = fails(site.old, *site.command(disarm, "sleep 600", *site.switch))
+    assert ("fence was removed" in error, "undone" in error) == (True, True)
+    assert accepts_writes(site.old)
+
+
+@contextmanager
+def waiting_for_the_stop(site):
+    """Yields a real vardctl that has started etcd, and waits for the old cluster to stop."""
+    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
+    command = [*program, *site.command(site.restore, site.start)]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert any("waiting:" in line for line in process.stderr)
+            yield process
+        finally:
+            process.kill()
+
+
+def alarms_of(server):
+    return post_v3(server, "maintenance/alarm").get("alarms", [])
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("is_suspended", [False, True])
+def test_a_disarm_just_before_the_stop_loses_no_write(site, is_suspended):
+    with waiting_for_the_stop(site) as process:
+        if is_suspended:
+            process.send_signal(signal.SIGSTOP)
+        (fence,) = alarms_of(site.old)
+        post_v3(site.old, "maintenance/alarm", action="DEACTIVATE", **fence)
+        assert accepts_writes(site.old)
+        site.old.kill()
+        process.send_signal(signal.SIGCONT)
+        assert process.wait(TIMEOUT_SECONDS) != 0
+        assert (ACCEPT in process.stderr.read()) == is_suspended
+    assert not accepts_writes(site.etcd)
+
+
+def test_a_run_says_for_how_long_it_has_not_seen_the_fence(site):
+    result = vardctl(site.old, *site.command(site.stop, "sleep 2", site.restore, site.start))
+    assert (result.status, "fence was last seen" in result.err) == (0, True)
+    assert "keep its data" in result.out.splitlines()[-1]
+
+
+def test_a_suspension_is_harmless_once_the_fence_is_seen_again(site):
+    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
+    pid = site.etcd.directory / "vardctl.pid"
+    suspend = f"kill -STOP $(cat {pid}); sleep 2; kill -CONT $(cat {pid})"
+    switch = (suspend, site.restore, site.start, when_serving(site.etcd, "alarm list"), site.stop)
+    with subprocess.Popen([*program, *site.command(*switch)]) as process:
+        pid.write_text(str(process.pid))
+    assert accepts_writes(site.etcd)
+
+
+@pytest.mark.parametrize("remedy", ["etcdctl", "vardctl", "undo"])
+def test_a_cancelled_disarm_can_be_completed(site, remedy):
+    interrupt(site, signal.SIGKILL)
+    with subprocess.Popen(["etcdctl", "--endpoints", url_of(site.old), "alarm", "disarm"]) as first:
+        wait_until(lambda: len(alarms_of(site.old)) == 2, "the notice")
+        first.kill()
+    assert not accepts_writes(site.old)
+    if remedy == "etcdctl":
+        etcdctl(site.old, "alarm", "disarm")
+    elif remedy == "vardctl":
+        # Each of five endpoints gets this timeout.
+        result = vardctl(site.old, "--timeout=1s", "alarm", "disarm", "--yes")
+        assert "is now outdated" in result.err
+    else:
+        assert "undone" in fails(site.old, *site.command())
+    assert alarms_of(site.old) == []
+
+
+def test_vardctl_of_the_release_before_removes_a_fence(site):
+    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
+    release = source_of("0.10.0")
+    result = subprocess.run([*program, *site.command("false")], cwd=release, capture_output=True)
+    assert b"undone" in result.stderr
+    assert accepts_writes(site.old)
+    interrupt(site, signal.SIGKILL)
+    subprocess.run([*program, "alarm", "disarm", "--yes"], cwd=release, check=True)
+    assert accepts_writes(site.old)
+
+
+def test_accounts_cannot_change_under_the_fence(site):
+    interrupt(site, signal.SIGKILL)
+    assert "corrupt" in post_v3(site.old, "auth/role/add", name="lost")["error"]
+    assert "undone" in fails(site.old, *site.command())
+    assert "error" not in post_v3(site.old, "auth/role/add", name="lost")
+
+
+def test_an_account_that_is_added_to_the_fenced_etcd_keeps_it_fenced(site):
+    add_role = when_serving(site.etcd, "role add intruder")
+    assert "users or roles were changed" in fails(site.old, *site.command(*site.switch, add_role))
+    assert not accepts_writes(site.etcd)
+
+
+def test_another_hash_keeps_etcd_fenced(site):
+    with client(site.old) as writer:
+        writer.put("k", "original")
+    damage = f"sed -i s/original/damaged!/ {site.etcd.directory}/data/member/snap/db"
+    command = site.command(site.stop, site.restore, damage, site.start)
+    assert "has the hash" in fails(site.old, *command)
+    assert not accepts_writes(site.etcd)
+
+
+def test_members_that_were_restored_apart_stay_fenced(site):
+    def restore_and_start(member, cluster):
+        data = member.directory / "data"
+        shutil.rmtree(data, ignore_errors=True)
+        peers = ",".join(f"{each.endpoint.name}={each.endpoint.peer_url}" for each in cluster)
+        endpoint = member.endpoint
+        own = f"--name {endpoint.name} --initial-advertise-peer-urls {endpoint.peer_url}"
+        restore = f"{site.restore} --data-dir {data} --initial-cluster {peers} {own}"
+        subprocess.run(restore, shell=True, check=True)
+        member.spawn()
+
+    fails(site.old, *site.command(site.stop), "--wait=1")
+    with Server("etcd", Endpoint("second"), extra_flags=SOURCE_FLAGS) as second:
+        members = [site.etcd, second]
+        command = (*site.command(), "--to", ",".join(map(url_of, members)))
+        for member in members:
+            restore_and_start(member, [member])
+            subprocess.run(when_serving(member, "alarm list"), shell=True, check=True)
+        assert "different clusters" in fails(site.old, *command, "--wait=0.1")
+        for member in members:
+            member.kill()
+            restore_and_start(member, members)
+        succeeds(site.old, *command, ACCEPT)
+        assert accepts_writes(second)
+
+
+def interrupt(site, number):
+    """Sends a signal to a real vardctl while its --switch runs."""
+    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
+    command = [*program, *site.command("echo switching", "sleep 600")]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        assert "switching\n" in process.stdout
+        assert "another vardctl" in fails(site.old, *site.command())
+        process.send_signal(number)
+        process.stdout.read()  # This ends only once `sleep` has been ended too.
+
+
+def test_a_signal_undoes_it(site):
+    interrupt(site, signal.SIGTERM)
+    assert accepts_writes(site.old)
+    assert not list(site.file.parent.iterdir())
+
+
+def test_without_its_journal_a_fence_is_left_to_the_operator(site):
+    interrupt(site, signal.SIGKILL)
+    Journal(site.file).discard()
+    assert "`vardctl alarm disarm`" in fails(site.old, *site.command())
+    assert "both sides may accept writes" in fails(site.old, "alarm", "disarm")
+    assert not accepts_writes(site.old)
+    succeeds(site.old, "alarm", "disarm", "--yes")
+    assert accepts_writes(site.old)
+
+
+def test_a_hangup_after_the_switch_does_not_keep_etcd_fenced(site):
+    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
+    command = [*program, *site.command(site.restore)]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        assert any("waiting:" in line for line in process.stderr)
+        process.stderr.close()
+        process.send_signal(signal.SIGHUP)
+        site.old.kill()
+        site.etcd.spawn()
+    assert accepts_writes(site.etcd)
+
+
+def test_a_signal_does_not_undo_a_switch_that_may_still_take_effect(site):
+    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
+    command = [*program, *site.command(site.restore)]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        assert any("waiting:" in line for line in process.stderr)
+        process.terminate()
+        assert any("goes on" in line for line in process.stderr)
+        process.kill()
+    assert not accepts_writes(site.old)
+    site.old.kill()
+    site.etcd.spawn()
+    subprocess.run(when_serving(site.etcd, "alarm list"), shell=True, check=True)
+    without_journal = ("standby", "hand-back", f"{site.file}2", "--dry-run")
+    assert "Do not disarm" in fails(site.etcd, *without_journal)
+    succeeds(site.old, *site.command(), ACCEPT)
+
+
+def test_a_journal_whose_fence_was_disarmed_cannot_harm_the_next_hand_back(site, tmp_path):
+    interrupt(site, signal.SIGKILL)
+    first = site.command()
+    succeeds(site.old, "alarm", "disarm", "--yes")
+    site.file = tmp_path / "second.db"
+    assert "back.db is outdated" in fails(site.old, *site.command())
+    site.file = site.etcd.directory / "second.db"
+    interrupt(site, signal.SIGKILL)
+    error = fails(site.old, *first)
+    assert ("superseded" in error, "stop etcd" in error) == (True, False)
+
+
+@pytest.mark.parametrize(("step", "attempts"), [(Step.SWITCHING, 2), (Step.RELEASING, 1)])
+def test_a_journal_does_not_release_etcd_without_the_writes_after_it(site, step, attempts):
+    interrupt(site, signal.SIGKILL)
+    first = site.command()
+    journal = Journal(site.file)
+    journal.write(replace(journal.read(), step=step))
+    succeeds(site.old, "alarm", "disarm", "--yes")
+    etcdctl(site.old, "put", "later", "v")
+    if attempts == 2:
+        site.file = site.etcd.directory / "second.db"
+        interrupt(site, signal.SIGKILL)
+    site.old.kill()
+    subprocess.run(site.restore, shell=True, check=True)  # This is the first snapshot.
+    site.etcd.spawn()
+    assert "cannot tell whether" in fails(site.old, *first)
+    assert not accepts_writes(site.etcd)
+    site.etcd.kill()
+    site.old.spawn()
+    subprocess.run(when_serving(site.old, "alarm list"), shell=True, check=True)
+    error = fails(site.old, *first)
+    if attempts == 2:
+        assert "superseded" in error
+        assert "undone" in fails(site.old, *site.command())
+    else:
+        assert "was disarmed" in error
+    assert accepts_writes(site.old)
+    assert etcdctl(site.old, "get", "later")
+
+
+def test_an_etcd_that_was_disarmed_by_hand_may_be_kept(site):
+    fails(site.old, *site.command(site.stop), "--wait=1")
+    subprocess.run(site.restore, shell=True, check=True)
+    site.etcd.spawn()
+    subprocess.run(when_serving(site.etcd, "alarm disarm"), shell=True, check=True)
+    written = post_v3(site.etcd, "kv/put", key="aw==")
+    error = fails(site.old, *site.command())
+    assert ("keep it" in error, "stop " in error) == (True, False)
+    post_v3(site.etcd, "kv/compaction", revision=written["header"]["revision"])
+    assert "cannot be compared" in fails(site.old, *site.command())
+
+
+def test_an_etcd_on_another_directory_is_not_to_be_kept_at_any_revision(site):
+    fails(site.old, *site.command(site.stop), "--wait=1")
+    site.etcd.start()
+    for _ in range(3):
+        error = fails(site.old, *site.command())
+        assert ("keep it" in error, "stop it" in error) == (False, True)
+        etcdctl(site.etcd, "put", "other", "v")
+
+
+def test_mistakes_are_found_before_the_fence(site):
+    assert "--switch" in fails(site.old, "standby", "hand-back", str(site.file))
+    assert "no journal" in fails(site.old, *site.command(), ACCEPT)
+    site.file.write_text("precious")
+    assert "exists" in fails(site.old, *site.command())
+    site.etcd.start()
+    assert "another cluster runs" in fails(site.old, *site.command())
+    assert "not vard_http" in fails(site.etcd, *site.command())
+    assert accepts_writes(site.old)
+    assert site.file.read_text() == "precious"
+
+
+def test_a_snapshot_that_outgrows_the_quota_is_found_before_the_fence(tmp_path):
+    """etcd needs a page of 4 KiB for each of these values."""
+    with (
+        start_server("vard", (*SOURCE_FLAGS, "--quota-backend-bytes=1000000")) as old,
+        closing(Site(old, tmp_path, same_address=False)) as site,
+    ):
+        for batch in range(3):
+            keys = (to_base64(f"{batch}/{number}") for number in range(100))
+            puts = [{"request_put": {"key": key, "value": to_base64("v" * 2100)}} for key in keys]
+            assert "error" not in post_v3(old, "kv/txn", success=puts)
+        for options in (["--dry-run"], ["--to-quota-bytes=1100000"], []):
+            error = fails(old, *site.command(*site.switch), *options)
+            needed = int(re.search(r"--quota-backend-bytes=(\d+)", error)[1])
+            assert not list(tmp_path.iterdir())
+        assert accepts_writes(old)
+
+        def start(quota):
+            return site.start.replace(" 2>", f" --quota-backend-bytes={quota} 2>")
+
+        put = when_serving(site.etcd, "put rejected v || true")
+        fails(old, *site.command(site.stop), f"--to-quota-bytes={needed}", "--wait=1")
+        subprocess.run(f"{site.restore}; {start(1_000_000)}\n{put}", shell=True, check=True)
+        assert "restore it again" in fails(old, *site.command(), "--wait=0.1")
+        site.stop_etcd()
+        shutil.rmtree(site.etcd.directory / "data")
+        subprocess.run(f"{site.restore}; {start(needed)}", shell=True, check=True)
+        succeeds(old, *site.command(), ACCEPT)
+        assert accepts_writes(site.etcd)
+
+
+@pytest.mark.parametrize("large_roles", [0, 3], ids=["one chunk of metadata", "several"])
+def test_a_backup_from_under_the_fence_restores_without_it(site, large_roles, tmp_path):
+    for name in map(str, range(large_roles)):
+        post_v3(site.old, "auth/role/add", name=name)
+        permission = {"key": to_base64("k" * 800_000)}
+        assert "error" not in post_v3(site.old, "auth/role/grant", name=name, perm=permission)
+    interrupt(site, signal.SIGKILL)
+    run("backup", "--endpoint", url_of(site.old), tmp_path / "fenced.backup")
+    for file in (tmp_path / "fenced.backup", site.file):
+        with Server("vard") as restored:
+            assert "alarm" not in run("restore", file, "--data-dir", restored.directory / "data")
+            restored.start()
+            assert accepts_writes(restored)
+
+
+def test_a_rejected_write_stays_rejected_when_etcd_restarts(site):
+    put = when_serving(site.etcd, "put rejected v || true")
+    fails(site.old, *site.command(site.stop), "--wait=1")
+    subprocess.run(site.restore, shell=True, check=True)
+    site.etcd.spawn()
+    subprocess.run(put, shell=True, check=True)
+    result = vardctl(site.old, *site.command(), ACCEPT)
+    assert (result.status, "put any key" in result.err) == (0, etcd_release() == (3, 4))
+    assert accepts_writes(site.etcd)
+    site.etcd.terminate()
+    site.etcd.spawn()
+    assert not etcdctl(site.etcd, "get", "rejected")
+
+
+def test_an_isolated_cluster_keeps_running_behind_its_fence(site):
+    succeeds(site.old, *site.command(site.restore, site.start), "--source-isolated")
+    assert site.old.alive
+    assert (accepts_writes(site.old), accepts_writes(site.etcd)) == (False, True)
+
+
+@pytest.mark.parametrize("later_writes", [0, 1])
+def test_the_hashes_agree_after_a_compaction_at_a_deletion(site, later_writes):
+    """Releases of etcd differ in whether they keep that deletion."""
+    deleted = post_v3(site.old, "kv/deleterange", key="aw==")
+    post_v3(site.old, "kv/compaction", revision=deleted["header"]["revision"])
+    for _ in range(later_writes):
+        assert accepts_writes(site.old)
+    assert "handed back" in succeeds(site.old, *site.command(*site.switch))

@@ -1,0 +1,265 @@
+"""Every action of the web UI keeps the bytes of awkward keys and values, in both APIs."""
+
+import base64
+import json
+import os
+import re
+from urllib.parse import quote
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.e2e.ui.steps import finish_import, start_import, write_dump
+from tests.harness.clients.browser import open_page
+from tests.harness.samples.awkward import AWKWARD, Store
+from tests.harness.servers.processes import start_server
+
+
+@pytest.fixture(scope="module")
+def server():
+    with start_server("vard") as running:
+        yield running
+
+
+@pytest.fixture
+def page(server, browser):
+    with open_page(browser, server.endpoint.client_url) as opened:
+        yield opened
+
+
+def escaped(raw):
+    return "".join(f"\\x{byte:02x}" for byte in raw)
+
+
+def typed(raw):
+    """Returns what a user can type for any bytes."""
+    return re.sub(rb"[^/a-z]+", lambda match: escaped(match[0]).encode(), raw).decode()
+
+
+class KeysView:
+    """Performs a user's actions in the Keys view of one API."""
+
+    def __init__(self, page, api):
+        self.page = page
+        self.api = api
+        self.root = page.locator(f"#keys-v{api}")
+        self.dialog = page.get_by_role("dialog")
+        self.field = self.root.get_by_label("Value", exact=True)
+        self.title = self.root.locator("h2.path")
+
+    def press(self, name):
+        self.root.get_by_role("button", name=name, exact=True).click()
+
+    def submit(self, name):
+        self.dialog.get_by_role("button", name=name).click()
+        expect(self.dialog).to_have_count(0)
+
+    def expect_open(self, key):
+        """Waits until the title spells `key`, without any character that is invisible."""
+        forms = [
+            f"(?:{re.escape(character)}|{re.escape(escaped(os.fsencode(character)))})"
+            if character.isprintable()
+            else re.escape(escaped(os.fsencode(character)))
+            for character in os.fsdecode(key)
+        ]
+        expect(self.title).to_have_text(re.compile(f"^{''.join(forms)}$"))
+
+    def open(self, key):
+        link = f"keys{quote(key)}" if self.api == 2 else f"v3/{quote(typed(key), safe='')}"
+        self.page.evaluate("(link) => { location.hash = link; }", link)
+        self.expect_open(key)
+
+    def open_directory(self, key):
+        link = f"keys{key}" if self.api == 2 else f"folder/{quote(key, safe='')}%2F"
+        self.page.evaluate("(link) => { location.hash = link; }", link)
+        expect(self.title).to_have_text(key if self.api == 2 else f"{key}/")
+
+    def create(self, key, value):
+        self.press("New key")
+        self.dialog.get_by_label("Key", exact=True).fill(typed(key))
+        self.dialog.get_by_label("Value").fill(typed(value))
+        self.submit("Create")
+        self.expect_open(key)
+
+    def append(self, text):
+        self.press("Edit")
+        self.field.press("Control+End")
+        self.page.keyboard.type(text)
+        self.press("Save")
+        expect(self.root.locator(".message")).to_contain_text("Saved")
+
+    def take_back(self, changes, button):
+        """Presses a button of the latest of `changes` changes."""
+        history = self.root.get_by_role("list", name="History").get_by_role("listitem")
+        expect(history).to_have_count(changes)
+        history.first.click()
+        self.press(button)
+        expect(history).to_have_count(changes + 1)
+
+    def transfer(self, button, old, new):
+        """Copies or renames the open key by replacing the start of the suggested name."""
+        self.press("Copy or rename")
+        name = self.dialog.get_by_label("New name")
+        name.fill(name.input_value().replace(old, new, 1))
+        self.submit(button)
+        expect(self.title).to_have_text(re.compile(f"^{new}"))
+
+    def export(self, path):
+        """Exports the open directory to `path`, and returns the file's values by key."""
+        with self.page.expect_download() as download:
+            self.press("Export")
+        download.value.save_as(path)
+
+        def field(node, name):
+            return node[name].encode() if name in node else base64.b64decode(node[f"{name}_base64"])
+
+        nodes = [node for node in json.loads(path.read_bytes())["nodes"] if "dir" not in node]
+        return {field(node, "key"): field(node, "value") for node in nodes}
+
+
+@pytest.mark.parametrize("api", [pytest.param(2, marks=pytest.mark.ci), 3])
+def test_actions_on_a_directory_keep_every_byte(server, page, tmp_path, api):
+    store, view = Store(server, api), KeysView(page, api)
+    store.fill(b"/all")
+    view.open_directory("/all")
+    exported = view.export(tmp_path / "all.json")
+    assert exported == {b"/all/" + name: value for name, value in AWKWARD.items()}
+    finish_import(start_import(page, tmp_path / "all.json", "/imported"))
+    assert store.below(b"/imported") == AWKWARD
+
+    then = store.revision()
+    for name in AWKWARD:
+        store.put(b"/all/" + name, b"overwritten")
+    store.put(b"/all/new\xff", b"")
+    view.press("Point in time")
+    view.dialog.get_by_label("Time, index or revision").fill(str(then))
+    view.dialog.get_by_role("button", name="Show").click()
+    view.submit("Restore everything")
+    assert store.below(b"/all") == AWKWARD
+
+    if api == 2:
+        view.transfer("Copy", "/all", "/duplicate")
+        view.transfer("Rename", "/duplicate", "/moved")
+        found = [store.below(name) for name in (b"/all", b"/duplicate", b"/moved")]
+        assert found == [AWKWARD, {}, AWKWARD]
+    else:
+        view.press("Delete folder")
+        view.submit(f"Delete {len(AWKWARD)} keys")
+        expect(view.root.locator(".message")).to_contain_text(f"Deleted {len(AWKWARD)} keys")
+        assert store.below(b"/all") == {}
+        view.press("Undo")
+        view.submit("Restore everything")
+        assert store.below(b"/all") == AWKWARD
+
+
+@pytest.mark.parametrize("api", [2, 3])
+def test_actions_on_a_key_keep_every_byte(server, page, api):
+    store, view = Store(server, api), KeysView(page, api)
+    view.open_directory("/made")
+    for name, value in AWKWARD.items():
+
+        def stored(directory, name=name):
+            return store.below(directory).get(name)
+
+        view.create(b"/made/" + name, value)
+        assert stored(b"/made") == value
+        view.append("!")
+        assert stored(b"/made") == value + b"!"
+        view.take_back(2, "Undo this change")
+        assert stored(b"/made") == value
+        view.press("Delete")
+        view.submit("Delete")
+        expect(view.root.locator(".message")).to_have_text("Deleted.")
+        assert stored(b"/made") is None
+        view.take_back(4, "Restore deleted value")
+        view.transfer("Copy", "/made", "/copied")
+        view.transfer("Rename", "/copied", "/renamed")
+    assert [store.below(name) for name in (b"/made", b"/copied", b"/renamed")] == [
+        AWKWARD,
+        {},
+        AWKWARD,
+    ]
+
+
+@pytest.mark.parametrize("api", [2, 3])
+def test_lists_and_events_lead_to_the_right_key(server, page, api):
+    store, view = Store(server, api), KeysView(page, api)
+    listed = sorted(name for name in AWKWARD if api == 3 or not name.startswith(b"_"))
+    store.put(b"/listed/" + listed[0], b"")
+    view.open_directory("/listed")
+    rows = view.root.get_by_role("treeitem").filter(has=page.locator(".preview"))
+    expect(rows).to_have_count(1)
+    store.fill(b"/listed")
+    for source in ("events", "listing"):
+        expect(rows).to_have_count(len(listed))
+        for at, name in enumerate(listed):
+            rows.nth(at).click()
+            view.expect_open(b"/listed/" + name)
+            view.append(source[0])
+        page.reload()
+        view.expect_open(b"/listed/" + listed[-1])
+    edited = {name: AWKWARD[name] + b"el" for name in listed}
+    assert store.below(b"/listed") == AWKWARD | edited
+    view.open(b"/listed/_hidden")
+    view.root.get_by_label("include values").check()
+    view.root.get_by_label("Search keys").fill("/listed/caf")
+    names = view.root.get_by_role("treeitem").locator(".name")
+    expect(names).to_have_text([r"/listed/caf\xe9", "/listed/caf\ufffd"])
+
+
+def test_text_that_looks_like_an_escape_can_be_stored(server, page):
+    view = KeysView(page, 3)
+    view.open_directory("/literal")
+    view.press("New key")
+    view.dialog.get_by_label("Key", exact=True).fill("/literal/a")
+    view.dialog.get_by_label("Value").fill(r"\x1b[0m")
+    view.dialog.get_by_label("is a byte").uncheck()
+    view.submit("Create")
+    assert Store(server, 3).below(b"/literal") == {b"a": rb"\x1b[0m"}
+
+
+def test_what_cannot_be_complete_writes_nothing(server, page, tmp_path):
+    store, view = Store(server, 2), KeysView(page, 2)
+    for key in (b"/from/a", b"/from/b", b"/taken/b/c"):
+        store.put(key, b"1")
+    before = store.revision()
+    view.open_directory("/from")
+    view.press("Copy or rename")
+    view.dialog.get_by_label("New name").fill("/taken")
+    view.dialog.get_by_role("button", name="Rename").click()
+    expect(view.dialog.get_by_role("alert")).to_contain_text("/taken already exists")
+    view.submit("Cancel")
+    for key, cause in (
+        ("/taken/b", "both a key and a directory"),
+        ("/taken/../x", "not a valid key"),
+    ):
+        nodes = [{"key": "/taken/a", "value": ""}, {"key": key, "value": ""}]
+        start_import(page, write_dump(tmp_path / "bad.json", key="/taken", nodes=nodes))
+        expect(view.dialog.get_by_role("alert")).to_contain_text(cause)
+        expect(view.dialog.get_by_role("button", name="Import everything")).to_be_disabled()
+        view.submit("Cancel")
+    assert store.revision() == before
+
+
+def test_a_member_that_sends_only_text_is_not_trusted_with_bytes(server, page):
+    """Releases before 0.12 ignore the parameter `base64`, as this member does without it."""
+    store, view = Store(server, 2), KeysView(page, 2)
+    store.put(b"/older/text", "größe".encode())
+    store.put(b"/older/latin", b"caf\xe9")
+    page.route(
+        re.compile("base64=true"),
+        lambda route: route.continue_(url=route.request.url.replace("base64=true", "")),
+    )
+    view.open(b"/older/text")
+    view.append("!")
+    view.open(b"/older/latin")
+    expect(view.root.locator(".message")).to_contain_text("may have replaced bytes")
+    view.press("Edit")
+    expect(view.field).not_to_be_editable()
+    view.open_directory("/older")
+    view.press("Copy or rename")
+    view.dialog.get_by_label("New name").fill("/newer")
+    view.dialog.get_by_role("button", name="Rename").click()
+    expect(view.dialog.get_by_role("alert")).to_contain_text("cannot read keys exactly")
+    assert store.below(b"/older") == {b"text": "größe!".encode(), b"latin": b"caf\xe9"}
+    assert store.below(b"/newer") == {}

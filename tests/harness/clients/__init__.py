@@ -1,0 +1,1 @@
+"""Clients of each protocol, and of the command line and the web UI."""

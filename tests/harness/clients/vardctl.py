@@ -1,0 +1,57 @@
+"""Runs vardctl inside the test process, which is far faster than starting a new one."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from unittest import mock
+
+from tests.harness.servers.processes import Server
+from vard_http._programs.ctl.main import main
+
+
+@dataclass(frozen=True)
+class RunResult:
+    """Holds a command's exit status and output."""
+
+    status: int
+    out: str
+    err: str
+
+
+def run(server: Server, *arguments: str, stdin: bytes = b"") -> RunResult:
+    """Runs `vardctl ARGUMENTS` against a server, with `stdin` as its input."""
+    return _run(["--endpoints", server.endpoint.client_url, *arguments], _pipe(stdin))
+
+
+def run_with_environment(
+    arguments: Sequence[str], environ: Mapping[str, str], stdin: bytes = b""
+) -> RunResult:
+    """Runs `vardctl ARGUMENTS` with only these environment variables and no saved contexts."""
+    with mock.patch.dict("os.environ", {"XDG_CONFIG_HOME": "/none", **environ}, clear=True):
+        return _run(arguments, _pipe(stdin))
+
+
+def _run(arguments: Sequence[str], stdin: io.TextIOWrapper) -> RunResult:
+    out = _pipe()
+    err = _pipe()
+    with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err), _stdin(stdin):
+        status = main(arguments)
+    return RunResult(status, _text(out), _text(err))
+
+
+def _pipe(content: bytes = b"") -> io.TextIOWrapper:
+    return io.TextIOWrapper(io.BytesIO(content), encoding="utf-8", write_through=True)
+
+
+def _stdin(stream: io.TextIOWrapper) -> mock._patch[io.TextIOWrapper]:
+    return mock.patch("sys.stdin", stream)
+
+
+def _text(pipe: io.TextIOWrapper) -> str:
+    pipe.flush()
+    content = pipe.buffer
+    assert isinstance(content, io.BytesIO)
+    return content.getvalue().decode(errors="surrogateescape")

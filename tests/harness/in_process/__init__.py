@@ -1,0 +1,1 @@
+"""Runs single components without a server, with fakes for what surrounds them."""

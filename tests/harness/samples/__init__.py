@@ -1,0 +1,1 @@
+"""Builds or lists the keys, values, requests and files that tests use as input."""

@@ -1,0 +1,1 @@
+"""Checks what a release ships and promises: its names, files, upgrades and costs."""

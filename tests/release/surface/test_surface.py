@@ -1,0 +1,41 @@
+"""Checks that every public name, flag, route and metric of a release still exists."""
+
+from __future__ import annotations
+
+import pytest
+
+from loadtest.releases import VERSIONS
+from tests.release.surface.surface import current, recorded, released
+
+pytestmark = pytest.mark.smoke
+
+
+@pytest.fixture(scope="module")
+def today() -> set[str]:
+    return current()
+
+
+def labelled_family(line: str) -> str:
+    """Returns the prefix that names the metric family if `line` records a label, and otherwise "".
+
+    Labels appear only in samples, and whether a family has a sample yet can depend on timing.
+    """
+    return line.partition("{")[0] if line.startswith("metric ") and "{" in line else ""
+
+
+def test_nothing_that_a_release_had_is_missing(today: set[str]) -> None:
+    comparable = {"", *map(labelled_family, today)}
+    missing = sorted(line for line in recorded() - today if labelled_family(line) in comparable)
+    assert not missing, "restore these, an import in vard_http/moved.py:\n" + "\n".join(missing)
+
+
+def test_additions_are_recorded(today: set[str]) -> None:
+    added = sorted(line for line in today - recorded() if not labelled_family(line))
+    assert not added, "run `make generate` to record:\n" + "\n".join(added)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", VERSIONS)
+def test_the_record_has_all_of_a_release(version: str) -> None:
+    missing = sorted(released(version) - recorded())
+    assert not missing, f"run `python -m tests.release.surface {version}`:\n" + "\n".join(missing)

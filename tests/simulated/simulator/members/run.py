@@ -1,0 +1,215 @@
+"""Sets up the world of one seed, and reports its outcome."""
+
+import contextlib
+import os
+import tempfile
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+
+import prometheus_client
+import pytest
+
+from tests.simulated.simulator.budgets import choose_budgets
+from tests.simulated.simulator.failure import build_failure, report_failure
+from tests.simulated.simulator.members.backup_endings import AUDIT_SECONDS
+from tests.simulated.simulator.members.choices import Choices
+from tests.simulated.simulator.members.host import log_event
+from tests.simulated.simulator.members.invariants import Undetectable
+from tests.simulated.simulator.members.oracle import old_limits
+from tests.simulated.simulator.members.script import run_cases
+from tests.simulated.simulator.members.standby import SMALL_MESSAGE_BYTES
+from tests.simulated.simulator.members.world import World
+from tests.simulated.simulator.result import RunResult
+from tests.simulated.simulator.schedule import Schedule
+from tests.simulated.simulator.system.process import Machine, Process, System
+from tests.simulated.simulator.system.seams import simulated_system
+from vard_http._base.config.model import MAX_REQUEST_BYTES
+from vard_http._features.rejoin.report import ListedMember
+from vard_http._member.statemachine import incarnation, members
+from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH
+from vard_http._member.statemachine.mvcc.log.sliced_txn import KIND_TXN
+
+NAME = "members"
+
+SECONDS_PER_STEP = 0.01
+"""The default of 1,000 steps is long enough for several repairs."""
+
+EVENTS_PER_STEP = 800
+"""A run with more has a member that spins. Most need under a tenth of that."""
+
+MAX_CASE_EVENTS = 1000 * EVENTS_PER_STEP
+"""A scripted case may by default take as many events as a random run."""
+
+TRACE_LINES = 150
+
+MAX_SAMPLES = 4
+"""A metric with more is left out of /metrics."""
+
+SCRATCH = "/dev/shm" if os.path.isdir("/dev/shm") else None
+
+_SMALL_BUFFERS = {
+    "_features.standby.spool._BLOCK_BYTES": 100,
+    "_features.standby.snapshot._WRITE_BYTES": 100,
+    "_features.standby.source.MAX_MESSAGE_BYTES": SMALL_MESSAGE_BYTES,
+    "_features.standby.backlog._BUFFERED_REVISIONS": 2,
+    "_features.standby.reconciler.CONCURRENT_CALLS": 2,
+    "_features.standby.events.ENTRY_BYTES": 1000,
+    "_features.standby.local.ENTRY_BYTES": 1000,
+    "_features.backup.continuous.segment._CHUNK_BYTES": 300,
+    "_features.backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
+    "_features.backup.places.transfer.BLOCK_BYTES": 500,
+    "_server.backups.CHECK_INTERVAL_SECONDS": AUDIT_SECONDS,
+}
+
+_COUNTS_AS_LARGE = {
+    "_features.standby.verification.MAX_HASHED_BYTES": 0,
+    "_features.standby.verification._PAGE_KEYS": 5,
+    "_features.standby.verification.COMPARISON_INTERVAL_SECONDS": 0,
+    "_features.standby.local.ENTRY_BYTES": 3000,
+    "_features.backup.continuous.shipper.SEGMENT_BYTES": 2000,
+    "_features.backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": 3,
+    "_features.backup.continuous.backlog.MAX_BACKLOG_BYTES": 100_000,
+}
+
+
+def _choose_settings(patch, choices, release):
+    """No flag sets these."""
+    raft = release.module("raft")
+    start = release.module("_member.replica.start")
+    size = choices.append_bytes
+    settings = partial(
+        raft.Settings,
+        max_append_bytes=size,
+        max_inflight_bytes=4 * size,
+        max_unstable_bytes=choices.unstable_bytes,
+    )
+    patch.setattr(raft, "Settings", settings)
+    settings = partial(start.ReplicaSettings, catch_up_entries=choices.catch_up_entries)
+    patch.setattr(start, "ReplicaSettings", settings)
+    events = release.module("_member.statemachine.v2.event_history")
+    patch.setattr(events, "MAX_HISTORY_EVENTS", choices.v2_events)
+    retention = release.module("_member.statemachine.mvcc.keys.retention")
+    patch.setattr(retention, "REVISION_CHECK_INTERVAL_SECONDS", 1)
+    if choices.fragment_bytes:
+        overhead = choices.fragment_bytes - MAX_REQUEST_BYTES
+        patch.setattr(release.module("_apis.v3.services.watch"), "GRPC_OVERHEAD_BYTES", overhead)
+    if choices.small_buffers:
+        _set_constants(patch, release, _SMALL_BUFFERS)
+    if choices.counts_as_large:
+        _set_constants(patch, release, _COUNTS_AS_LARGE)
+
+
+def _set_constants(patch, release, values):
+    for name, value in values.items():
+        patch.setattr(f"{release.package}.{name}", value)
+
+
+def _report_like_older_members(patch):
+    """0.8 lacks the seams that the simulator needs. It has no `first_run` and no history ID."""
+    attributes = members.attributes
+
+    def old_attributes(name, urls, kinds, *others):
+        return attributes(name, urls, set(kinds) - {incarnation.KIND}, *others)
+
+    def listed_member(*fields, first_run, **others):
+        return ListedMember(*fields, **others)
+
+    patch.setattr("vard_http._features.rejoin.reading.ListedMember", listed_member)
+    patch.setattr(members, "attributes", old_attributes)
+
+
+def _propose_old_kinds(patch):
+    """As beside a member of 0.6, each write has an entry of its own, and a Txn has limits."""
+    attributes = members.attributes
+
+    def old_attributes(name, urls, kinds, *others):
+        return attributes(name, urls, set(kinds) - {KIND_BATCH, KIND_TXN}, *others)
+
+    patch.setattr(members, "attributes", old_attributes)
+    for name in ("MAX_KEYS", "MAX_VALUE_BYTES"):
+        limit = getattr(old_limits, name)
+        patch.setattr(f"vard_http._member.statemachine.mvcc.log.old_limits.{name}", limit)
+
+
+def _shorten_metrics(patch):
+    """Clients read only single values. The text of the others takes longer than 20 requests."""
+    generate = prometheus_client.generate_latest
+
+    def generate_short_families(collector):
+        short = [each for each in collector.collect() if len(each.samples) <= MAX_SAMPLES]
+        return generate(SimpleNamespace(collect=lambda: short))
+
+    patch.setattr(prometheus_client, "generate_latest", generate_short_families)
+
+
+@contextlib.contextmanager
+def simulated_world(profile, seed, schedule):
+    """Yields the world, and a function that runs a coroutine on the clients' machine."""
+    choices = Choices(profile, seed)
+    with contextlib.ExitStack() as stack:
+        root = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=SCRATCH)))
+        patch = stack.enter_context(pytest.MonkeyPatch.context())
+        system = stack.enter_context(simulated_system(seed, choices.releases))
+        for release in choices.releases:
+            patch.setattr(release.module("_base.util.logger").Logger, "_log", log_event)
+            choose_budgets(patch, seed, choices.budget_percent / 100, release, choices.budgets)
+            _choose_settings(patch, choices, release)
+        if choices.old_reports:
+            _report_like_older_members(patch)
+        if choices.old_kinds:
+            _propose_old_kinds(patch)
+        System.running = clients = Process(Machine(system, "clients", "127.0.9.1"))
+        world = World(system, choices, schedule, root, patch)
+        yield world, lambda job: system.run(clients.create_task(job))
+
+
+def run_members(profile, seed, steps, schedule, *, full_trace=False):
+    """Raises SimulationFailed with the end of the trace, or with all of it."""
+    with simulated_world(profile, seed, schedule) as (world, run):
+        _shorten_metrics(world.patch)
+        world.system.max_steps = EVENTS_PER_STEP * max(steps, 1000)
+        cases = world.choices.cases
+        try:
+            run(run_cases(world, cases) if cases else world.run(steps * SECONDS_PER_STEP))
+        except Undetectable:
+            world.count("ended at a documented limit")
+        except Exception as error:
+            raise build_failure(_trace(world, full_trace), error, profile, seed, steps) from error
+        return _result(world, full_trace)
+
+
+def play_case(case, seed, *, max_events=MAX_CASE_EVENTS, full_trace=False):
+    """Plays one scripted case in a new world, and returns its RunResult.
+
+    Raises SimulationFailed with the trace if the case fails, or takes more than `max_events`.
+    """
+    with simulated_world(case.profile, seed, Schedule()) as (world, run):
+        _shorten_metrics(world.patch)
+        world.system.max_steps = max_events
+        try:
+            run(run_cases(world, [case]))
+        except Exception as error:
+            how = f"the case {case.name} with the profile {case.profile} and the seed {seed}"
+            raise report_failure(_trace(world, full_trace), error, how) from error
+        return _result(world, full_trace)
+
+
+def _trace(world, is_full):
+    lines = world.system.lines if is_full else world.system.lines[-TRACE_LINES:]
+    return "\n".join(lines).replace(str(world.root), "")
+
+
+def _result(world, has_trace):
+    system = world.system
+    counts = system.counts
+    return RunResult(
+        system.scheduler.steps,
+        system.scheduler.now // 1000,
+        len(world.invariants.leaders),
+        len(world.invariants.entries),
+        counts["write acknowledged"],
+        counts["ledger read"],
+        counts,
+        _trace(world, is_full=True) if has_trace else "",
+    )

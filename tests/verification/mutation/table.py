@@ -1,7 +1,0 @@
-"""Combines the mutant tables."""
-
-from tests.verification.mutation.core_table import CORE_MUTANTS
-from tests.verification.mutation.leader_change_table import LEADER_CHANGE_MUTANTS
-from tests.verification.mutation.member_table import MEMBER_MUTANTS
-
-MUTANTS = (*CORE_MUTANTS, *MEMBER_MUTANTS, *LEADER_CHANGE_MUTANTS)
