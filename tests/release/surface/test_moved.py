@@ -150,7 +150,6 @@ def test_our_own_source_uses_no_old_path():
         (module, path)
         for package in ("vard_http", "loadtest", "scripts", "tests")
         for module, file in modules_in(ROOT, package).items()
-        if "__pycache__" not in file.parts  # The simulator unpacks earlier releases there.
         for path in paths_in(file.read_text())
         if path in MOVED and not module.startswith("tests.release.surface.")
     }

@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from loadtest.releases import VERSIONS, unpack
+from tests.harness.paths import ROOT
 
-_UNPACKED = Path(__file__).parent / "__pycache__"
+_UNPACKED = ROOT / "build" / "renamed-releases"
 """It stays there with its bytecode, which takes seconds to compile."""
 
 _PACKAGE_NAME = re.compile(r'(?<=from )vard_http\b|(?<=")vard_http(?=\.)')
@@ -34,7 +35,7 @@ CURRENT = Release("vard_http")
 def last_release():
     version = VERSIONS[-1]
     package = "vard_http_" + version.replace(".", "_")
-    _UNPACKED.mkdir(exist_ok=True)
+    _UNPACKED.mkdir(parents=True, exist_ok=True)
     if not (_UNPACKED / package).exists():
         with tempfile.TemporaryDirectory(dir=_UNPACKED) as scratch:
             source = unpack(version, Path(scratch)) / "vard_http"
