@@ -267,7 +267,7 @@ lint: $(VENV)/.dev
 	$(BIN)/ruff format --check
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo
-	$(BIN)/lint-imports --no-logo --config tests/.importlinter
+	$(BIN)/lint-imports --no-logo tests/.importlinter
 	$(BIN)/python -m scripts.lint_javascript
 
 dist: $(VENV)/.dev

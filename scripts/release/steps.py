@@ -142,13 +142,13 @@ STEPS: Final = (
             Part(_make("simulate", f"--profile {profile} --seeds 0:{SEEDS}"))
             for profile in (*CORE_PROFILES, "members")
         ],
-        (*MANUAL, CHART, *_tests_except("tests/simulated/simulator"), "loadtest"),
+        (*MANUAL, CHART, *_tests_except("tests/simulated/simulator")),
         shares_machine=True,
     ),
     Step(
         "liveness",
         [Part(_make("simulate", "--profile liveness --seconds 120"))],
-        (*MANUAL, CHART, *_tests_except("tests/simulated/simulator"), "loadtest"),
+        (*MANUAL, CHART, *_tests_except("tests/simulated/simulator")),
         shares_machine=True,
     ),
     Step(
