@@ -18,7 +18,7 @@ _ROW_PX = 22
 _STYLE = """<style>
 text { font: 13px system-ui, "Segoe UI", "DejaVu Sans", sans-serif; fill: #1f2430 }
 .paper { fill: #fff } .heading { font-size: 16px; font-weight: 700 } .axis { stroke: #5c6370 }
-.better { fill: #3f51b5 } .worse { fill: #d9730d }
+.better { fill: #3f51b5 } .worse { fill: #d9730d } .unclear { fill: #8b919e }
 @media (prefers-color-scheme: dark) {
 text { fill: #e8eaf0 } .paper { fill: #1e2129 } .axis { stroke: #a3a9b8 }
 .better { fill: #8c9eff } .worse { fill: #ffab5e } }
@@ -30,6 +30,8 @@ class Bar(NamedTuple):
 
     label: str
     advantage: float
+    is_clear: bool = True
+    """Is false if the rounds of the two servers overlap."""
 
 
 def draw(reference: str, subject: str, bars: Sequence[Bar]) -> str:
@@ -38,8 +40,11 @@ def draw(reference: str, subject: str, bars: Sequence[Bar]) -> str:
     width = _PANELS * _PANEL_WIDTH_PX
     height = _TOP_PX + rows_per_panel * _ROW_PX + 12
     heading = f"vard_http compared with {reference}: {subject}"
-    legend = "Right of the line, vard_http is better by this factor. Left of it, it is worse."
-    parts = [f'<text x="16" y="48">{legend} The scale is logarithmic, and ends at 8.</text>']
+    legend = (
+        "Right of the line, vard_http is better by this factor."
+        " Grey means no clear difference. The scale is logarithmic, and ends at 8."
+    )
+    parts = [f'<text x="16" y="48">{legend}</text>']
     for index, bar in enumerate(bars):
         panel, row = divmod(index, rows_per_panel)
         parts.extend(_bar(bar, panel * _PANEL_WIDTH_PX, _TOP_PX + row * _ROW_PX))
@@ -63,6 +68,8 @@ def _bar(bar: Bar, left: int, top: int) -> Iterator[str]:
     length = round(min(abs(math.log2(bar.advantage)), _MAX_DOUBLINGS) * _DOUBLING_PX)
     better = bar.advantage >= 1
     style = "better" if better else "worse"
+    if not bar.is_clear:
+        style = "unclear"
     start = axis if better else axis - length
     yield f'<text x="{left + 16}" y="{top + 15}">{escape(bar.label)}</text>'
     yield f'<rect class="{style}" x="{start}" y="{top + 3}" width="{length}" height="16"/>'

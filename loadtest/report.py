@@ -16,9 +16,9 @@ import msgspec
 from loadtest import chart, page
 from loadtest.case import MAIN_SYNC_MS, NODES, RATE, Row, Suite
 from loadtest.cases import rows_of
-from loadtest.results import Failure, Measurement, Results, median_ratio
+from loadtest.results import Failure, Measurement, Results
 from loadtest.servers import VARD
-from loadtest.stats import median_and_range, number
+from loadtest.stats import median_and_range, number, ratio_of_medians, rounds_overlap
 from vard_http._base.util.formatting import pluralize
 
 RESULTS_FILE = "results.json"
@@ -27,14 +27,14 @@ _REPORT_FILE = "report.md"
 _CHART = Path("images/speed.svg")
 _TITLES: Mapping[Suite, str] = {
     "v3": "The v3 API",
-    "json": "The JSON gateway of v3",
-    "v2": "The v2 API",
+    "json": "The JSON gateway of v3 (built-in listener)",
+    "v2": "The v2 API (built-in listener)",
     "locust": "Simulated users",
     "startup": "Start-up",
 }
 _SLOW_DISK_TITLES: Mapping[Suite, str] = {
     "slow-v3": "Disks that become slow, with the v3 API",
-    "slow-v2": "Disks that become slow, with the v2 API",
+    "slow-v2": "Disks that become slow, with the v2 API (built-in listener)",
 }
 _MAX_MESSAGE_CHARACTERS = 200
 
@@ -55,8 +55,8 @@ SUMMARY_ROWS: Mapping[Suite, Mapping[str, str]] = {
         "large-join": "A new member catches up with 400,000 keys of 2 KB",
     },
     "v2": {
-        "v2-get-64": "v2 GETs on 64 connections",
-        "v2-put-64": "v2 PUTs on 64 connections",
+        "v2-get-64": "v2 GETs on 64 connections to the built-in listener",
+        "v2-put-64": "v2 PUTs on 64 connections to the built-in listener",
     },
 }
 """Names the rows of the manual's page, each with a title that is clear without its group."""
@@ -66,13 +66,15 @@ _INTRODUCTION = """\
 
 <!-- `python -m loadtest report` generates this page from results.json. -->
 
-The manual's page `docs/benchmarks.md` describes the method and the workload of each row.
+The manual's page `docs/benchmarks/method.md` describes the method and the workload of each row.
 
 - A value is the median of the rounds, with the lowest and the highest in parentheses.
   In a pair such as `8 / 4`, the first value is vard_http's and the second is the other server's.
-- A ratio is vard_http's value divided by the other server's, as the median of the rounds.
+- A ratio is vard_http's value divided by the other server's. It is marked "no clear difference"
+  if the ranges of their rounds overlap. A row with one round has no range, and is less certain.
   More is better for `ops/s` and `nodes`, and less is better for all other units.
   **A bold ratio means that the other server is better.**
+- vard_http serves HTTP from its built-in listener, unless a row names aiohttp.
 - "With syncs of 2 ms" means that this delay was added to every fsync of both servers.
   The *fast disk* is the machine's own disk, without a delay.
 - *CPU µs/op* is the user and system time of all members, divided by the number of operations.
@@ -188,9 +190,11 @@ def draw_chart(results: Results) -> str | None:
     bars = []
     for row in rows:
         metric = "p99_ms" if row.by_latency else "value"
-        if ratio := median_ratio(*_both(results, row, references[0], metric)):
+        ours, theirs = _both(results, row, references[0], metric)
+        if ratio := ratio_of_medians(ours, theirs):
             label = f"{row.title} (p99)" if row.by_latency else row.title
-            bars.append(chart.Bar(label, ratio if _more_is_better(row, metric) else 1 / ratio))
+            advantage = ratio if _more_is_better(row, metric) else 1 / ratio
+            bars.append(chart.Bar(label, advantage, is_clear=not rounds_overlap(ours, theirs)))
     subject = f"v3 {_disk(sync_ms)}"
     return chart.draw(references[0], subject, bars) if bars else None
 
@@ -309,10 +313,13 @@ def _more_is_better(row: Row, metric: str) -> bool:
 
 
 def _ratio(results: Results, row: Row, reference: str, metric: str) -> str:
-    """Formats vard_http / reference, in bold if the reference is better."""
-    ratio = median_ratio(*_both(results, row, reference, metric))
+    """Formats vard_http / reference, in bold if the reference is better in every round."""
+    ours, theirs = _both(results, row, reference, metric)
+    ratio = ratio_of_medians(ours, theirs)
     if ratio is None:
         return ""
+    if rounds_overlap(ours, theirs):
+        return f"{ratio:.2f}, no clear difference"
     ratio = round(ratio, 2)
     worse = ratio < 1 if _more_is_better(row, metric) else ratio > 1
     return f"**{ratio:.2f}**" if worse else f"{ratio:.2f}"

@@ -1,10 +1,9 @@
-"""Defines the format of results.json, and compares servers over several rounds."""
+"""Defines the format of results.json, and selects measurements from it."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from pathlib import Path
-from statistics import median
 
 import msgspec
 
@@ -115,15 +114,6 @@ class Results(msgspec.Struct, kw_only=True):
             for each in self.measurements
             if (each.row, each.server) == (row, server) and (value := metric(each)) is not None
         }
-
-
-def median_ratio(ours: dict[int, float], theirs: dict[int, float]) -> float | None:
-    """Returns the median of ours / theirs over the rounds that both have, or None without any.
-
-    The servers alternate within a round, so such a ratio is least affected by a drifting machine.
-    """
-    ratios = [value / theirs[round] for round, value in ours.items() if theirs.get(round)]
-    return median(ratios) if ratios else None
 
 
 def _key(result: Measurement | Failure) -> tuple[str, float, str, int]:

@@ -25,8 +25,8 @@ from vard_http import __version__
 
 SEEDS: Final = 200
 
-MAIN_ROWS: Final = "kubernetes,big,rows,apps,fan-out,flood-puts,large,v2-cluster"
-"""These groups and rows get three rounds, because the manual's table shows them."""
+MAIN_ROWS: Final = "kubernetes,big,rows,apps,fan-out,flood-puts,large,v2-cluster,slow-v3-follower"
+"""These groups and rows get five rounds of ten seconds, because the manual shows them."""
 
 FAST_DISK_ROWS: Final = "kubernetes,rows,apps,v2-cluster"
 
@@ -106,8 +106,12 @@ def _benchmark_parts() -> list[Part]:
     count = _make("bench-cost", f"--save {counts}")
     discard = f".venv/bin/python -m scripts.release.figures {counts} docs/benchmarks"
     selections = [
+        # These come first, so that none of their rounds is one of the short ones below.
+        *(
+            f"--rows {rows} --sync-ms {MAIN_SYNC_MS:g} --rounds 5 --seconds 10"
+            for rows in MAIN_ROWS.split(",")
+        ),
         *(f"--rows {group.name} --sync-ms {MAIN_SYNC_MS:g} --rounds 1" for group in GROUPS),
-        f"--rows {MAIN_ROWS} --sync-ms {MAIN_SYNC_MS:g} --rounds 3",
         f"--rows {FAST_DISK_ROWS} --sync-ms 0 --rounds 1",
     ]
     measurements = [Part(_make("bench-compare", f"{flags} --resume")) for flags in selections]

@@ -3,6 +3,8 @@
 import re
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from loadtest import page, report
 from loadtest.results import Failure, Measurement, Results, Run
@@ -29,7 +31,7 @@ def table_line(results, row):
     return dict(zip(header, line, strict=False))
 
 
-def test_a_line_has_medians_with_their_range_and_the_median_ratio_of_the_rounds():
+def test_a_line_has_medians_with_their_range_and_the_ratio_of_those_medians():
     results = results_of(
         measured("k8s", "vard_http", 30, 10, 11, p99_ms=8),
         measured("k8s", "etcd", 10, 20, 5, p99_ms=4),
@@ -38,7 +40,27 @@ def test_a_line_has_medians_with_their_range_and_the_median_ratio_of_the_rounds(
     line = table_line(results, "k8s")
 
     assert (line["vard_http"], line["etcd"]) == ("11 (10 to 30)", "10 (5 to 20)")
-    assert (line["ratio"], line["p99 ms"], line["p99 ratio"]) == ("2.20", "8 / 4", "**2.00**")
+    assert (line["ratio"], line["p99 ms"], line["p99 ratio"]) == (
+        "1.10, no clear difference",
+        "8 / 4",
+        "**2.00**",
+    )
+
+
+@given(*[st.lists(st.floats(0.01, 1e6), min_size=2, max_size=5)] * 2)
+def test_a_reader_can_check_each_ratio_from_the_figures_beside_it(ours, theirs):
+    results = results_of(measured("k8s", "vard_http", *ours), measured("k8s", "etcd", *theirs))
+
+    line = table_line(results, "k8s")
+
+    dividend, divisor = (
+        float(line[each].split()[0].replace(",", "")) for each in ("vard_http", "etcd")
+    )
+    assert re.search(r"[\d.]+", line["ratio"])[0] == f"{dividend / divisor:.2f}"
+    is_clear = max(ours) < min(theirs) or max(theirs) < min(ours)
+    assert ("no clear difference" not in line["ratio"]) == is_clear
+    assert is_clear or "**" not in line["ratio"]
+    assert ('<rect class="unclear"' not in report.draw_chart(results)) == is_clear
 
 
 @pytest.mark.parametrize(

@@ -30,7 +30,7 @@ def test_each_command_is_unique_and_names_a_target_or_a_script():
         assert arguments[0] in targets if program == "make" else (ROOT / program).exists()
 
 
-def test_each_row_of_the_manuals_table_gets_three_rounds():
+def test_each_row_of_the_manuals_table_gets_five_rounds():
     repeated = {row.name for group in choose(MAIN_ROWS.split(",")) for row in group.rows}
     assert {row for rows in SUMMARY_ROWS.values() for row in rows} <= repeated
 
