@@ -187,6 +187,14 @@ def _check_wal(path: Path, header: bytes, size: int, content: bytes, scan: WalSc
         if size < expected:
             cause = f"it is truncated, {size} of {expected} bytes are left, or {wal.name} is lost"
             raise damaged(path, cause)
+        if size == expected:
+            raise StorageInDoubt(
+                f"{path} has a user_version, with which versions up to 0.7 marked a database that"
+                f" needs {wal.name}, and that file is missing or empty. If a later version has used"
+                " the database last, another program has set the mark: run"
+                f" `PRAGMA user_version=0` on it. If not, put {wal.name} back. Without it, the"
+                f" latest writes are missing; {loss_advice(path.parent)}"
+            )
         raise damaged(
             path,
             f"{wal.name}, which holds its latest writes, is missing or empty (if it was moved or"

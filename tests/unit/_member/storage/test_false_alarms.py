@@ -13,7 +13,7 @@ import pytest
 
 from tests.harness.samples.storage import IDENTITY, populate, read_all
 from vard_http._member.storage import StorageError, open_storage, schema_script
-from vard_http._member.storage.errors import is_damage
+from vard_http._member.storage.errors import StorageInDoubt, is_damage
 from vard_http._member.storage.sql import MIN_SQLITE_VERSION
 
 MAINTENANCE = (
@@ -80,6 +80,20 @@ def test_a_database_from_an_sql_dump_is_told_to_restore_its_mark(data_dir):
     with connected(data_dir) as connection:
         connection.executescript(dump)
     with pytest.raises(StorageError) as raised:
+        read_all(data_dir)
+    assert "damaged" not in str(raised.value)
+    (pragma,) = re.findall(r"`(PRAGMA .*?)`", str(raised.value))
+    with connected(data_dir) as connection:
+        connection.execute(pragma)
+    assert read_all(data_dir) == expected
+
+
+@pytest.mark.parametrize("version", [1, 20260101, -1])
+def test_a_user_version_is_named_and_can_be_reset(data_dir, version):
+    expected = read_all(data_dir)
+    with connected(data_dir) as connection:
+        connection.execute(f"PRAGMA user_version={version}")
+    with pytest.raises(StorageInDoubt) as raised:
         read_all(data_dir)
     assert "damaged" not in str(raised.value)
     (pragma,) = re.findall(r"`(PRAGMA .*?)`", str(raised.value))
