@@ -3,18 +3,23 @@
 import asyncio
 import contextlib
 import json
+from unittest import mock
 
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.api import Failed
+from tests.simulated.simulator.members.nemesis import links_between
 from tests.simulated.simulator.members.script import until
 from tests.simulated.simulator.members.site import Site
 from tests.simulated.simulator.members.standby import link
 from tests.simulated.simulator.members.standby.accounts import add_users
 from tests.simulated.simulator.members.standby.drill import PATIENCE_SECONDS
 from tests.simulated.simulator.members.standby.link import CLIENT_PORT, DROPPED, PEER_PORT, REFUSED
+from tests.simulated.simulator.system.clock import SECOND
 from vard_http._base.dial.http import HttpClient, Request
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
+from vard_http._features.standby.local import LocalCopy
+from vard_http._member.statemachine.mvcc.standby.state import Phase
 
 _ELECTION_SECONDS = 15
 
@@ -156,6 +161,33 @@ async def lose_leader_when_drained(drill):
     await drill.until_aborted()
 
 
+async def pause_leader_before_fence(drill):
+    """Its successor aborts the takeover, and it returns without a link to that successor."""
+    old = drill.leader
+    others = _followers(drill.standby)
+    transition = LocalCopy.transition
+
+    async def transition_and_pause(local, **change):
+        await transition(local, **change)
+        old.process.pause(4 * SECOND)
+
+    with mock.patch.object(LocalCopy, "transition", transition_and_pause):
+        asking = drill.world.spawn(drill.try_to("fence", host=old))
+        await until(lambda: old.process.paused_until > drill.world.system.scheduler.now)
+    with drill.blocked(links_between([old], others)):
+        await until(lambda: drill.leader is not old, seconds=_ELECTION_SECONDS)
+        await _after_election(lambda: drill.ask("abort", host=drill.leader))
+        await until(lambda: drill.leader.replica.mvcc.standby.phase is Phase.FOLLOWING)
+
+        def has_stepped_down():
+            require(not drill.fences, "aborts_take_effect", "the old leader has raised its fence")
+            return not old.replica.is_leader
+
+        await until(has_stepped_down, seconds=_ELECTION_SECONDS, poll_seconds=0.02)
+    await asking
+    await drill.until_aborted()
+
+
 async def _ask_each_member(drill):
     return [await drill.ask("status", host=host) for host in drill.standby.hosts]
 
@@ -205,5 +237,6 @@ STANDBY_FUNCTIONS = (
     ask_without_permission,
     lose_follower,
     lose_leader_when_drained,
+    pause_leader_before_fence,
     lose_leader_and_source,
 )
