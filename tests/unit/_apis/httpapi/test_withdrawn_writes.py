@@ -23,6 +23,7 @@ from tests.unit._apis.httpapi.departing import (
     send,
 )
 from tests.unit._apis.httpapi.serving import AIOHTTP, BUILTIN, MOUNTED, serving
+from vard_http._apis.httpapi import aiohttp_requests
 from vard_http._apis.v3.leases.lessor import Lessor
 from vard_http._apis.v3.rpc.calls import LocalCall
 from vard_http._base.pb import messages as pb
@@ -162,9 +163,10 @@ async def test_a_keepalive_is_not_repeated_for_a_client_that_has_left(
 @on_every_server
 @pytest.mark.parametrize("path", ["lock/lock", "election/campaign"])
 @pytest.mark.parametrize("moment", ["sent", "proposed", "waiting"])
-async def test_a_client_that_has_left_never_gets_a_lock(
-    kind, settings, encode, path, moment, aiohttp_client
+async def test_a_client_that_has_left_leaves_the_queue(
+    kind, settings, encode, path, moment, aiohttp_client, monkeypatch
 ):
+    monkeypatch.setattr(aiohttp_requests, "CHECK_INTERVAL_SECONDS", 0.01)
     async with ready(kind, aiohttp_client, **settings) as api:
         replica = api.member.replica
         name = to_base64("name")
@@ -183,8 +185,8 @@ async def test_a_client_that_has_left_never_gets_a_lock(
                 await until(lambda: len(replica.v3.hub))
             await leave_and_wait(leaving, close)
         await settled_keys(api)
-        await api.post_v3("lock/unlock", {"key": holder["key"]})
-        assert await settled_keys(api) == []
+        await until(lambda: not len(replica.v3.hub))
+        assert await settled_keys(api) == [holder["key"]]
 
 
 @pytest.mark.parametrize("is_held", [False, True])
@@ -222,4 +224,54 @@ async def test_a_late_cleanup_does_not_delete_the_key_of_a_holder(aiohttp_client
             await until(lambda: len(replica.proposals.queued) == 2)
         replica.schedule()
         await unlock
+        assert await settled_keys(api) == [to_base64("name/1")]
+
+
+@pytest.mark.parametrize("path", ["lock/lock", "election/campaign"])
+@pytest.mark.parametrize("loses_leader", [False, True])
+@pytest.mark.parametrize("is_released", [False, True])
+async def test_a_waiter_keeps_its_key_only_if_the_lock_precedes_a_delayed_cleanup(
+    path, loses_leader, is_released, aiohttp_client
+):
+    """During that delay, the client may have got the lock at another member."""
+    async with ready(BUILTIN, aiohttp_client) as api:
+        replica = api.member.replica
+        message = {"name": to_base64("name"), "lease": 1}
+        await api.post_v3("lease/grant", {"ID": 1, "TTL": 600})
+        holder = await api.post_v3("lock/lock", {"name": message["name"]})
+        leaving = await send(api, as_http1(api, [post(path, **message)]))
+        await until(lambda: len(replica.v3.hub))
+        busy = mock.patch.object(Leadership, "leader_reachable", False)
+        with election(api) if loses_leader else busy:
+            released = holder["key"] if is_released else to_base64("another")
+            unlock = asyncio.create_task(api.post_v3("lock/unlock", {"key": released}))
+            await until(lambda: replica.proposals.queued)
+            await leave_and_wait(leaving, close)
+        replica.schedule()
+        await unlock
+        if is_released:
+            assert await settled_keys(api) == ([to_base64("name/1")] if loses_leader else [])
+        else:
+            assert await settled_keys(api) == [holder["key"]]
+
+
+@on_every_server
+@pytest.mark.parametrize("path", ["lock/lock", "election/campaign"])
+async def test_a_client_that_gives_up_waiting_and_asks_again_keeps_the_lock(
+    kind, settings, encode, path, aiohttp_client
+):
+    async with ready(kind, aiohttp_client, **settings) as api:
+        hub = api.member.replica.v3.hub
+        message = {"name": to_base64("name"), "lease": 1}
+        await api.post_v3("lease/grant", {"ID": 1, "TTL": 600})
+        holder = await api.post_v3("lock/lock", {"name": message["name"]})
+        leaving = await send(api, encode(api, [post(path, **message)]))
+        await until(lambda: len(hub))
+        await leave_and_wait(leaving, close)
+        await settled_keys(api)
+        watchers = len(hub)
+        repetition = asyncio.create_task(api.post_v3(path, message))
+        await until(lambda: len(hub) > watchers)
+        await api.post_v3("lock/unlock", {"key": holder["key"]})
+        assert "error" not in await repetition
         assert await settled_keys(api) == [to_base64("name/1")]

@@ -6,9 +6,8 @@ it watches only its predecessor's key and its own. If its own key is deleted, fo
 its lease expired, the call fails. It never succeeds for a client that has lost its place.
 
 A client that gives up leaves the queue. It may repeat its request with the same lease, also at
-another member, and then finds the same key. So a call that was cancelled while its key was written
-deletes that key only as long as an older one exists. Otherwise the client might hold the lock by
-it, and etcd keeps it too.
+another member, and then finds the same key. So a deletion that cannot go to the leader at once
+takes effect only as long as an older key exists. Otherwise the client might hold the lock by it.
 """
 
 import asyncio
@@ -35,7 +34,7 @@ from vard_http._base.pb import administration as pb
 from vard_http._base.pb import messages
 from vard_http._base.pb.messages import RangeRequest, RequestOp, TxnRequest, TxnResponse
 from vard_http._base.pb.protobuf import Message, decode
-from vard_http._member.net.departure import RecordedDeparture
+from vard_http._member.net.departure import NO_DEPARTURE, Departure, RecordedDeparture
 from vard_http._member.statemachine.mvcc.errors import UNKNOWN, Status, StatusError
 from vard_http._member.statemachine.mvcc.keys.keyvalue import Fields, fields_of, key_of
 
@@ -76,7 +75,7 @@ class LockService(RpcService):
         key, lease = await self._choose_key(call, request)
         with self._counting_caller(key):
             enqueued = await self._enqueue(call, request, key, lease, b"")
-            header = await self._wait_until_first(call, key, enqueued, _EXPIRED)
+            header = await self._wait_until_first(call, request, key, enqueued, _EXPIRED)
         return pb.LockResponse(header=header, key=key)
 
     @Rpc("Unlock", pb.UnlockRequest, "lock/unlock", Allow.PER_REQUEST)
@@ -102,7 +101,7 @@ class LockService(RpcService):
             if not enqueued.succeeded and _key_read_by(enqueued, _OWN_KEY).value != request.value:
                 # The client was already a candidate, with a different value.
                 await self.proclaim(call, pb.ProclaimRequest(leader=leader, value=request.value))
-            await self._wait_until_first(call, key, enqueued, _NOT_LEADER)
+            await self._wait_until_first(call, request, key, enqueued, _NOT_LEADER)
         return pb.CampaignResponse(header=enqueued.header, leader=leader)
 
     @Rpc(
@@ -230,40 +229,59 @@ class LockService(RpcService):
         if enqueuing.cancelled() or enqueuing.exception():
             return
         enqueued = enqueuing.result()
-        if not enqueued.succeeded or key in self._callers:
-            return
-        deletion = _deletion_of(key, enqueued)
-        if request.lease:
-            # This member may lag, so the Txn itself has to find out whether the key is the oldest.
-            prefix = request.name + b"/"
-            none_is_older = messages.Compare(
-                key=prefix,
-                range_end=_prefix_end(prefix),
-                target=messages.CompareTarget.CREATE,
-                result=messages.CompareResult.GREATER,
-                create_revision=_create_revision(enqueued) - 1,
-            )
-            deletion = TxnRequest(
-                compare=[none_is_older], failure=[RequestOp(request_txn=deletion)]
-            )
-        self._dequeue(call, deletion)
+        if enqueued.succeeded and key not in self._callers:
+            self._dequeue_late(call, request, key, enqueued)
 
-    def _dequeue(self, call: Call, deletion: TxnRequest) -> None:
-        """Starts the Txn that deletes the key of a client that has given up."""
+    def _dequeue_at_once(
+        self, call: Call, request: pb.LockRequest, key: bytes, enqueued: TxnResponse
+    ) -> None:
+        """Deletes the key of a waiter that has just given up, even if the lock is reaching it.
+
+        That must precede a repetition of the request, so it is withdrawn if there is no leader.
+        """
+
+        def on_end(response: asyncio.Future[Any]) -> None:
+            if not response.cancelled() and response.exception():
+                self._dequeue_late(call, request, key, enqueued)
+
+        departure = RecordedDeparture()
+        departure.record()
+        self._start_cleanup(call, _deletion_of(key, enqueued), departure).add_done_callback(on_end)
+
+    def _dequeue_late(
+        self, call: Call, request: pb.LockRequest, key: bytes, enqueued: TxnResponse
+    ) -> None:
+        """Deletes the key of a client that gave up earlier, unless it may hold the lock by now."""
+        deletion = _deletion_of(key, enqueued)
+        if request.lease:  # Otherwise no other call has this key.
+            deletion = _if_any_is_older(request.name + b"/", _create_revision(enqueued), deletion)
+        self._start_cleanup(call, deletion, NO_DEPARTURE)
+
+    def _start_cleanup(
+        self, call: Call, txn: TxnRequest, departure: Departure
+    ) -> asyncio.Future[Any]:
+        """Starts a Txn with the permissions of `call`, and returns the future of its response."""
         cleanup = LocalCall(call.metadata, call.peer, call.certificate_names)
-        # Nothing awaits the deletion. Retrieving its exception keeps asyncio from logging it.
+        cleanup.trace.departure = departure
+        # Nothing awaits the response. Retrieving its exception keeps asyncio from logging it.
         cleanup.response.add_done_callback(lambda done: done.cancelled() or done.exception())
         try:
-            self._kv.txn(cleanup, deletion)
+            self._kv.txn(cleanup, txn)
         except StatusError as error:
             cleanup.end(error)
+        return cleanup.response
 
     async def _wait_until_first(
-        self, call: Call, key: bytes, enqueued: TxnResponse, if_deleted: Status
+        self,
+        call: Call,
+        request: pb.LockRequest,
+        key: bytes,
+        enqueued: TxnResponse,
+        if_deleted: Status,
     ) -> messages.ResponseHeader | None:
         """Waits until `key` is the oldest, and returns the header of the read that showed this.
 
-        Raises `if_deleted` if the key is deleted first. If the client gives up, deletes the key.
+        Raises `if_deleted` if the key is deleted first. A client that gives up is dequeued.
         """
         if _is_first(enqueued):
             return enqueued.header
@@ -273,10 +291,10 @@ class LockService(RpcService):
         try:
             header = await self._wait_for_predecessors(call, key, created, if_deleted)
         except asyncio.CancelledError:
-            self._dequeue(call, _deletion_of(key, enqueued))
+            self._dequeue_at_once(call, request, key, enqueued)
             raise
         if call.trace.departure.at < inf:  # Not every server cancels the call at once.
-            self._dequeue(call, _deletion_of(key, enqueued))
+            self._dequeue_late(call, request, key, enqueued)
             raise WITHDRAWN.error()
         return header
 
@@ -364,3 +382,15 @@ def _if_created_at(key: bytes, revision: int, *operations: RequestOp) -> TxnRequ
     target = messages.CompareTarget.CREATE
     compare = messages.Compare(key=key, target=target, create_revision=revision)
     return TxnRequest(compare=[compare], success=list(operations))
+
+
+def _if_any_is_older(prefix: bytes, revision: int, txn: TxnRequest) -> TxnRequest:
+    """Returns a Txn that runs `txn` if a key under `prefix` was created before `revision`."""
+    none_is_older = messages.Compare(
+        key=prefix,
+        range_end=_prefix_end(prefix),
+        target=messages.CompareTarget.CREATE,
+        result=messages.CompareResult.GREATER,
+        create_revision=revision - 1,
+    )
+    return TxnRequest(compare=[none_is_older], failure=[RequestOp(request_txn=txn)])
