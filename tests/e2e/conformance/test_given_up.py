@@ -92,19 +92,25 @@ def test_only_a_v2_write_waits_for_a_leader(clusters, ways):
     assert etcd <= vard
 
 
-def forwarded_in_vain(cluster):
+def forwarded_in_vain(cluster, *, loses_leader):
     leader, member = cluster.leader(), cluster.followers()[0]
     v3_changes = {kind: each for kind, each in CHANGES.items() if kind != "v2-put"}
     with Cases(leader, "forwarded", v3_changes) as cases:
         cut_off(cluster, member)
         give_up(cases, member)
-        wait_until_leaderless(member)
+        if loses_leader:
+            wait_until_leaderless(member)
         cluster.links.heal()
         return final_state(cases, member)
 
 
 def test_a_write_that_a_broken_link_has_lost_is_not_sent_again(clusters):
-    etcd, vard = map(forwarded_in_vain, clusters)
+    etcd, vard = (forwarded_in_vain(each, loses_leader=True) for each in clusters)
+    assert vard == etcd == set()
+
+
+def test_such_a_write_is_not_sent_again_after_a_short_break_either(patient_clusters):
+    etcd, vard = (forwarded_in_vain(each, loses_leader=False) for each in patient_clusters)
     assert vard == etcd == set()
 
 

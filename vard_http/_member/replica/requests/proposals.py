@@ -169,16 +169,12 @@ class Proposals:
             self._flush_leader_only()
 
     def has_sent_withdrawn(self) -> bool:
-        """Returns whether a proposal that has left the queue has a write that was withdrawn.
-
-        A break of the connection that the leader has outlasted does not count. Other clients'
-        writes would time out if the stream were given up for that.
-        """
+        """Returns whether a proposal that has left the queue has a write that was withdrawn."""
         queued = {proposal.data[:REQUEST_NUMBER_BYTES] for proposal in self.queued}
         return any(
             pending.writes is not None and pending.writes.has_withdrawn(self._leadership)
             for number, pending in self.pending.items()
-            if number not in queued and self._leadership.has_leader_since > pending.started
+            if number not in queued
         )
 
     def pop_expired(self, before: float) -> list[PendingProposal]:
