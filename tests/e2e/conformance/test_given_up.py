@@ -21,8 +21,10 @@ from tests.e2e.conformance.given_up import (
     grpc_cancel,
     http_close,
 )
-from tests.harness.clients.v3 import post_v3, to_base64
+from tests.harness.clients.rpc import Rpc
+from tests.harness.clients.v3 import get, post_v3, to_base64
 from tests.harness.waiting import wait_until
+from vard_http._base.pb.messages import PutRequest, PutResponse
 
 pytestmark = pytest.mark.etcd
 
@@ -112,6 +114,27 @@ def test_a_write_that_a_broken_link_has_lost_is_not_sent_again(clusters):
 def test_such_a_write_is_not_sent_again_after_a_short_break_either(patient_clusters):
     etcd, vard = (forwarded_in_vain(each, loses_leader=False) for each in patient_clusters)
     assert vard == etcd == set()
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_a_call_that_was_cancelled_during_a_members_pause_is_not_executed(patient_clusters, role):
+    """etcd usually drops it too, but that is a race, so it cannot be the judge here."""
+    _, cluster = patient_clusters
+    member = cluster.leader() if role == "leader" else cluster.followers()[0]
+    with Rpc(member) as rpc:
+        rpc.call("KV/Put", PutRequest(role.encode(), b"before"), PutResponse)
+        member.pause()
+        cancelled = [
+            rpc.start("KV/Put", PutRequest(role.encode(), bytes(size))) for size in (1, 20_000)
+        ]
+        time.sleep(PAUSE_SECONDS)
+        for each in cancelled:
+            each.cancel()
+        time.sleep(PAUSE_SECONDS)
+        member.resume()
+        rpc.call("KV/Put", PutRequest(b"barrier"), PutResponse)
+    assert get(member, role) == "before"
 
 
 def proposed(cluster, way):

@@ -398,6 +398,7 @@ class Connection:
         if (stream := self.output.streams.get(stream_id)) is not None:
             if self.limits_cancellations():
                 self._count_reset(stream)
+            stream.cancelled = True
             self.output.close(stream)
             self._events.append(StreamReset(stream))
 

@@ -40,6 +40,8 @@ class Stream(msgspec.Struct, eq=False, gc=False):
     """The connection adds up how long the client has left the window closed on unsent data."""
     queue: "deque[_QueueItem] | tuple[()]" = ()
     """Holds what flow control has delayed. Most streams never need a deque."""
+    cancelled: bool = False
+    """True if the client has reset the stream. Its earlier events may not be handled yet."""
 
 
 _QUEUE_ITEM_OVERHEAD_BYTES: Final = 200

@@ -113,7 +113,10 @@ class GrpcConnection(Http2Connection):
         )
         self.calls[event.stream.id] = call
         error = route.error
-        if error is not None:
+        if event.stream.cancelled:
+            # The request may have waited in the socket, and its client written a newer value since.
+            call.close()
+        elif error is not None:
             call.end(error)
         elif not call.begin(event.body):
             # Replay the body as if it had arrived separately. extendleft reverses the order.
