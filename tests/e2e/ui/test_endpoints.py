@@ -158,6 +158,18 @@ async def test_concurrent_health_checks_share_one_poll(
     assert (found["health"], found["quorum"], found["leader"]) == ("ok", "ok", "ok")
 
 
+async def test_a_health_check_renders_the_metrics_of_its_member_once(
+    member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Rendering and parsing them blocks the event loop for longer than all else in a check."""
+    scrapes = []
+    monkeypatch.setattr(
+        "vard_http._apis.httpapi.metrics.vard_metrics", lambda it: scrapes.append(it) or ()
+    )
+    await member.request("/ui/check")
+    assert len(scrapes) == 1
+
+
 async def test_status_is_relayed_only_for_member_ids(member: Member) -> None:
     for other in ("2", member.url):
         assert (await member.request(f"/ui/status/{other}"))[0] == 404

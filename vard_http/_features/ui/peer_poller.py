@@ -91,7 +91,8 @@ class PeerPoller:
         )
         self._findings = CachedResponse[tuple[Response, Response]]()
         self._requester = MemberRequester(service, self._make_client, peers)
-        self._observer = Observer(Prober(self._requester, PEER_TIMEOUT_SECONDS), ["this member"])
+        prober = Prober(self._requester, PEER_TIMEOUT_SECONDS)
+        self._observer = Observer(prober, [_own_endpoint(service)])
 
     def _make_client(self) -> AsyncClient:
         """Returns a new client, so that it uses the current certificates."""
@@ -142,11 +143,12 @@ class PeerPoller:
         return None
 
     async def check(self, service: Service, _: Request) -> Response:
-        """Handles GET /ui/check. Returns the findings of `vardctl check` on this member.
+        """Returns the findings of `vardctl check` on this member, as root may see them."""
+        full, _public = await self._findings.get(functools.partial(self._run_checks, service))
+        return full
 
-        With auth enabled, they name prefixes and clients only to root.
-        """
-        request = _  # The parameter's name is frozen.
+    async def check_for_caller(self, service: Service, request: Request) -> Response:
+        """Handles GET /ui/check. With auth enabled, it names prefixes and clients only to root."""
         full, public = await self._findings.get(functools.partial(self._run_checks, service))
         if full.body != public.body and await require_administrator(service.v2_api, request):
             return public
@@ -164,6 +166,14 @@ class PeerPoller:
         results = {id: _without_clients(result) for id, result in observed.after.results.items()}
         public = replace(observed, after=replace(observed.after, results=results))
         return respond(observed), respond(public)
+
+
+def _own_endpoint(service: Service) -> str:
+    """Returns the endpoint that stands for this member.
+
+    The Observer also samples every advertised URL, so any other name would sample the member twice.
+    """
+    return next(iter(service.replica.settings.client_urls), "this member").rstrip("/")
 
 
 def _without_clients(result: PollResult) -> PollResult:
@@ -204,11 +214,13 @@ class MemberRequester:
     ) -> ClientResponse:
         """Sends a request without a body and returns the response."""
         replica = self._service.replica
-        for id, member in replica.cluster.members.items():
-            urls = [url.rstrip("/") for url in member.client_urls]
-            if id != replica.me and endpoint is not None and endpoint in urls:
-                return await self._request_from(id, endpoint, method, path)
+        if endpoint is not None and endpoint != _own_endpoint(self._service):
+            for id, member in replica.cluster.members.items():
+                if id != replica.me and endpoint in (url.rstrip("/") for url in member.client_urls):
+                    return await self._request_from(id, endpoint, method, path)
         response = await read_locally(self._service, path)
+        # Clients are served between rendering the metrics and parsing them, which both take long.
+        await asyncio.sleep(0)
         headers = {
             CLUSTER_ID_HEADER: format_id(replica.cluster_id),
             "date": formatdate(usegmt=True),

@@ -76,7 +76,7 @@ class WebUi:
 
     async def check(self, service: Service, request: Request) -> Response:
         """Handles GET /ui/check."""
-        return await (await self._load_poller()).check(service, request)
+        return await (await self._load_poller()).check_for_caller(service, request)
 
     async def status(self, service: Service, request: Request) -> Response:
         """Handles GET /ui/status and /ui/status/ID."""
