@@ -97,6 +97,20 @@ def node(page: Page, name: str) -> Locator:
     return page.get_by_role("treeitem").filter(has=page.locator(".name", has_text=exactly))
 
 
+def press(view: Page | Locator, name: str) -> None:
+    """Clicks the button with exactly this name."""
+    view.get_by_role("button", name=name, exact=True).click()
+
+
+def sign_in(page: Page, user: str) -> None:
+    """Signs in as a user whose password is the same as the name."""
+    page.click("#sign-in")
+    page.get_by_label("User").fill(user)
+    page.get_by_label("Password").fill(user)
+    page.keyboard.press("Enter")
+    expect(page.locator("#sign-in")).to_have_text(user)
+
+
 def open_key(page: Page, key: str) -> Locator:
     """Opens a v2 key and returns its value field."""
     page.keyboard.press("/")

@@ -6,20 +6,22 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.ui.steps import edit, node, open_events, open_key, open_v3, put, put_v3, value
+from tests.e2e.ui.steps import (
+    edit,
+    node,
+    open_events,
+    open_key,
+    open_v3,
+    put,
+    put_v3,
+    sign_in,
+    value,
+)
 from tests.harness.clients.browser import open_page
 from tests.harness.clients.reports import enable_v2_auth, enable_v3_auth, send
 from tests.harness.waiting import wait_until
 from vard_http import embed
 from vard_http.client import v3
-
-
-def sign_in(page, user):
-    page.click("#sign-in")
-    page.get_by_label("User").fill(user)
-    page.get_by_label("Password").fill(user)
-    page.keyboard.press("Enter")
-    expect(page.locator("#sign-in")).to_have_text(user)
 
 
 @pytest.mark.ci

@@ -5,11 +5,18 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.ui.steps import call_v3, edit, node, open_key, open_v3, put, put_v3, value, value_v3
-
-
-def press(view, name):
-    view.get_by_role("button", name=name, exact=True).click()
+from tests.e2e.ui.steps import (
+    call_v3,
+    edit,
+    node,
+    open_key,
+    open_v3,
+    press,
+    put,
+    put_v3,
+    value,
+    value_v3,
+)
 
 
 @pytest.mark.ci

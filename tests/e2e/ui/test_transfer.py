@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +12,10 @@ from playwright.sync_api import Page, expect
 from tests.e2e.ui.steps import (
     call_v3,
     finish_import,
+    open_key,
     open_v3,
+    press,
+    put,
     put_v3,
     start_import,
     value,
@@ -120,3 +124,27 @@ def test_renaming_a_v3_key_leaves_longer_keys_alone(cluster: Cluster, page: Page
     values = [value_v3(server, key) for key in (b"pear", b"pearl", b"plum", b"pluml")]
     assert values == [None, b"pearl", b"pear", None]
     assert lease_of(server, b"plum")["ID"] == lease
+
+
+def test_enter_renames_a_key(cluster: Cluster, page: Page) -> None:
+    server = cluster.servers[0]
+    put(server, "/entered", "1")
+    open_key(page, "/entered")
+    press(page, "Copy or rename")
+    page.get_by_label("New name").fill("/entered-anew")
+    page.keyboard.press("Enter")
+    expect(page.locator("h2.path")).to_have_text("/entered-anew")
+    assert [value(server, key) for key in ("/entered", "/entered-anew")] == [None, "1"]
+
+
+def test_the_preview_of_an_import_shows_the_ttls_that_it_sets_and_removes(
+    cluster: Cluster, page: Page, tmp_path: Path
+) -> None:
+    put(cluster.servers[0], "/timed/old", "1", "ttl=6000")
+    nodes = [{"key": "/timed/old", "value": "2"}, {"key": "/timed/new", "value": "3", "ttl": 90}]
+    page.keyboard.press("2")
+    dialog = start_import(page, write_dump(tmp_path / "timed.json", key="/timed", nodes=nodes))
+    lines = (
+        r"/timed/old +1 +\(TTL [56],\d{3} s\)[\s+]*/timed/old +2[\s+]*/timed/new +3 +\(TTL 90 s\)"
+    )
+    expect(dialog.locator(".plan")).to_contain_text(re.compile(lines))

@@ -16,14 +16,13 @@ const LOST_AFTER_MS = 1500;
 const ELECTION_POLL_INTERVAL_MS = 250;
 const HEALTH_INTERVAL_MS = 1000;
 
-// No member responded. If `sent` is true, a write may still have been applied.
+// A member or a proxy answers with one of these when a write times out or its leader is lost.
+const UNKNOWN_OUTCOME_STATUSES = [500, 502, 503, 504];
+
+// A request has no definite result. If `sent` is true, a write may still have been applied.
 export class Unreachable extends Error {
-  constructor(sent) {
-    super(
-      sent
-        ? "The member did not respond; the request may have been applied."
-        : "No member responds.",
-    );
+  constructor(sent, cause = "The member did not respond") {
+    super(sent ? `${cause}; the request may have been applied.` : "No member responds.");
     this.sent = sent;
   }
 }
@@ -321,7 +320,7 @@ export class Cluster extends EventTarget {
   }
 
   // Sends one request to a member that responds. A failed read is retried on other members; a
-  // write is sent only once. Throws Unreachable.
+  // write is sent only once. Throws Unreachable, also for a write whose outcome is unknown.
   async request(
     path,
     {
@@ -351,36 +350,32 @@ export class Cluster extends EventTarget {
     }
     if (write && this.readOnly) throw new Error("This page is set to read only.");
     const candidates = this.#candidates();
-    for (const candidate of write ? candidates.slice(0, 1) : candidates) {
-      try {
-        const response = await this.#fetch(
-          candidate.url,
-          path,
-          options,
-          timeout ?? (write ? WRITE_TIMEOUT_MS : READ_TIMEOUT_MS),
-        );
-        const text = await response.text();
-        if (
-          response.status >= 500 &&
-          !write &&
-          candidates.length > 1 &&
-          candidate !== candidates[candidates.length - 1]
-        )
-          continue;
-        this.current = candidate.id;
-        return {
-          status: response.status,
-          ok: response.ok,
-          value: parsed(text),
-          index: Number(response.headers.get("X-Etcd-Index")),
-          member: candidate,
-        };
-      } catch (error) {
+    const limit = timeout ?? (write ? WRITE_TIMEOUT_MS : READ_TIMEOUT_MS);
+    for (const candidate of candidates) {
+      const response = await this.#exchange(candidate, path, options, limit).catch((error) => {
         if (signal?.aborted) throw error;
         if (write) throw new Unreachable(true);
-      }
+      });
+      if (write && UNKNOWN_OUTCOME_STATUSES.includes(response.status))
+        throw new Unreachable(true, reason(response));
+      if (!response || (!write && response.status >= 500 && candidate !== candidates.at(-1)))
+        continue;
+      this.current = candidate.id;
+      return response;
     }
     throw new Unreachable(false);
+  }
+
+  // Sends a request to one member, and returns its response with the parsed body as `value`.
+  async #exchange(member, path, options, timeout) {
+    const response = await this.#fetch(member.url, path, options, timeout);
+    return {
+      status: response.status,
+      ok: response.ok,
+      value: parsed(await response.text()),
+      index: Number(response.headers.get("X-Etcd-Index")),
+      member,
+    };
   }
 
   // Reads a streaming response and passes its JSON lines to `take` in batches. Throws if the

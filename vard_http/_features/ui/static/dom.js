@@ -110,6 +110,22 @@ export function dialog(title, build, { wide = false } = {}) {
   });
 }
 
+// Runs a dialog's action with its controls disabled, because it can be neither repeated nor
+// cancelled. An error is shown in `message`, or as a notice if the dialog has been dismissed.
+export async function runAction(message, action) {
+  const focused = document.activeElement;
+  const controls = message.closest("dialog").querySelectorAll(":enabled");
+  for (const control of controls) control.disabled = true;
+  try {
+    await action();
+  } catch (error) {
+    if (message.isConnected) setText(message, error.message);
+    else notice("action", error.message, "error");
+  }
+  for (const control of controls) control.disabled = false;
+  focused.focus();
+}
+
 // Returns a dialog's button row: "Cancel", followed by `more`.
 export const buttons = (close, ...more) =>
   h(

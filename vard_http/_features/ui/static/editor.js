@@ -6,7 +6,7 @@ import { Unreachable } from "./cluster.js";
 import { Directory } from "./directory.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { NUMBER, confirm, h, setText } from "./dom.js";
-import { bytes, duration, integer, plural, remainingSeconds } from "./measure.js";
+import { bytes, duration, integer, parseTtl, plural, remainingSeconds } from "./measure.js";
 import { copyOrRename, exportFile, importFile } from "./transfer.js";
 import { KeyHistory } from "./history.js";
 import { USE_KUBECTL, isOwned } from "./kubernetes.js";
@@ -156,11 +156,13 @@ export class Editor {
   // Reads `key` from the server and shows it, or says why it cannot. `dir` selects a v3 folder.
   // Returns false if the editor stays as it is.
   async open(key, dir = false) {
-    if (!this.shows(key, dir) && !(await this.confirmLeave())) return false;
+    const mayLeave = () => this.shows(key, dir) || this.confirmLeave();
+    if (!(await mayLeave())) return false;
     const attempt = (this.opening = {});
     const found = await this.#read(key, { dir });
-    if (attempt !== this.opening) return false;
-    if (!found) return false;
+    const isWanted = () => attempt === this.opening;
+    // During a slow read, the user may have begun another edit or save.
+    if (!found || !isWanted() || !(await mayLeave()) || !isWanted()) return false;
     if (!this.shows(key, dir)) this.#stopEditing();
     // An edit stays based on the revision at which it began.
     else if (this.dirty) return true;
@@ -475,9 +477,12 @@ export class Editor {
     if (!this.node || this.node.dir || this.saving || (!this.dirty && !this.gone)) return;
     if (isOwned(this.node)) return this.#showMessage(USE_KUBECTL, "bad");
     if (this.node.inexact) return this.#showMessage(INEXACT, "bad");
-    const ttl = this.ttl.value.trim();
-    if (ttl && !/^[0-9]+$/.test(ttl))
-      return this.#showMessage("The TTL must be a whole number of seconds.", "bad");
+    let ttl;
+    try {
+      ttl = parseTtl(this.ttl.value);
+    } catch (error) {
+      return this.#showMessage(error.message, "bad");
+    }
     if (this.gone && (this.node.expiration || this.node.lease) && !ttl && !this.restoredLease)
       return this.#showMessage("The key was temporary. Enter a TTL, or 0 for none.", "warn");
     const wanted = { raw: this.value.raw, ttl, lease: this.restoredLease, offset: this.offset ?? 0 };
@@ -531,10 +536,10 @@ export class Editor {
     } else this.#showMessage(`Not saved: ${text}`, "bad");
   }
 
-  // Handles a write without a response. Only reading the key shows whether it was applied.
+  // Handles a write without a definite result. Only reading the key shows whether it was applied.
   async #resolveUnknownOutcome(raw) {
     const { key, modifiedIndex } = this.node;
-    this.#showMessage("The member did not respond. Checking whether the value was saved…", "warn");
+    this.#showMessage("The write was not confirmed. Checking whether the value was saved…", "warn");
     const current = await this.#read(key, { sure: true });
     if (!current) return;
     const changed = current.is === "ok" && current.node.modifiedIndex !== modifiedIndex;
@@ -543,7 +548,7 @@ export class Editor {
     else if (changed && current.node.raw === raw) {
       this.#stopEditing();
       this.#show(current.node);
-      this.#showMessage("The member did not respond, but the value is saved.", "good");
+      this.#showMessage("The write was not confirmed, but the value is saved.", "good");
     } else if (changed) this.#showConflictWith(current.node);
     else
       this.#showMessage(

@@ -18,7 +18,7 @@ import {
 } from "./dom.js";
 import { isInSubtree } from "./dump.js";
 import { Editor } from "./editor.js";
-import { duration, integer, plural, remainingSeconds } from "./measure.js";
+import { duration, integer, parseTtl, plural, remainingSeconds } from "./measure.js";
 import { record } from "./navigation.js";
 import { isRemoval } from "./tree.js";
 import { EscapeOption } from "./value.js";
@@ -562,7 +562,7 @@ export class Keys {
       try {
         const created = await api.create(name, {
           raw: escapes.bytesOf(value.value),
-          ttl: ttl.value.trim(),
+          ttl: parseTtl(ttl.value),
           dir: directory.checked,
         });
         if (created.is === "ok") return close(name);

@@ -92,3 +92,10 @@ export function niceCeiling(value) {
 // milliseconds the browser's clock is ahead of the member's.
 export const remainingSeconds = ({ expiration }, offset) =>
   expiration ? (Date.parse(expiration) + offset - Date.now()) / 1000 : null;
+
+// Returns a TTL that the user has typed, without leading zeros. It is "0" for none, and empty if
+// the field is. Throws for other text, because v3 would grant its shortest lease for "-1".
+export function parseTtl(text) {
+  if (!/^\d*$/.test(text.trim())) throw new Error("The TTL must be a whole number of seconds.");
+  return text.trim().replace(/^0+(?=\d)/, "");
+}

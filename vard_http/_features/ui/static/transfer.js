@@ -4,7 +4,7 @@
 import { mapConcurrently } from "./concurrency.js";
 import { rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { PLAIN, buttons, dialog, h, notice, setText } from "./dom.js";
+import { PLAIN, buttons, dialog, h, notice, runAction, setText } from "./dom.js";
 import { isInSubtree, parseDump, relocate, rootOf, writeDump } from "./dump.js";
 import { USE_KUBECTL, isOwned } from "./kubernetes.js";
 import { hex } from "./leases.js";
@@ -78,6 +78,13 @@ async function completeSubtree(api, key) {
   return subtree;
 }
 
+// Throws unless the user may write all of the nodes, so that an action does not stop halfway.
+async function requirePermission(api, nodes) {
+  const { auth, user } = api.cluster;
+  if (auth[api.name] && user !== "root" && !(await api.mayWrite(nodes.map(({ key }) => key))))
+    throw new Error("You may not write all of these keys; nothing was written.");
+}
+
 // Throws if `forEachNode` has returned a problem.
 function check(problem) {
   if (problem) throw new Error(`The operation is incomplete. ${problem}`);
@@ -98,6 +105,7 @@ async function transferV2(v2, from, to, rename) {
   for (const { key } of copies.filter(({ key }) => key === to || v2.parent(key) === "/"))
     if ((await v2.read(key, { sure: true })).is === "ok")
       throw new Error(`${v2.show(key)} already exists; nothing was written.`);
+  await requirePermission(v2, copies);
   check(await forEachNode(v2, copies, (copy) => v2.create(copy.key, copy)));
   if (!rename) return;
   const keysFirst = [...nodes.filter(({ dir }) => dir), ...nodes.filter(({ dir }) => !dir)].reverse();
@@ -124,20 +132,19 @@ export const copyOrRename = (api, { key }) =>
       const name = h("input", {
         id: "new-name",
         value: api.show(key),
-        required: true,
         autofocus: true,
         ...PLAIN,
       });
       const message = h("p", { class: "message bad", role: "alert" });
       const submit = async (event, rename = true) => {
         event.preventDefault();
-        const to = api.parseInput(name.value);
-        try {
+        await runAction(message, async () => {
+          // In v2, a blank name would be read as the root.
+          if (!name.value.trim()) throw new Error("Enter the new name.");
+          const to = api.parseInput(name.value);
           await (api.isV2 ? transferV2 : transferV3)(api, key, to, rename);
           close(to);
-        } catch (error) {
-          setText(message, error.message);
-        }
+        });
       };
       return h(
         "form",
@@ -247,6 +254,9 @@ async function planImport(api, { root, nodes }, to) {
     .filter(({ key, dir }) => !(dir && key === "/"));
   const invalid = wanted.find(({ key }) => !api.isValid(key));
   if (invalid) throw new Error(`"${api.show(invalid.key)}" is not a valid key in ${api.name}.`);
+  const keys = wanted.map(({ key }) => key).sort();
+  const repeated = keys.find((key, at) => key === keys[at + 1]);
+  if (repeated) throw new Error(`${api.show(repeated)} would be written twice.`);
   const { nodes: found, omission } = await api.subtree(to);
   if (omission && api.isV2 && wanted.some(({ key }) => key.includes("/_", to.length - 1)))
     throw new Error(omission);
@@ -271,12 +281,16 @@ async function withLeases(v3, nodes, leases) {
   return nodes.map((node) => ({ ...node, lease: node.lease ?? byTtl.get(node.ttl) }));
 }
 
-// Writes the nodes of a plan. Returns the first error message, or null.
+// Writes the nodes of a plan. Throws an Error for the user.
 async function writeImport(api, nodes, leases) {
-  return forEachNode(api, api.isV2 ? nodes : await withLeases(api, nodes, leases), (node) => {
+  await requirePermission(api, nodes);
+  const write = (node) => {
     const wanted = { ...node, ttl: node.lease ? "" : String(node.ttl ?? 0) };
     return node.old ? api.write(node.old, wanted) : api.create(node.key, wanted);
-  });
+  };
+  const ready = api.isV2 ? nodes : await withLeases(api, nodes, leases);
+  const problem = await forEachNode(api, ready, write);
+  if (problem) throw new Error(`The import is incomplete. ${problem}`);
 }
 
 // Shows the dialog that previews and writes the nodes of a dump.
@@ -331,10 +345,15 @@ const showImport = (api, dump) =>
       };
       const write = async (nodes) => {
         add.disabled = all.disabled = true;
-        const problem = await writeImport(api, nodes, dump.leases).catch((error) => error.message);
-        if (!problem) return close(true);
-        await preview();
-        return setText(message, `The import is incomplete. ${problem}`);
+        await runAction(message, async () => {
+          try {
+            await writeImport(api, nodes, dump.leases);
+          } catch (error) {
+            await preview();
+            throw error;
+          }
+          close(true);
+        });
       };
       preview();
       return [

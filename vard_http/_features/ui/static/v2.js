@@ -3,6 +3,7 @@
 // (`node` is then the current state), "forbidden" or "failed", and `text` is the error message.
 
 import { reason } from "./cluster.js";
+import { mapConcurrently } from "./concurrency.js";
 import { remainingSeconds } from "./measure.js";
 import { preview } from "./secrets.js";
 import {
@@ -18,6 +19,7 @@ import { Tree } from "./tree.js";
 const API = "/ui/v2/keys";
 // These are etcd's error codes.
 const [NOT_FOUND, COMPARE_FAILED, NOT_A_DIRECTORY, EXISTS] = [100, 101, 104, 105];
+const UNREACHED_INDEX = Number.MAX_SAFE_INTEGER;
 const LONG_READ_TIMEOUT_MS = 60_000;
 // A page with more entries than this gets the long timeout.
 const LARGE_PAGE_SIZE = 1000;
@@ -237,6 +239,18 @@ export class V2Keys {
   // Creates a key or a directory that does not exist yet.
   create(key, { raw, ttl, dir }) {
     return this.#put(key, dir ? null : raw, ttl, "prevExist=false");
+  }
+
+  // Returns whether the user may write all of these keys. The permission is checked before the
+  // condition, which no key meets.
+  async mayWrite(keys) {
+    const responses = await mapConcurrently(keys, (key) =>
+      this.cluster.request(`${API}${path(key)}?prevIndex=${UNREACHED_INDEX}`, {
+        method: "PUT",
+        write: false,
+      }),
+    );
+    return responses.every((response) => toResult(response).is !== "forbidden");
   }
 
   async #put(key, value, ttl, condition) {

@@ -21,6 +21,8 @@ import { Watch } from "./watch.js";
 // These are gRPC status codes.
 const [INVALID, DENIED, UNAUTHENTICATED] = [3, 7, 16];
 const PAGE_SIZE = 200;
+// This is the default of --max-txn-ops.
+const MAX_TXN_OPERATIONS = 128;
 // A tree that could not be listed is tried again after this delay.
 const RETRY_DELAY_MS = 1000;
 const REPORT_TIMEOUT_MS = 30_000;
@@ -448,9 +450,21 @@ export class V3Keys {
       put.lease = granted.value.ID;
     } else if (!ttl && lease) put.lease = lease;
     else if (!ttl && revision !== null) put.ignore_lease = true;
-    const result = await this.#compareAndExecute(key, revision, { request_put: put });
-    if (put.lease && put.lease !== lease && result.is !== "ok") await this.revoke(put.lease);
-    return result;
+    // A new lease is left to expire if the write fails. Revoking it could delete the key.
+    return this.#compareAndExecute(key, revision, { request_put: put });
+  }
+
+  // Returns whether the user may write all of these keys. A transaction needs the permissions for
+  // both branches, and without a comparison it never executes `failure`.
+  async mayWrite(keys) {
+    for (let at = 0; at < keys.length; at += MAX_TXN_OPERATIONS) {
+      const puts = keys
+        .slice(at, at + MAX_TXN_OPERATIONS)
+        .map((key) => ({ request_put: { key: btoa(key) } }));
+      if (toResult(await this.call("kv/txn", { failure: puts })).is === "forbidden")
+        return false;
+    }
+    return true;
   }
 
   remove({ key, modifiedIndex }) {

@@ -1,0 +1,156 @@
+"""An action that is refused, fails or is interrupted loses no data, and says what has happened."""
+
+import json
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.e2e.ui.steps import (
+    edit,
+    node,
+    open_key,
+    open_v3,
+    press,
+    put,
+    put_v3,
+    sign_in,
+    start_import,
+    value,
+    value_v3,
+    write_dump,
+)
+from tests.harness.clients.browser import open_page
+from tests.harness.clients.reports import enable_v3_auth, send
+from vard_http import embed
+
+
+def time_out_after_applying(page, url):
+    """Answers writes as a member does whose leader has failed after it replicated them."""
+
+    def answer(route):
+        if route.request.method == "GET":
+            return route.continue_()
+        route.fetch()
+        return route.fulfill(status=503, json={"message": "etcdserver: request timed out"})
+
+    page.route(url, answer)
+
+
+@pytest.mark.ci
+def test_a_save_with_a_ttl_that_times_out_does_not_delete_the_key(cluster, page):
+    put_v3(cluster.leader(), b"timed-out", b"old")
+    view = open_v3(page, "timed-out")
+    time_out_after_applying(page, "**/kv/txn")
+    edit(view, "new")
+    view.get_by_label("TTL, seconds").fill("600")
+    press(view, "Save")
+    expect(view.locator(".card > .message")).to_contain_text("the value is saved")
+    assert value_v3(cluster.leader(), b"timed-out") == b"new"
+
+
+@pytest.mark.parametrize("action", ["Delete", "Rename"])
+@pytest.mark.parametrize("api", [2, 3])
+def test_a_write_that_times_out_is_not_reported_as_not_done(cluster, page, api, action):
+    key = f"/unknown-{action}"
+    put(cluster.leader(), key, "1")
+    put_v3(cluster.leader(), key.encode(), b"1")
+    (open_key if api == 2 else open_v3)(page, key)
+    time_out_after_applying(page, "**/ui/v2/keys/**" if api == 2 else "**/kv/txn")
+    press(page, "Delete" if action == "Delete" else "Copy or rename")
+    if action == "Rename":
+        page.get_by_label("New name").fill("/unknown-renamed")
+    press(page.get_by_role("dialog"), action)
+    expect(page.locator(".message:visible").last).to_contain_text("may have been applied")
+
+
+def test_an_edit_that_begins_while_another_key_is_read_is_not_discarded_unasked(cluster, page):
+    for name in ("first", "second"):
+        put(cluster.leader(), f"/late/{name}", "old")
+    expect(open_key(page, "/late/first")).to_have_value("old")
+    held = []
+    page.route("**/ui/tree/late/second*", lambda route: held.append(route))
+    with page.expect_request("**/ui/tree/late/second*"):
+        node(page, "second").click()
+    field = edit(page, "unsaved")
+    held[0].continue_()
+    press(page.get_by_role("dialog", name="Discard your changes?"), "Cancel")
+    expect(field).to_have_value("unsaved")
+
+
+def test_a_running_rename_takes_no_more_clicks_and_reports_its_failure_anywhere(cluster, page):
+    put(cluster.leader(), "/running/a", "old")
+    open_key(page, "/running")
+    held = []
+    page.route("**/ui/v2/keys/ran/a*", lambda route: held.append(route))
+    press(page, "Copy or rename")
+    page.get_by_label("New name").fill("/ran")
+    with page.expect_request("**/ui/v2/keys/ran/a*"):
+        page.keyboard.press("Enter")
+    expect(page.locator("dialog button:enabled")).to_have_count(0)
+    page.keyboard.press("Escape")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    put(cluster.leader(), "/running/a", "new")
+    held[0].continue_()
+    expect(page.locator("#notices")).to_contain_text("The operation is incomplete. /running/a")
+    assert value(cluster.leader(), "/running/a") == "new"
+
+
+@pytest.mark.parametrize(("name", "button"), [("", "Copy"), (" ", "Rename")])
+def test_a_blank_name_does_not_mean_the_root(cluster, page, name, button):
+    put(cluster.leader(), "/blank/spilled", "1")
+    open_key(page, "/blank")
+    press(page, "Copy or rename")
+    page.get_by_label("New name").fill(name)
+    press(page.get_by_role("dialog"), button)
+    expect(page.get_by_role("dialog")).to_contain_text("Enter the new name.")
+    assert value(cluster.leader(), "/spilled") is None
+
+
+@pytest.mark.parametrize("view", ["keys", "v3"])
+def test_a_mistyped_ttl_does_not_make_a_key_expire(cluster, page, view):
+    page.evaluate(f"location.hash = '{view}'")
+    press(page, "New key")
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Key", exact=True).fill("/mistyped")
+    dialog.get_by_label("TTL, seconds").fill("-1")
+    press(dialog, "Create")
+    expect(dialog).to_contain_text("The TTL must be a whole number of seconds.")
+    dialog.get_by_label("TTL, seconds").fill("00")
+    press(dialog, "Create")
+    expect(page.get_by_role("timer")).to_have_text("never")
+
+
+def test_an_import_that_names_a_key_twice_is_refused(page, tmp_path):
+    page.evaluate("location.hash = 'v3'")
+    nodes = [{"key": "twice", "value": "1"}, {"key": "twice/", "value": "2"}]
+    dump = write_dump(tmp_path / "twice.json", api=3, key="twice", nodes=nodes)
+    expect(start_import(page, dump, "to/")).to_contain_text("to/ would be written twice")
+
+
+def enable_v2_auth_for_one_directory(server):
+    """Lets ann read everything, and write below /ann/."""
+    permissions = {"kv": {"read": ["*"], "write": ["/ann/*"]}}
+    for path, body in (
+        ("roles/ann", {"role": "ann", "permissions": permissions}),
+        ("users/ann", {"user": "ann", "password": "ann", "roles": ["ann"]}),
+        ("users/root", {"user": "root", "password": "root"}),
+        ("enable", {}),
+    ):
+        assert send(server, "PUT", f"/v2/auth/{path}", json.dumps(body))[0] in (200, 201)
+
+
+@pytest.mark.parametrize("view", ["keys", "v3"])
+def test_an_import_that_is_only_partly_permitted_writes_nothing(browser, tmp_path, view):
+    nodes = [{"key": key, "value": "1"} for key in ("/ann/a", "/bob/b")]
+    with embed.Server(bcrypt_cost=4) as server:
+        (enable_v3_auth if view == "v3" else enable_v2_auth_for_one_directory)(server)
+        with open_page(browser, server.endpoint, f"/ui#{view}") as page:
+            sign_in(page, "ann")
+            dialog = start_import(page, write_dump(tmp_path / "all.json", key="/", nodes=nodes))
+            press(dialog, "Import everything")
+            expect(dialog).to_contain_text("You may not write all of these keys")
+            expect(dialog).to_contain_text("2 new")
+            press(dialog, "Cancel")
+            dialog = start_import(page, write_dump(tmp_path / "own.json", key="/", nodes=nodes[:1]))
+            press(dialog, "Import everything")
+            expect(dialog).to_have_count(0)
