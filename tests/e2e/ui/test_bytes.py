@@ -256,6 +256,8 @@ def test_a_member_that_sends_only_text_is_not_trusted_with_bytes(server, page):
     expect(view.root.locator(".message")).to_contain_text("may have replaced bytes")
     view.press("Edit")
     expect(view.field).not_to_be_editable()
+    view.press("Delete")
+    expect(view.dialog).to_have_count(0)
     view.open_directory("/older")
     view.press("Copy or rename")
     view.dialog.get_by_label("New name").fill("/newer")

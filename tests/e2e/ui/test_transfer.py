@@ -148,3 +148,10 @@ def test_the_preview_of_an_import_shows_the_ttls_that_it_sets_and_removes(
         r"/timed/old +1 +\(TTL [56],\d{3} s\)[\s+]*/timed/old +2[\s+]*/timed/new +3 +\(TTL 90 s\)"
     )
     expect(dialog.locator(".plan")).to_contain_text(re.compile(lines))
+
+
+def test_a_preview_has_one_line_for_each_key(page: Page, tmp_path: Path) -> None:
+    nodes = [{"key": "/lines", "value": "a\n+ /other  b"}]
+    page.keyboard.press("2")
+    plan = start_import(page, write_dump(tmp_path / "lines.json", key="/", nodes=nodes))
+    expect(plan).to_contain_text(re.compile(r"/lines +a \+ /other"))

@@ -16,7 +16,7 @@ import { planUndo, showPointInTime } from "./undo.js";
 import { Value } from "./value.js";
 
 const INEXACT =
-  "This member runs a version that may have replaced bytes of this key, so it cannot be edited here. Open the page on an upgraded member.";
+  "This member runs a version that may have replaced bytes of this key, so it cannot be changed here. Open the page on an upgraded member.";
 
 // An Editor shows one key, and saves or deletes it.
 export class Editor {
@@ -552,7 +552,7 @@ export class Editor {
     } else if (changed) this.#showConflictWith(current.node);
     else
       this.#showMessage(
-        "Not saved yet. It is safe to save again: the write is conditional.",
+        "Not saved yet, but the write may still be applied. It is safe to save again: the write is conditional.",
         "warn",
       );
   }
@@ -581,6 +581,7 @@ export class Editor {
 
   async remove() {
     if (!this.node || !this.isDeletable) return;
+    if (this.node.inexact) return this.#showMessage(INEXACT, "bad");
     if (this.#isPrefix)
       return this.#removeFolder(this.node.key).catch(({ message, sent }) =>
         this.#showMessage(sent ? message : `Not deleted: ${message}`, "bad"),

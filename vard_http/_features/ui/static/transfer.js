@@ -19,8 +19,11 @@ const PREVIEW_DELAY_MS = 250;
 // Returns one line of a preview, as a [sign, text] pair for diff.js.
 export const line = (api, sign, node) => [
   sign,
-  `${api.show(node.key)}  ${node.dir ? "directory" : previewValue(node)}${lifetime(api, node)}`,
+  `${api.show(node.key)}  ${node.dir ? "directory" : oneLine(previewValue(node))}${lifetime(api, node)}`,
 ];
+
+// Joins the lines of a value, which would otherwise look like further keys.
+const oneLine = (text) => text.replace(/\r?\n/g, " ");
 
 // Returns a preview's note of a node's lease or TTL, which is empty if it has neither.
 function lifetime(api, node) {
