@@ -7,16 +7,17 @@ is killed and restarted, so that the charts and the election timeline have real 
 from __future__ import annotations
 
 import io
+import re
 import time
 from pathlib import Path
 from typing import Final
 
 from PIL import Image
-from playwright.sync_api import Browser, Page
+from playwright.sync_api import Browser, Page, expect
 
 from scripts.screenshot_load import SETTINGS, background_load
 from tests.e2e.ui.steps import edit, node, open_v3, put_v3, records
-from tests.harness.clients.browser import open_page, running_browser
+from tests.harness.clients.browser import TIMEOUT_MS, open_page, running_browser
 from tests.harness.servers.cluster import Cluster, running_cluster
 from tests.harness.servers.processes import Server
 
@@ -33,6 +34,8 @@ README_HEIGHT_PX: Final = 1262
 """The picture in the README ends below v3's charts."""
 
 PHONE: Final = {"width": 390, "height": 844}
+
+_UNSETTLED: Final = re.compile("warnings|checking")
 
 
 def main() -> None:
@@ -58,11 +61,7 @@ def main() -> None:
             page.get_by_role("button", name="Cancel").click()
             browse_v3(page, member)
             save_screenshot(page, "ui-v3")
-            page.emulate_media(color_scheme="dark")
-            page.keyboard.press("Escape")
-            page.keyboard.press("3")
-            page.wait_for_timeout(SETTLE_MS)
-            save_screenshot(page, "ui-events-dark")
+            capture_events(page)
         capture_phone(browser, member)
     for image in sorted(IMAGES.glob("ui-*.png")):
         print(f"{image.name}: {image.stat().st_size // 1024} KiB")
@@ -122,6 +121,18 @@ def browse_v3(page: Page, member: Server) -> None:
     time.sleep(1.5)
 
 
+def capture_events(page: Page) -> None:
+    """Takes the screenshot of the Events view, in dark colours."""
+    page.emulate_media(color_scheme="dark")
+    page.keyboard.press("Escape")
+    page.keyboard.press("3")
+    page.wait_for_timeout(SETTLE_MS)
+    # Drawing the events in software can keep a busy machine's browser from polling the members.
+    page.keyboard.press("p")
+    page.wait_for_timeout(SETTLE_MS)
+    save_screenshot(page, "ui-events-dark")
+
+
 def capture_phone(browser: Browser, member: Server) -> None:
     """Takes the screenshot at the size of a phone."""
     url = member.endpoint.client_url
@@ -132,8 +143,18 @@ def capture_phone(browser: Browser, member: Server) -> None:
 
 def save_screenshot(page: Page, name: str, *, full: bool = False) -> None:
     """Saves a screenshot with 256 colours, which looks the same at a third of the size."""
-    with Image.open(io.BytesIO(page.screenshot(full_page=full))) as shot:
+    with Image.open(io.BytesIO(take_screenshot(page, full=full))) as shot:
         shot.convert("RGB").quantize(256).save(IMAGES / f"{name}.png", optimize=True)
+
+
+def take_screenshot(page: Page, *, full: bool = False) -> bytes:
+    """Returns a PNG of the page at a moment without the warnings that a busy machine causes."""
+    warnings = page.locator("#state").filter(has_text=_UNSETTLED).or_(page.locator("#notice-home"))
+    while True:
+        expect(warnings).to_have_count(0, timeout=TIMEOUT_MS)
+        image = page.screenshot(full_page=full)
+        if not warnings.count():
+            return image
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ from typing import Final
 from PIL import Image, ImageDraw
 from playwright.sync_api import expect
 
+from scripts.screenshots import take_screenshot
 from tests.e2e.ui import jobs
 from tests.harness.clients.browser import TIMEOUT_MS, running_browser
 from tests.harness.servers.cluster import running_cluster
@@ -29,7 +30,7 @@ def record(name: str, steps: jobs.Steps) -> None:
     for number, (page, caption) in enumerate(steps, 1):
         page.wait_for_timeout(SETTLE_MS)
         frame = Image.new("RGB", (jobs.WIDTH_PX, CAPTION_HEIGHT_PX + jobs.HEIGHT_PX), "#1b1f26")
-        frame.paste(Image.open(io.BytesIO(page.screenshot())), (0, CAPTION_HEIGHT_PX))
+        frame.paste(Image.open(io.BytesIO(take_screenshot(page))), (0, CAPTION_HEIGHT_PX))
         ImageDraw.Draw(frame).text((16, 11), f"{number}. {caption}", font_size=22)
         frames.append(frame)
     first, *rest = frames
