@@ -154,3 +154,13 @@ def test_an_import_that_is_only_partly_permitted_writes_nothing(browser, tmp_pat
             dialog = start_import(page, write_dump(tmp_path / "own.json", key="/", nodes=nodes[:1]))
             press(dialog, "Import everything")
             expect(dialog).to_have_count(0)
+
+
+def test_a_folder_that_is_only_partly_readable_is_not_deleted(browser):
+    with embed.Server(bcrypt_cost=4) as server:
+        enable_v3_auth(server)
+        with open_page(browser, server.endpoint, "/ui#v3") as page:
+            sign_in(page, "ann")
+            page.evaluate("location.hash = 'folder/%2F'")
+            press(page, "Delete folder")
+            expect(page.locator("#keys-v3 .message")).to_contain_text("you may not read all keys")
