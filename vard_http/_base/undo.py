@@ -4,9 +4,12 @@ The planner is pure. A member runs it for the web UI, and vardctl runs it itself
 may be in etcd. Once a plan is applied, every key is as it was, or the plan says why it is not.
 """
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Mapping, Sequence
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+REGISTRY: Final = b"/registry/"
+"""Kubernetes stores its objects below this prefix."""
 
 
 class OldKey(NamedTuple):
@@ -35,9 +38,43 @@ class Past(NamedTuple):
     """If not 0, keys that were deleted up to this revision may be missing altogether."""
     next_key: bytes | None = None
     """If this is a page, the next one starts here."""
+    reports_gaps: bool = True
+    """False if the server was not asked what is missing, or is too old to say it."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Returns whether every key that has changed is known to be in `keys`."""
+        has_gaps = self.unknown_prefixes or self.expired_keys or self.deletions_start
+        return self.reports_gaps and not has_gaps
 
     def values(self) -> dict[bytes, bytes | None]:
         return {key: old.value for key, old in self.keys.items()}
+
+
+def join_pasts(parts: Sequence[Past]) -> Past:
+    """Returns the past of the keys of all `parts`, of which there must be at least one."""
+    return Past(
+        {key: old for part in parts for key, old in part.keys.items()},
+        tuple(dict.fromkeys(prefix for part in parts for prefix in part.unknown_prefixes)),
+        all(part.has_leases for part in parts),
+        parts[0].latest_revision,
+        tuple(key for part in parts for key in part.expired_keys),
+        max(part.deletions_start for part in parts),
+    )
+
+
+def lacks_only_kubernetes(prefix: bytes, past: Past) -> bool:
+    """Returns whether only parts of REGISTRY lack a history, and no change there is recorded.
+
+    The default exclusions overlap `/` in every cluster, also in one without Kubernetes. A `prefix`
+    that names REGISTRY itself does not count.
+    """
+    return (
+        len(prefix) < len(REGISTRY.rstrip(b"/"))
+        and bool(past.unknown_prefixes)
+        and all(each.startswith(REGISTRY) and each != REGISTRY for each in past.unknown_prefixes)
+        and not any(key.startswith(REGISTRY) for key in (*past.keys, *past.expired_keys))
+    )
 
 
 class CurrentKey(NamedTuple):

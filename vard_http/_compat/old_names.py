@@ -21,6 +21,8 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "_apis.httpapi.history_queries": {
         "values_at": "_compat.legacy.past_values:values_on_member",
+        "seconds_left": "_apis.httpapi.history_v2:seconds_left",
+        "NANOSECONDS_PER_MILLISECOND": "_apis.httpapi.history_request:NANOSECONDS_PER_MILLISECOND",
         "VALUE_PREVIEW_BYTES": "_apis.httpapi.history_changes:VALUE_PREVIEW_BYTES",
         "MAX_CHANGES_PER_RESPONSE": "_apis.httpapi.history_changes:MAX_CHANGES_PER_RESPONSE",
         "MAX_VALUE_BYTES_PER_RESPONSE": (

@@ -47,14 +47,20 @@ def past(
     at: float = 0,
     api: int = 2,
     start: bytes | None = None,
+    prefix: bool = False,
+    partial: bool = False,
 ) -> Call[Past]:
     """Works like `was`, but adds leases, TTLs, and the prefixes whose history is missing.
 
     With `start`, which is empty at first and then the last `next_key`, v3's keys come in pages.
+    With `start` or `partial`, a history that lacks some of the keys is no error, and the result
+    says what is missing. With `prefix`, it covers all v3 keys that begin with `key`.
     """
-    page = {} if start is None else {"start": b64encode(start).decode()}
+    page: dict[str, object] = {"partial": True} if partial else {}
+    if start is not None:
+        page["start"] = b64encode(start).decode()
     moment = {"at": int(at * 1000)} if revision is None else {"then": revision}
-    below = api == 2 or not key or raw(key).endswith(b"/")
+    below = prefix or api == 2 or not key or raw(key).endswith(b"/")
     return _history_call(key, api, _read_past, below=below, leases=True, **moment, **page)
 
 
@@ -81,6 +87,7 @@ def _read_past(document: Any) -> Past:
         expired_keys=tuple(map(b64decode, document.get("expired", ()))),
         deletions_start=document.get("deletions_start", 0),
         next_key=b64decode(document["next"]) if document.get("next") else None,
+        reports_gaps="deletions_start" in document,
     )
 
 

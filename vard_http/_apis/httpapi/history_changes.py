@@ -6,11 +6,14 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from vard_http._apis.httpapi.history_queries import (
-    NANOSECONDS_PER_MILLISECOND,
     order_of_change,
     stored_changes,
 )
-from vard_http._apis.httpapi.history_request import UNLIMITED, HistoryQuery
+from vard_http._apis.httpapi.history_request import (
+    NANOSECONDS_PER_MILLISECOND,
+    UNLIMITED,
+    HistoryQuery,
+)
 from vard_http._apis.httpapi.service import Service
 from vard_http._base.gocompat.encoding import KEYS_PREFIX
 from vard_http._member.replica import ServerReplica

@@ -1,7 +1,7 @@
 """Reads the values that many keys had at a past time.
 
-The history has two sources. v2 changes are written to the history table as they are applied
-(statemachine/key_history.py). v3 changes are rows of the MVCC store, which stay after a
+The history has two sources. v2 changes are written to the history table as they are applied, and
+history_v2.py reads them. v3 changes are rows of the MVCC store, which stay after a
 compaction. The table also has the v3 changes that version 0.6 or older has compacted.
 """
 
@@ -11,19 +11,23 @@ from contextlib import closing
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from vard_http._apis.httpapi.history_request import (
+    MAX_POINT_IN_TIME_BYTES,
     NO_END,
+    TOO_MUCH,
     HistoryQuery,
     HistoryUnavailable,
     key_range,
 )
+from vard_http._apis.httpapi.history_v2 import oldest_change, read_v2_past
 from vard_http._apis.web.scans import read_when_storage_idle
 from vard_http._base.gocompat.encoding import KEYS_PREFIX
-from vard_http._base.undo import OldKey, Past
+from vard_http._base.undo import OldKey, Past, join_pasts
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.errors import StatusError
 from vard_http._member.statemachine.mvcc.keys.key_history import (
-    PERMANENT,
     V2,
     V3,
     Change,
@@ -42,29 +46,18 @@ from vard_http._member.statemachine.mvcc.keys.stamps import (
     total_size,
 )
 from vard_http._member.statemachine.mvcc.reads.deferred import read_batches
-from vard_http._member.statemachine.v2 import Directory, Event, Node
-from vard_http._member.statemachine.v2.event import EXPIRE
-from vard_http._member.statemachine.v2.tree import earliest
-from vard_http._member.statemachine.v2.ttl import remaining_seconds
-
-MAX_POINT_IN_TIME_BYTES: Final = 32 << 20
-"""Limits the total size of the keys and values that `read_past` returns."""
+from vard_http._member.statemachine.v2 import Node
 
 # A page of `read_past` visits this many keys, and ends with the one that takes it past this size.
 _PAGE_KEYS: Final = 4000
 _PAGE_BYTES: Final = 4 << 20
 
-_FIRST_USER_REVISION: Final = {V2: 64, V3: FIRST_REVISION + 1}
-"""A history that starts no later than this is complete. v2 uses its first indexes for members."""
-
-_TOO_MUCH: Final = "Too much has changed since"
 _BEGINS_AT: Final = "The history does not go back that far: it begins at {}"
 _UNDATED: Final = (
     "The changes up to revision {0} were copied without their times, and may be later than that:"
     " give a revision, such as {0} for the state that was copied"
 )
 _COMPACTED_MEANWHILE: Final = "The keys were compacted while their history was read: try again"
-NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 
 
 async def stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIterator[Change]:
@@ -72,8 +65,6 @@ async def stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIt
 
     Only v2's are in the order of their revisions. The compactions that stored v3's took the rows in
     memory before the older ones on disk.
-
-    Raises HistoryUnavailable if a v2 change after `query.then` has expired.
     """
     history = replica.key_history
     directory = query.key.rstrip(b"/") + b"/"
@@ -96,8 +87,6 @@ async def stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIt
             elif change.key != query.key and not change.key.startswith(directory):
                 continue  # /ab is in the range of the prefix /a, but is not below it.
             elif change.at < history.expired_before:
-                if query.then is not None and change.revision > query.then:
-                    raise HistoryUnavailable(_BEGINS_AT.format(change.revision))
                 expired_keys.add(change.key)
             elif change.key not in expired_keys:
                 yield change
@@ -117,55 +106,98 @@ def order_of_change(change: Change) -> tuple[int, int]:
 
 def revision_of_query(revisions: Revisions, query: HistoryQuery) -> int:
     if query.then is None and query.api == V3:
-        return revisions.revision_at((query.at or 0) * NANOSECONDS_PER_MILLISECOND)
+        return revisions.revision_at(query.time_ns)
     return query.then or 0
 
 
 async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
     """Returns the keys that have changed since the query's revision or time, as they were.
 
-    Raises HistoryUnavailable if none of them can be determined.
+    Raises HistoryUnavailable if none of them can be determined, or if some are missing and the
+    query has neither `partial` nor `start`.
     """
-    is_v3 = query.api == V3
-    by_time = query.then is None
-    revisions = replica.mvcc.revisions
-    time_ns = (query.at or 0) * NANOSECONDS_PER_MILLISECOND
-    revision = revision_of_query(revisions, query)
-
-    unknown: tuple[bytes, ...] = ()
-    # The MVCC store alone covers every v3 revision that has not been compacted.
-    if not (is_v3 and revision >= revisions.compacted):
-        unknown = prefixes_without_history(replica, query)
-        if query.key.startswith(unknown):
+    if query.api == V2:
+        past = await read_v2_past(replica, query, _require_history(replica, query))
+    elif query.start is None:
+        past = await _all_v3_pages(replica, query)
+    else:
+        past = await _read_v3_page(replica, query)
+    if not query.below and (past.keys or past.expired_keys or _is_unchanged(replica, query)):
+        past = past._replace(deletions_start=0)  # The deletions of other keys do not matter.
+    if (past.expired_keys or past.deletions_start) and not query.partial and query.start is None:
+        if query.api == V3:
             raise HistoryUnavailable(
-                "The history of this key was purged, or is not kept: see --history-exclude"
+                _BEGINS_AT.format(replica.mvcc.revisions.obsolete.history_start)
             )
-        if not replica.key_history.is_enabled:
-            raise HistoryUnavailable("This member keeps no history: see --history-bytes")
-    if is_v3 and revision >= revisions.obsolete.history_start:
-        # Rows that were copied from etcd have no times, so they seem older than any time.
-        if by_time and revision > FIRST_REVISION:
-            begins_ns = revisions.history_start_time()
-            if not begins_ns or time_ns < begins_ns:
-                raise HistoryUnavailable(_UNDATED.format(revision))
-        if query.start is not None:
-            return await _v3_page(revisions, query, revision, unknown)
-        return await _v3_past(
-            revisions, _changed(revisions, query, revision), revision, {}, unknown
+        oldest = await oldest_change(replica, V2)
+        raise HistoryUnavailable(
+            _BEGINS_AT.format(oldest.revision if oldest else replica.store.index)
         )
-    if is_v3 and revisions.obsolete.has_expired:
-        if query.start is None:
-            raise HistoryUnavailable(_BEGINS_AT.format(revisions.obsolete.history_start))
-        if by_time and revision > FIRST_REVISION and not next(revisions.since(revision)).at:
-            raise HistoryUnavailable(_UNDATED.format(revision))
-        return await _v3_page(revisions, query, revision, unknown)
-    await _require_history_from(replica, query, time_ns)
+    return past
 
+
+def _is_unchanged(replica: ServerReplica, query: HistoryQuery) -> bool:
+    """Returns whether the query's key exists. It is meant for one that is not listed as changed."""
+    if query.api == V2:
+        return isinstance(replica.store.peek(KEYS_PREFIX + query.key), Node)
+    return replica.mvcc.revisions.get(query.key) is not None
+
+
+def _require_history(replica: ServerReplica, query: HistoryQuery) -> tuple[bytes, ...]:
+    """Returns the prefixes without a history. Raises HistoryUnavailable if no key has one."""
+    unknown = prefixes_without_history(replica, query)
+    if query.key.startswith(unknown):
+        raise HistoryUnavailable(
+            "The history of this key was purged, or is not kept: see --history-exclude"
+        )
+    if not replica.key_history.is_enabled:
+        raise HistoryUnavailable("This member keeps no history: see --history-bytes")
+    return unknown
+
+
+async def _all_v3_pages(replica: ServerReplica, query: HistoryQuery) -> Past:
+    pages = []
+    size = 0
+    start: bytes | None = b""
+    while start is not None:
+        page = await _read_v3_page(replica, replace(query, start=start))
+        size += sum(len(key) + len(old.value or b"") for key, old in page.keys.items())
+        if size + sum(map(len, page.expired_keys)) > MAX_POINT_IN_TIME_BYTES:
+            raise HistoryUnavailable(TOO_MUCH)
+        pages.append(page)
+        start = page.next_key
+        await asyncio.sleep(0)
+    return join_pasts(pages)
+
+
+async def _read_v3_page(replica: ServerReplica, query: HistoryQuery) -> Past:
+    revisions = replica.mvcc.revisions
+    revision = revision_of_query(revisions, query)
+    # The MVCC store alone covers every revision that has not been compacted.
+    unknown = () if revision >= revisions.compacted else _require_history(replica, query)
+    # Rows that were copied from etcd have no times, so they seem older than any time.
+    may_be_undated = query.then is None and revision > FIRST_REVISION
+    if revision >= revisions.obsolete.history_start:
+        if may_be_undated and not 0 < revisions.history_start_time() <= query.time_ns:
+            raise HistoryUnavailable(_UNDATED.format(revision))
+    elif not revisions.obsolete.has_expired:
+        return await _v3_past_from_table(replica, query, revision, unknown)
+    elif may_be_undated and not next(revisions.since(revision)).at:
+        raise HistoryUnavailable(_UNDATED.format(revision))
+    return await _v3_page(revisions, query, revision, unknown)
+
+
+async def _v3_past_from_table(
+    replica: ServerReplica, query: HistoryQuery, revision: int, unknown: tuple[bytes, ...]
+) -> Past:
+    """Reads a revision that version 0.6 or older has compacted, as one page."""
+    revisions = replica.mvcc.revisions
+    await _require_table_from(replica, query)
     first_changes: dict[bytes, Change] = {}
     created: set[bytes] = set()
     size = 0
     async for change in stored_changes(replica, query):
-        is_later = change.at > time_ns if by_time else change.revision > revision
+        is_later = query.precedes(change.revision, change.at)
         if is_later and change.before is None:
             created.add(change.key)
         if is_later and order_of_change(change) <= order_of_change(
@@ -174,18 +206,17 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
             first_changes[change.key] = change
             size += len(change.key) + len(change.before or b"")
         if size > MAX_POINT_IN_TIME_BYTES:
-            raise HistoryUnavailable(_TOO_MUCH)
+            raise HistoryUnavailable(TOO_MUCH)
 
     keys = {
-        key: OldKey(change.before, ttl=_old_ttl(replica, change), is_recreated=key in created)
+        key: OldKey(change.before, is_recreated=key in created)
         for key, change in first_changes.items()
     }
-    if not is_v3:
-        return _known_past(keys, unknown)
     needed = _last_change_not_undone(
         replica.mvcc.revisions, query, revision, first_changes, unknown
     )
-    if needed > revision and not (by_time and await _had_reached(replica, needed, time_ns)):
+    by_time = query.then is None
+    if needed > revision and not (by_time and await _had_reached(replica, needed, query.time_ns)):
         raise HistoryUnavailable(_BEGINS_AT.format(needed))
     # A snapshot or the history's limits may have removed rows while the table was read.
     if revisions is not replica.mvcc.revisions or revisions.obsolete.has_expired:
@@ -195,28 +226,6 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
 
 def _known_past(keys: dict[bytes, OldKey], unknown: tuple[bytes, ...]) -> Past:
     return Past({key: keys[key] for key in sorted(keys) if not key.startswith(unknown)}, unknown)
-
-
-def seconds_left(replica: ServerReplica, expires: int) -> int | None:
-    """Returns what is left of a v2 TTL: 0 if it has ended, and None for a permanent key."""
-    return max(0, remaining_seconds(expires, replica.clock.time_ns())) if expires else None
-
-
-def _old_ttl(replica: ServerReplica, change: Change) -> int | None:
-    """Returns what would be left of the TTL that a key had before `change`."""
-    if change.action == EXPIRE:
-        return 0  # This also holds for the records from before 0.9, which have no expiry times.
-    expires = 0 if change.expires == PERMANENT else change.expires
-    if change.api == V2 and change.before is not None and not change.expires:
-        # The old TTL is unknown. Without its current one, a lock would never be released.
-        current = replica.store.peek(KEYS_PREFIX + change.key)
-        expires = current.expires if isinstance(current, Node) else 0
-    if change.directory_expires:
-        parent = replica.store.peek(KEYS_PREFIX + change.key.rpartition(b"/")[0])
-        # An undo creates directories without a TTL, so the key takes over that of a lost one.
-        if not (isinstance(parent, Directory) and parent.node.created <= change.since):
-            expires = earliest(expires, change.directory_expires)
-    return seconds_left(replica, expires)
 
 
 def _last_change_not_undone(
@@ -288,7 +297,9 @@ async def _v3_page(
         if item.last < bound or item.key.startswith(unknown):
             continue
         stamp = item.before(bound)
-        if stamp == ABSENT and revision < obsolete.history_start:
+        # An earlier --history-exclude can have dropped rows after the history's start too.
+        may_be_dropped = revision < revisions.compacted and revision_of(item.oldest) != item.created
+        if stamp == ABSENT and (revision < obsolete.history_start or may_be_dropped):
             stamp = item.oldest
             doubtful[item.key] = stamp
         else:
@@ -323,7 +334,7 @@ async def _v3_past(
     size = sum(map(len, stamps)) + total_size(stamps.values())
     size += sum(len(key) + len(old.value or b"") for key, old in older.items())
     if size > MAX_POINT_IN_TIME_BYTES:
-        raise HistoryUnavailable(_TOO_MUCH)
+        raise HistoryUnavailable(TOO_MUCH)
     created = {key: item.created for key in stamps if (item := revisions.get_live(key))}
     keys = dict.fromkeys(stamps, OldKey()) | older
     for key, fields in (await read_fields(revisions, revision, stamps.values())).items():
@@ -346,7 +357,7 @@ async def read_fields(
     """Reads the puts among the keys' stamps as of `revision`. Raises HistoryUnavailable."""
     stored = [stamp for stamp in stamps if not is_deletion(stamp)]
     if total_size(stored) > MAX_POINT_IN_TIME_BYTES:
-        raise HistoryUnavailable(_TOO_MUCH)
+        raise HistoryUnavailable(TOO_MUCH)
     fields: dict[bytes, Fields] = {}
     # The open reader keeps these rows from being dropped, although they may be compacted.
     with closing(revisions.readers.open(revision)) as reader:
@@ -361,50 +372,21 @@ async def read_fields(
     return fields
 
 
-async def _require_history_from(replica: ServerReplica, query: HistoryQuery, time_ns: int) -> None:
-    """Raises HistoryUnavailable unless the history goes back to `query.then`, or else `time_ns`."""
-    expired = _last_expired_event(replica) if query.api == V2 else None
-    if expired and (expired.now > time_ns if query.then is None else expired.index > query.then):
-        raise HistoryUnavailable(_BEGINS_AT.format(expired.index))
-    oldest = await _oldest_change(replica, query.api)
-    if oldest is None and query.api == V3:
+async def _require_table_from(replica: ServerReplica, query: HistoryQuery) -> None:
+    """Raises HistoryUnavailable unless v3's changes in the table go back to the query's moment."""
+    oldest = await oldest_change(replica, V3)
+    if oldest is None:
         start = replica.mvcc.revisions.obsolete.history_start
         raise HistoryUnavailable(_BEGINS_AT.format(start))
-    if oldest is None or oldest.revision <= _FIRST_USER_REVISION[query.api]:
-        return
-    has_gap = oldest.at > time_ns if query.then is None else oldest.revision > query.then + 1
-    if has_gap:
+    if oldest.revision > FIRST_REVISION + 1 and query.precedes(oldest.revision - 1, oldest.at):
         raise HistoryUnavailable(_BEGINS_AT.format(oldest.revision))
-
-
-def _last_expired_event(replica: ServerReplica) -> Event | None:
-    """Returns the last v2 change that is too old. An empty table cannot show that there was one."""
-    expired_before = replica.key_history.expired_before
-    last = None
-    for event in replica.store.history.since(0):
-        if event.now < expired_before and event.path.startswith(KEYS_PREFIX) and not event.refresh:
-            last = event
-    return last
-
-
-async def _oldest_change(replica: ServerReplica, api: int) -> Change | None:
-    """Returns the oldest change of an API in the history table, or None if it has none."""
-    history = replica.key_history
-    for span in await read_when_storage_idle(replica, history.spans):
-        changes = await read_when_storage_idle(replica, partial(history.read, span))
-        for change in reversed(changes):
-            if change.api == api:
-                return change
-        await asyncio.sleep(0)
-    return None
 
 
 def prefixes_without_history(replica: ServerReplica, query: HistoryQuery) -> tuple[bytes, ...]:
     """Returns the prefixes that overlap the query and are excluded, or were purged after it."""
     history = replica.key_history
     if query.then is None:
-        time_ns = (query.at or 0) * NANOSECONDS_PER_MILLISECOND
-        purges = [purge for purge in history.purges if purge.at > time_ns]
+        purges = [purge for purge in history.purges if purge.at > query.time_ns]
     else:
         purges = [purge for purge in history.purges if purge.last(query.api) > query.then]
     below = query.key.rstrip(b"/") + b"/" if query.api == V2 else query.key

@@ -14,6 +14,13 @@ NO_END: Final = b"\0"
 
 UNLIMITED: Final = 1 << 62
 
+MAX_POINT_IN_TIME_BYTES: Final = 32 << 20
+"""Limits the total size of the past keys and values in one response."""
+
+TOO_MUCH: Final = "Too much has changed since"
+
+NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
+
 
 class HistoryUnavailable(Exception):
     """Reports that the requested values cannot be determined. The message is for the client."""
@@ -74,6 +81,19 @@ class HistoryQuery(msgspec.Struct):
     summary: Summary | None = None
     space: BulkWrite | None = None
     """Asks whether these writes, which lead back to `then` or `at`, would fit."""
+    partial: bool = False
+    """Requests the keys that are still known at `then` or `at`, with a list of what is missing.
+
+    Without it or `start`, a history that lacks any of the keys is an error.
+    """
+
+    @property
+    def time_ns(self) -> int:
+        return (self.at or 0) * NANOSECONDS_PER_MILLISECOND
+
+    def precedes(self, revision: int, time_ns: int) -> bool:
+        """Returns whether `then`, or else `at`, is before a change with this revision and time."""
+        return time_ns > self.time_ns if self.then is None else revision > self.then
 
 
 def key_range(query: HistoryQuery) -> tuple[bytes, bytes]:

@@ -41,7 +41,8 @@ def scan_history(replica: ServerReplica, query: HistoryQuery, scan: Scan) -> dic
         is_dated = wanted == FIRST_REVISION or time_ns >= begins_at
     first = min(max(wanted, revisions.obsolete.history_start), revisions.revision)
     last = min(scan.until or revisions.revision, revisions.revision) if scan.changes else first
-    rows, after = _read_page(replica, query, scan, first, last)
+    rows, lost, after = _read_page(replica, query, scan, first, last)
+    unknown = prefixes_without_history(replica, query) if first < revisions.compacted else ()
     return {
         "versions": [_row_to_json(row) for row in rows],
         "after": after,
@@ -49,34 +50,40 @@ def scan_history(replica: ServerReplica, query: HistoryQuery, scan: Scan) -> dic
         "until": last,
         "complete": is_dated and first <= wanted,
         "begins_at": begins_at // _NANOSECONDS_PER_MILLISECOND,
-        "unknown": prefixes_without_history(replica, query) if first < revisions.compacted else (),
+        "unknown": [*unknown, *(key for key in lost if not key.startswith(unknown))],
     }
 
 
 def _read_page(
     replica: ServerReplica, query: HistoryQuery, scan: Scan, first: int, last: int
-) -> tuple[list[Row], tuple[bytes, int] | None]:
-    """Returns rows, and the key and the revision after which to continue."""
+) -> tuple[list[Row], list[bytes], tuple[bytes, int] | None]:
+    """Returns rows, lost keys, and the key and the revision after which to continue.
+
+    A lost key existed at `first`, but an earlier --history-exclude has dropped that row.
+    """
     revisions = replica.mvcc.revisions
     rules = replica.v3.history_rules
     start, end = bounds(*key_range(query))
     after_key, after_revision = scan.after or (start, 0)
     items, next_key = revisions.visit(max(start, after_key), end, 0, PAGE_KEYS)
     rows = []
+    lost = []
     cost = 0
     for item in items:
         if scan.contains not in item.key or not item.key.endswith(scan.suffix):
             continue
         if scan.changes and revision_of(item.last) <= first:
             continue
+        if 0 < item.created <= first < revision_of(item.oldest):
+            lost.append(item.key)
         for stamp in _stamps(item, first, last, after_revision if item.key == after_key else 0):
             row = revisions.rows.row(number_of(stamp))
             if not revisions.is_hidden(row, revisions.compacted, rules):
                 rows.append(row)
             cost += row.size + _ROW_COST_BYTES
             if cost >= PAGE_BYTES:
-                return rows, (item.key, row.revision)
-    return rows, None if next_key is None else (next_key, 0)
+                return rows, lost, (item.key, row.revision)
+    return rows, lost, None if next_key is None else (next_key, 0)
 
 
 def _stamps(item: Item, first: int, last: int, after: int) -> Iterator[int]:

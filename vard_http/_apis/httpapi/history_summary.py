@@ -50,6 +50,7 @@ async def summarize(
 
 async def _v2_writes(replica: ServerReplica, query: HistoryQuery, summary: Summary) -> list[_Write]:
     writes: list[_Write] = []
+    keys: set[bytes] = set()  # A restart can record a part of the last write again.
     async for change in stored_changes(replica, query):
         if summary.deleted and change.action not in _V2_DELETIONS:
             continue
@@ -58,7 +59,9 @@ async def _v2_writes(replica: ServerReplica, query: HistoryQuery, summary: Summa
                 break
             at = change.at // _NANOSECONDS_PER_MILLISECOND
             writes.append(_Write(change.revision, change.action, change.key, 0, at, change.by))
-        writes[-1].count += 1
+            keys.clear()
+        keys.add(change.key)
+        writes[-1].count = len(keys)
         writes[-1].key = min(writes[-1].key, change.key)
     return writes
 

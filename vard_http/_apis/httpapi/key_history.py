@@ -20,7 +20,7 @@ from vard_http._apis.httpapi.undo_space import check_space
 from vard_http._apis.web.request import CONTENT_JSON, Request, Response, message_response, not_found
 from vard_http._apis.web.scans import flush_history
 from vard_http._base.undo import OldKey
-from vard_http._member.replica import await_callback
+from vard_http._member.replica import ReplicaError, await_callback
 from vard_http._member.statemachine.mvcc.keys.key_history import V2, V3
 from vard_http._member.statemachine.v2 import StoreError, errors
 
@@ -54,8 +54,8 @@ async def history(service: Service, request: Request) -> Response:
     With `leases`, each also has "lease", the "ttl" that would be left by now, and "recreated".
     Keys whose history is excluded or purged are omitted, and "unknown" lists their prefixes. The
     status is 404 if the history does not go back far enough. With `undo`, the response is a plan
-    (undo_plan.py), and nothing is written. With `start`, it has the last three fields of a Past, as
-    "expired", "deletions_start" and "next".
+    (undo_plan.py), and nothing is written. With `start`, it has a Past's gaps and next key, as
+    "expired", "deletions_start" and "next". With `partial`, it has the first two of these.
     """
     query = _parse_query(request.body)
     if query is None:
@@ -63,7 +63,19 @@ async def history(service: Service, request: Request) -> Response:
     if query.api == V2:
         if not service.v2:
             return not_found()
-        rejection = await _check_v2_read(service, request, query)
+        has_slash = query.key.endswith(b"/")
+        query.key = b"/" + query.key.strip(b"/")
+        if (query.partial or query.undo) and not service.replica.is_standby:
+            # A member that lags would leave out the latest changes. For v3, the Range waits.
+            try:
+                await service.replica.read_barrier()
+            except ReplicaError as error:
+                return message_response(503, error.cause)
+        rejection = await _check_v2_read(service, request, query.key, recursive=query.below)
+        # The permission /shop/* allows a GET of /shop/, but not of /shop.
+        if rejection is not None and query.key != b"/" and (has_slash or query.below):
+            directory = query.key + b"/"
+            rejection = await _check_v2_read(service, request, directory, recursive=query.below)
     else:
         rejection = await _check_v3_read(service, request, query)
     if rejection is not None:
@@ -82,13 +94,12 @@ async def history(service: Service, request: Request) -> Response:
 
 
 def _parse_query(body: bytes) -> HistoryQuery | None:
-    """Returns the query with a normalized key, or None if it is invalid."""
+    """Returns the query, or None if it is invalid."""
     try:
         query = msgspec.json.decode(body, type=HistoryQuery)
     except (msgspec.DecodeError, RecursionError, ValueError):
         return None
     if query.api == V2:
-        query.key = b"/" + query.key.strip(b"/")
         # v2's permissions must not open v3's keys.
         return None if query.scan or query.space else query
     is_plan_of_a_page = query.undo and query.start is not None
@@ -108,21 +119,24 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
     if query.then is None and query.at is None:
         return await (list_object_changes if query.objects else list_changes)(service, query)
     past = await read_past(service.replica, query)
+    replica = service.replica
+    latest = replica.store.index if query.api == V2 else replica.mvcc.revisions.revision
     if query.undo:
-        return await undo_plan(service.replica, query.api, past)
+        if (query.then or 0) > latest:
+            raise HistoryUnavailable(f"{query.then} is in the future: the latest is {latest}")
+        return await undo_plan(replica, query.api, past, query.key)
     keys = [
         {"key": key, "value": old.value, **(_expiry_to_json(old) if query.leases else {})}
         for key, old in past.keys.items()
     ]
     result: dict[str, Any] = {"keys": keys}
     if query.leases:
-        replica = service.replica
-        is_v2 = query.api == V2
-        result["revision"] = replica.store.index if is_v2 else replica.mvcc.revisions.revision
+        result["revision"] = latest
     if past.unknown_prefixes:
         result["unknown"] = past.unknown_prefixes
     if query.start is not None:
         result["next"] = past.next_key
+    if query.start is not None or query.partial:
         result["expired"] = past.expired_keys
         result["deletions_start"] = past.deletions_start
     return result
@@ -137,14 +151,12 @@ def _expiry_to_json(old: OldKey) -> dict[str, Any]:
 
 
 async def _check_v2_read(
-    service: Service, request: Request, query: HistoryQuery
+    service: Service, request: Request, key: bytes, *, recursive: bool
 ) -> Response | None:
     """Returns the error that a v2 GET of the same keys would get, or None if it is allowed."""
     if not service.v2_api.authorizer.accounts.enabled_uncounted:
         return None
-    authorize = partial(
-        service.v2_api.authorizer.authorize, b"GET", query.key, recursive=query.below
-    )
+    authorize = partial(service.v2_api.authorizer.authorize, b"GET", key, recursive=recursive)
     try:
         allowed = await await_callback(
             lambda callback: authorize(credentials=request.credentials, on_decision=callback)

@@ -2,27 +2,41 @@
 
 from typing import Any
 
-from vard_http._apis.httpapi.history_queries import read_fields, seconds_left
+from vard_http._apis.httpapi.history_queries import read_fields
+from vard_http._apis.httpapi.history_request import HistoryQuery, key_range
+from vard_http._apis.httpapi.history_v2 import seconds_left
 from vard_http._base.gocompat.encoding import KEYS_PREFIX
-from vard_http._base.undo import CurrentKey, Past, Write, plan_undo
+from vard_http._base.undo import REGISTRY, CurrentKey, Past, Write, lacks_only_kubernetes, plan_undo
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.key_history import V2
 from vard_http._member.statemachine.v2 import Directory
 
 
-async def undo_plan(replica: ServerReplica, api: int, past: Past) -> dict[str, Any]:
-    """Returns the body of the response. Raises HistoryUnavailable."""
+async def undo_plan(
+    replica: ServerReplica, api: int, past: Past, key: bytes = REGISTRY
+) -> dict[str, Any]:
+    """Returns the body of the response for the `past` of `key`. Raises HistoryUnavailable."""
     if api == V2:
         present = {key: _current_v2_key(replica, key) for key in past.keys}
     else:
         present = await _current_v3_keys(replica, past)
+    if lacks_only_kubernetes(key, past) and not _has_kubernetes_keys(replica, api):
+        past = past._replace(unknown_prefixes=())
     live_leases = {old.lease for old in past.keys.values() if replica.mvcc.leases.get(old.lease)}
     plan = plan_undo(past, present, live_leases)
     return {
         "writes": [_write_to_json(write) for write in plan.writes],
         "skipped": [{"key": key, "reason": reason} for key, reason in plan.skipped.items()],
         "unknown": plan.unknown_prefixes,
+        "expired": past.expired_keys,
+        "deletions_start": past.deletions_start,
     }
+
+
+def _has_kubernetes_keys(replica: ServerReplica, api: int) -> bool:
+    if api == V2:
+        return replica.store.peek(KEYS_PREFIX + REGISTRY.rstrip(b"/")) is not None
+    return replica.mvcc.revisions.count(*key_range(HistoryQuery(REGISTRY, below=True))) > 0
 
 
 def _current_v2_key(replica: ServerReplica, key: bytes) -> CurrentKey:

@@ -42,11 +42,16 @@ def read_listing(client: "Client", key: bytes, hidden: Iterable[bytes]) -> tuple
     it does not exist.
     """
     result = client.get(text_of(key), recursive=True, quorum=True)
-    tree = tree_of(result.node)
+    return tree_of(result.node) | read_hidden(client, hidden), result.etcd_index
+
+
+def read_hidden(client: "Client", hidden: Iterable[bytes]) -> Tree:
+    """Returns the subtrees of those paths in `hidden` that exist. Raises ClientError."""
+    tree: Tree = {}
     for path in hidden:
         with suppress(KeyNotFound):
             tree |= tree_of(client.get(text_of(path), recursive=True, quorum=True).node)
-    return tree, result.etcd_index
+    return tree
 
 
 def tree_of(top: "Node") -> Tree:

@@ -46,7 +46,7 @@ from vard_http._member.statemachine import (
     encode_change_context,
     incarnation,
 )
-from vard_http._member.statemachine.key_history import KeyHistoryApplier
+from vard_http._member.statemachine.key_history import KeyHistoryApplier, has_changes_after
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.statemachine.mvcc.store import MvccStore
 from vard_http._member.statemachine.v2 import Store
@@ -310,6 +310,8 @@ def _load_state(
     snapshot = recovered.snapshot or EMPTY_SNAPSHOT
     if recovered.snapshot is not None:
         machine.restore(storage.read_snapshot(snapshot))
+    if has_changes_after(0, machine.store.index, machine.store.history.since(0)):
+        storage.history.skip_first_number()
     history.resume(machine.store.index)
     recovered = _extend_log(storage, recovered, v3.store.applied)
     if _is_unused(recovered, machine):

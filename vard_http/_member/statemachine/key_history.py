@@ -59,6 +59,17 @@ def decode(data: bytes) -> AuthoredCommand:
     return _decode(data[len(PREFIX) :])
 
 
+def is_recorded(event: Event) -> bool:
+    """Returns whether an event changes a client's key or directory, apart from its TTL."""
+    return not event.refresh and event.path.startswith(USER_KEYS_PREFIX)
+
+
+def has_changes_after(index: int, latest: int, events: Iterable[Event]) -> bool:
+    """Returns False if a store's last `events`, up to `latest`, show no change after `index`."""
+    later = [event for event in events if event.index > index]
+    return len(later) < latest - index or any(map(is_recorded, later))
+
+
 class KeyHistoryApplier:
     """Adds v2 changes to the key history. It implements `appliers.Applier`."""
 

@@ -350,7 +350,7 @@ class ServerMachine:
             applier.restore(())
 
     def begin_restore(self, staging: Staging) -> Restoration:
-        return ServerRestoration(self.appliers, staging, self._adopt_v2)
+        return ServerRestoration(self.appliers, staging, self._adopt_v2, self.store.index)
 
     def _adopt_v2(self, content: DecodedStoreSnapshot) -> None:
         self.clients = ClientCache.restored(content.clients)

@@ -4,8 +4,13 @@ from collections.abc import Callable, Sequence
 
 from vard_http._member.statemachine import appliers
 from vard_http._member.statemachine.appliers import Applier
-from vard_http._member.statemachine.key_history import KeyHistoryApplier, decode_changes
+from vard_http._member.statemachine.key_history import (
+    KeyHistoryApplier,
+    decode_changes,
+    has_changes_after,
+)
 from vard_http._member.statemachine.mvcc.builder import StoreBuilder
+from vard_http._member.statemachine.mvcc.keys.key_history import V2
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.statemachine.mvcc.snapshot import (
     begin_section,
@@ -24,13 +29,17 @@ class ServerRestoration:
         components: Sequence[Applier],
         staging: Staging,
         adopt_v2: Callable[[DecodedStoreSnapshot], None],
+        v2_index: int = 0,
     ) -> None:
+        """Begins a restoration of a member whose v2 store is at `v2_index`."""
+        self._v2_index = v2_index
         self._v2 = StoreSnapshotDecoder()
         self._v2_content: DecodedStoreSnapshot | None = None
         self._adopt_v2 = adopt_v2
         self._histories = [each for each in components if isinstance(each, KeyHistoryApplier)]
         self._sections = {
-            next(iter(applier.kinds)): _section_of(applier, staging) for applier in components
+            next(iter(applier.kinds)): _section_of(applier, staging, v2_index)
+            for applier in components
         }
 
     def add(self, chunk: bytes) -> None:
@@ -43,8 +52,11 @@ class ServerRestoration:
             raise appliers.unknown_kind_error(kind)
 
     def finish(self) -> None:
-        self._v2_content = self._v2.finish()
+        content = self._v2_content = self._v2.finish()
+        skips_changes = has_changes_after(self._v2_index, content.index, content.history)
         for section in self._sections.values():
+            if skips_changes and isinstance(section, _HistorySection):
+                section.discard_unless_continued()
             section.finish()
 
     def adopt(self) -> None:
@@ -60,11 +72,11 @@ class ServerRestoration:
             section.abandon()
 
 
-def _section_of(applier: Applier, staging: Staging) -> Restoration:
+def _section_of(applier: Applier, staging: Staging, v2_index: int) -> Restoration:
     if isinstance(applier, V3Applier):
         return _V3Section(applier, staging)
     if isinstance(applier, KeyHistoryApplier):
-        return _HistorySection(applier, staging)
+        return _HistorySection(applier, staging, v2_index)
     return _SmallSection(applier)
 
 
@@ -91,17 +103,28 @@ class _SmallSection:
 class _HistorySection(_SmallSection):
     """Passes the changes to the staging, so the applier's `restore` gets none."""
 
-    def __init__(self, applier: KeyHistoryApplier, staging: Staging) -> None:
+    def __init__(self, applier: KeyHistoryApplier, staging: Staging, v2_index: int) -> None:
         super().__init__(applier)
+        self._v2_index = v2_index
         self._is_older_than = applier.is_older_than
         self._staging = staging
         self._is_needed: bool | None = None
+        self._has_changes = False
 
     def add(self, chunk: bytes) -> None:
         if self._is_needed is None:
-            self._is_needed = self._is_older_than(decode_changes(chunk))
+            latest = decode_changes(chunk)
+            self._has_changes = bool(latest)
+            # After a crash, the member may have only a part of a write that it has yet to replay.
+            is_ahead = any(each.api == V2 and each.revision > self._v2_index for each in latest)
+            self._is_needed = is_ahead or self._is_older_than(latest)
         elif self._is_needed:
             self._staging.add_history(decode_changes(chunk))
+
+    def discard_unless_continued(self) -> None:
+        """Empties the member's history if the snapshot has none, because a gap would not show."""
+        if not self._has_changes:
+            self._staging.add_history(())
 
 
 class _V3Section:

@@ -17,6 +17,10 @@ Changes of excluded keys (--history-exclude) and purged changes (`vardctl histor
 neither written nor returned. Those that are already in the tables stay there, unread, until `scrub`
 or the retention limits remove them.
 
+The tables hold an unbroken series of the latest changes, because only the oldest spans are deleted.
+A series whose earlier changes may be elsewhere, such as a copy of the leader's, is not numbered
+from 1. So the first row shows whether anything has been lost.
+
 Like the v3 rows, a running member's changes are held until `release` (revisions.py).
 
 If a transaction rolls back, its changes to the state in memory are undone, so it can be retried.
@@ -169,6 +173,8 @@ class SqliteKeyHistory:
         self.deletion_limits = DeletionLimits()
         self.deleted_bytes_that_fit: int | None = None
         """Lowers `deletion_limits` while the disk is short of space."""
+        self.replacements = 0
+        """Counts the calls of `overwritten`, after which a reader's spans mean other changes."""
         self._load_spans()
 
     def _load_spans(self) -> None:
@@ -183,6 +189,9 @@ class SqliteKeyHistory:
         """The oldest span starts at this number."""
         self._next = self._spans[-1].last + 1 if self._spans else 1
         """The next change that is written gets this number."""
+        self._lost_until: int | None = None
+        """No change after this time is missing. It is None while that time is unknown."""
+        self._began_empty = not self._spans
 
     def _row_spans(self) -> Iterator[tuple[int, int, int]]:
         """Divides the table `history` into spans of bounded size, as _StoredSpan fields.
@@ -242,6 +251,8 @@ class SqliteKeyHistory:
     def share_limits(self, row_bytes: int, now: int) -> None:
         self._row_bytes = row_bytes
         self._now = now
+        if self._began_empty and self._lost_until is None:
+            self._lost_until = now
 
     @property
     def _table_limit_bytes(self) -> int:
@@ -258,6 +269,22 @@ class SqliteKeyHistory:
     def expired_before(self) -> int:
         """Returns the time before which changes are too old, in nanoseconds since 1970."""
         return self._now - self._max_age_ns
+
+    def first_recorded(self) -> Change | None:
+        """Returns the change with the number 1, even if it is hidden, or None if that is gone."""
+        packed = self._read_packed((1, self._spans[0].last)) if self._spans else []
+        if packed and len(packed) == self._spans[0].last:
+            return packed[0]
+        return next(iter(self._select("number = 1", ())), None)
+
+    def complete_after(self) -> float:
+        """Returns a time after which no change is missing or too old, or infinity if unknown."""
+        if any(change.at < self.expired_before for change in self._oldest_span()[:1]):
+            return self.expired_before
+        return math.inf if self._lost_until is None else max(self._lost_until, self.expired_before)
+
+    def _oldest_span(self) -> list[Change]:
+        return self._stored((self._first, self._spans[0].last)) if self._spans else []
 
     def _is_hidden(self, change: Change) -> bool:
         """Returns whether a change is of an excluded key, too old or purged."""
@@ -330,13 +357,18 @@ class SqliteKeyHistory:
                 complete = [
                     change for change in changes if change.api != V2 or change.revision < last
                 ]
-                # On a full disk the changes of the last index stay, although some may be missing.
+                # On a full disk they stay, and are stored twice. Readers allow for that.
                 with suppress(StorageFull):
-                    self._rewrite(span, complete)
-                    return last - 1
+                    self._rewrite(span, complete, keeps_first=True)
+                return last - 1
             if last:
                 return last
         return 0
+
+    def skip_first_number(self) -> None:
+        """Notes that there have been changes before those that empty tables will get."""
+        if not self._spans:
+            self._next = max(self._next, 2)
 
     def scrub(self, span: Span) -> None:
         """Deletes the excluded and the purged changes of a span from the tables.
@@ -359,15 +391,21 @@ class SqliteKeyHistory:
         first = self._spans[index - 1].last + 1 if index else self._first
         return index if (first, self._spans[index].last) == span else None
 
-    def _rewrite(self, span: Span, changes: Sequence[Change]) -> None:
-        """Replaces the changes of a span with a subset of them, which is written unpacked."""
+    def _rewrite(self, span: Span, changes: Sequence[Change], keeps_first: bool = False) -> None:
+        """Replaces the changes of a span with a subset of them, which is written unpacked.
+
+        They get the span's last numbers. With `keeps_first`, the number 1 stays in use.
+        """
         _, last = span
+        first = last - len(changes) + 1
+        if keeps_first and self._position(span) == 0 and self.first_recorded():
+            first = 1
         size = sum(
             len(change.key) + len(change.before or b"") + _ROW_OVERHEAD_BYTES for change in changes
         )
         with self._database.transaction(size) as connection:
             self._delete(connection, span)
-            _write_rows(connection, last - len(changes) + 1, changes)
+            _write_rows(connection, first, changes)
         index = self._position(span)
         assert index is not None
         self.size += size - self._spans[index].size
@@ -465,7 +503,7 @@ class SqliteKeyHistory:
         """Replaces the history in the caller's transaction. `overwritten` must follow it."""
         connection.execute("DELETE FROM history")
         connection.execute("DELETE FROM history_packed")
-        last = 0
+        last = 1
         for batch in batches:
             last += batch.count
             self._insert_packed(connection, batch, last)
@@ -476,7 +514,9 @@ class SqliteKeyHistory:
             self._held.clear()
         self._open_batch = Batch()
         self._has_leftover = False
+        self.replacements += 1
         self._load_spans()
+        self.skip_first_number()
 
     # Writing.
 
@@ -566,6 +606,7 @@ class SqliteKeyHistory:
             self._database.on_rollback(partial(self._spans.appendleft, span))
             self.size -= span.size
             last = span.last
+            self._lost_until = max(self._lost_until or 0, span.at)
         if last:
             self._expiry_due = self._is_expired(now)
             self._delete(connection, (self._first, last))

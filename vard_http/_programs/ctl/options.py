@@ -44,6 +44,13 @@ prefix_option = click.option(
     "--prefix", is_flag=True, help="Select all keys that begin with KEY (v3 only)."
 )
 
+subtree_option = click.option(
+    "--recursive",
+    "-r",
+    is_flag=True,
+    help="Select both KEY and the keys below it, as `rm -r` does.",
+)
+
 LEASE_ID = GoValue("lease", parse_lease)
 """Accepts a lease ID in hexadecimal."""
 

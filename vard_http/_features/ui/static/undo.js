@@ -8,11 +8,25 @@ import { forEachNode, line, listed } from "./transfer.js";
 
 const USE_UNDELETE =
   "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners, addresses and volumes.";
+const TOO_SHORT = "the history does not go back that far";
+const UNCHECKED =
+  "Keys may be missing: this member runs a version that cannot tell whether its history is complete.";
+
+// Returns a sentence for each way in which the history may be incomplete.
+function gapsOf(api, { expired, deletions_start: deletionsStart }) {
+  // v3 on an older member fails instead of leaving out keys.
+  if (!expired) return api.name === "v2" ? [UNCHECKED] : [];
+  const further = `Keys that were deleted up to ${deletionsStart} may be missing: ${TOO_SHORT}.`;
+  return [
+    ...(deletionsStart ? [further] : []),
+    ...expired.map((key) => `${api.show(atob(key))} is left out: ${TOO_SHORT}.`),
+  ];
+}
 
 // Returns the plan for a query of /ui/history. Each of `writes` has the key as it is `now` and as
 // it is `wanted`, or null for no key. `omissions` has a sentence for all that stays as it is.
 export async function planUndo(api, key, query) {
-  const plan = await api.undoPlan(key, query);
+  const plan = await api.undoPlan(key, { ...query, partial: true });
   if (!plan.writes) throw new Error("This member runs a version that cannot plan an undo.");
   const node = (base64, fields) =>
     base64 === null ? null : Object.assign(api.value(atob(base64)), fields);
@@ -22,6 +36,7 @@ export async function planUndo(api, key, query) {
     wanted: node(value, { key: atob(name), lease, ttl: lease ? "" : String(ttl ?? 0) }),
   }));
   const omissions = [
+    ...gapsOf(api, plan),
     ...plan.unknown.map(
       (prefix) => `${api.show(atob(prefix))} is left out: its history was purged or is not kept.`,
     ),
@@ -95,6 +110,7 @@ export const showPointInTime = (api, top, revision) =>
           : { at: Date.parse(text.replace(" ", "T")) + 999 };
         if (Number.isNaN(moment.at))
           throw new Error("Enter a time such as 2026-12-24 18:00, or an index or revision.");
+        if (moment.at - 999 > Date.now()) throw new Error("That time is in the future.");
         const all = await planUndo(api, top, { ...moment, below: true });
         if (text !== when.value.trim()) return;
         const found = text === String(revision) ? onlyDeleted(api, all) : all;

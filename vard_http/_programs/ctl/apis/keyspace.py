@@ -193,5 +193,8 @@ class Keyspace(ABC):
         """Returns one page of a key's changes before an index, newest first."""
 
     @abstractmethod
-    def past(self, key: str, moment: Moment) -> Past:
-        """Returns the keys at or below `key` that have changed since `moment`, as they were."""
+    def past(self, key: str, moment: Moment, scope: Scope = Scope.KEY) -> Past:
+        """Returns the selected keys that have changed since `moment`, as they were.
+
+        With Scope.KEY, a name that is not a key itself selects the keys below it.
+        """

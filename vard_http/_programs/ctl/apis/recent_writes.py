@@ -17,6 +17,9 @@ from vard_http.client.v3.messages import to_base64
 QUERY_TIMEOUT_SECONDS: Final = 60.0
 """A query may visit millions of keys, and waits for those before it."""
 
+MAX_WRITES: Final = 10_000
+"""A member lists at most this many writes."""
+
 
 class RecentWrite(NamedTuple):
     """Describes one write as a Change does, with the number of its `keys`. `key` is the first."""
@@ -38,16 +41,22 @@ def history_query(key: bytes, **fields: object) -> Call[dict[str, Any]]:
 
 
 def recent_writes(
-    session: Session, api: str, key: bytes, count: int, *, deleted: bool = False
+    session: Session,
+    api: str,
+    key: bytes,
+    count: int,
+    *,
+    deleted: bool = False,
+    prefix: bool = False,
 ) -> list[RecentWrite]:
     """Returns the latest `count` writes at or below `key`.
 
-    In v3, `key` is a prefix only if it is empty or ends with a slash. Members before 0.10 list
-    nothing. Raises ClientError.
+    In v3, `key` is a prefix only with `prefix`, or if it is empty or ends with a slash. Members
+    before 0.10 list nothing. Raises ClientError.
     """
     summary = {"count": count, "deleted": deleted}
     if api == V3:
-        below = key == directory_of(key)
+        below = prefix or key == directory_of(key)
         document = session.v3.call(history_query(key, api=3, below=below, summary=summary))
     else:
         document = session.client.call(history_query(key, api=2, below=True, summary=summary))
@@ -62,6 +71,16 @@ def recent_writes(
         )
         for write in document.get("writes", ())
     ]
+
+
+def merge_writes(first: list[RecentWrite], second: list[RecentWrite]) -> list[RecentWrite]:
+    """Merges the writes of two ranges, of which `first` has the lower keys. The newest is first."""
+    merged = {(write.revision, write.action): write for write in first}
+    for write in second:
+        if (lower := merged.get((write.revision, write.action))) is not None:
+            write = lower._replace(keys=lower.keys + write.keys)
+        merged[write.revision, write.action] = write
+    return [write for _, write in sorted(merged.items(), reverse=True)]
 
 
 def v3_history_hint(session: Session, key: str, since: Moment) -> str:

@@ -13,8 +13,9 @@ from typing import Final, Literal
 import msgspec
 
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
-from vard_http._features.backup.tree import Tree, TreeEntry, parents, read_listing, text_of
-from vard_http.client import ApiError, Client, InvalidAnswer, Response
+from vard_http._features.backup.tree import Tree, TreeEntry, parents, read_hidden, text_of, tree_of
+from vard_http._programs.ctl.apis.v2.trailing_slash import call_for_key
+from vard_http.client import ApiError, Client, InvalidAnswer, Response, keys
 from vard_http.client.requests import Call, Request
 
 Source = Literal["auto", "backup", "listing"]
@@ -57,7 +58,7 @@ def read_subtree(
     Raises KeyNotFound, NotDirectory, ApiError (only for `backup`) and the client's other errors.
     """
     if source == "listing":
-        return Subtree(*read_listing(client, key, hidden), "a listing was requested")
+        return Subtree(*_read_listing(client, key, hidden), "a listing was requested")
     request = Request("GET", "/vard/backup", repeatable=True, hold=_BACKUP_TIMEOUT_SECONDS)
     response = client.call(Call(request, lambda response: response, final=True))
     if response.status == HTTPStatus.OK:
@@ -68,7 +69,13 @@ def read_subtree(
     )
     if source == "backup":
         raise ApiError(response.status, reason)
-    return Subtree(*read_listing(client, key, hidden), reason)
+    return Subtree(*_read_listing(client, key, hidden), reason)
+
+
+def _read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[Tree, int]:
+    call = keys.get(text_of(key), recursive=True, quorum=True)
+    result = call_for_key(client.call, call, text_of(key) + "/")
+    return tree_of(result.node) | read_hidden(client, hidden), result.etcd_index
 
 
 def _read_backup(client: Client, key: bytes, response: Response) -> Subtree:

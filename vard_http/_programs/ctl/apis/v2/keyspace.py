@@ -20,6 +20,8 @@ from vard_http._programs.ctl.apis.keyspace import (
     Scope,
 )
 from vard_http._programs.ctl.apis.recent_writes import v3_history_hint
+from vard_http._programs.ctl.apis.v2.history import past_of_subtree
+from vard_http._programs.ctl.apis.v2.trailing_slash import call_for_key
 from vard_http._programs.ctl.output.console import (
     CommandError,
     ExitCode,
@@ -29,7 +31,7 @@ from vard_http._programs.ctl.output.console import (
     from_client_error,
 )
 from vard_http._programs.ctl.session import V3, Session
-from vard_http.client import ApiError, ClientError, KeyNotFound, Result, history, keys
+from vard_http.client import ApiError, ClientError, KeyNotFound, Response, Result, history, keys
 from vard_http.client.model import raise_for_status, read_result
 from vard_http.client.requests import Call, Request, key_path, raw, with_query
 
@@ -96,7 +98,8 @@ class V2Keyspace(Keyspace):
 
     def complete(self, incomplete: str) -> list[str]:
         prefix = "/" + incomplete.lstrip("/")
-        nodes = self._session.client.get(prefix.rpartition("/")[0] or "/", sorted=True).node.nodes
+        directory = prefix.rpartition("/")[0] + "/"
+        nodes = self._read(directory, keys.get(directory, sorted=True)).node.nodes
         names = (f"{node.key}/" if node.dir else node.key for node in nodes)
         matches = [name for name in names if name.startswith(prefix)]
         with_leading_slash = not incomplete or incomplete.startswith("/")
@@ -105,14 +108,14 @@ class V2Keyspace(Keyspace):
     def outline(self, key: str, *, values: bool, quorum: bool) -> Outline:
         root = path_of(key)
         with hinting_at_v3(self._session, key):
-            result = self._session.client.get(text_of(root), recursive=True, quorum=quorum)
+            result = self._read(key, keys.get(text_of(root), recursive=True, quorum=quorum))
         return Outline(root, tree_of(result.node))
 
     def with_objects(self, names: Iterator[str]) -> Iterator[tuple[str, str]]:
         raise needs_api(V3, "-l")
 
     def scan(self, under: str, text: str) -> Iterator[tuple[bytes, bytes]]:
-        tree = tree_of(self._session.client.get(self.normalize(under), recursive=True).node)
+        tree = tree_of(self._read(under, keys.get(self.normalize(under), recursive=True)).node)
         for path, entry in sorted(tree.items()):
             if entry.value is not None:
                 yield path, entry.value
@@ -197,11 +200,23 @@ class V2Keyspace(Keyspace):
         self._session.client.delete(self.normalize(key), prev_index=expected.index)
 
     def changes(self, key: str, before: int | None) -> list[history.Change]:
-        return self._session.client.call(history.changes(self.normalize(key), before=before))
+        # The member needs the slash for a permission such as /shop/*.
+        name = self.normalize(key).rstrip("/") + "/" if key.endswith("/") else self.normalize(key)
+        return self._session.client.call(history.changes(name, before=before))
 
-    def past(self, key: str, moment: Moment) -> Past:
-        call = history.past(self.normalize(key), revision=moment.revision, at=moment.at)
-        return self._session.client.call(call)
+    def past(self, key: str, moment: Moment, scope: Scope = Scope.KEY) -> Past:
+        if scope is Scope.PREFIX:
+            raise needs_api(V3, "--prefix")
+        return past_of_subtree(self._session, self.normalize(key), moment)
+
+    def _read(self, key: str, call: Call[Result]) -> Result:
+        return call_for_key(self._session.client.call, call, key)
+
+    def _exchange(self, call: Call[Result]) -> Response:
+        """Returns the raw response, whose JSON is needed to print the same fields as etcdctl."""
+        response = self._session.cluster.call(Call(call.request, lambda response: response))
+        raise_for_status(response)
+        return response
 
     def send(self, key: str, call: Call[Result]) -> KeyEvent:
         """Sends a request about `key` and returns the event. Raises CommandError.
@@ -209,10 +224,8 @@ class V2Keyspace(Keyspace):
         As in etcdctl, the exit status is 4 even if no member responds.
         """
         try:
-            # The raw JSON is needed to print the same fields as etcdctl.
-            response = self._session.cluster.call(Call(call.request, lambda response: response))
             with hinting_at_v3(self._session, key):
-                raise_for_status(response)
+                response = call_for_key(self._exchange, call, key)
             if not response.body.strip():
                 raise EmptyResponse(ExitCode.SERVER_ERROR, "Error:  the response is empty")
             body = response.json()

@@ -4,17 +4,16 @@ vard_http has a key history with times and clients. etcd has only the revisions 
 compaction, which are used if the server has no key history.
 """
 
-from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final
 
-from vard_http._base.undo import OldKey, Past
+from vard_http._base.undo import OldKey, Past, join_pasts
 from vard_http._base.util.formatting import printable_path
-from vard_http._programs.ctl.apis.keyspace import Moment
+from vard_http._programs.ctl.apis.keyspace import Moment, Scope
 from vard_http._programs.ctl.apis.recent_writes import QUERY_TIMEOUT_SECONDS
-from vard_http._programs.ctl.apis.v3.ranges import KeyRange, Snapshot, directory_of
+from vard_http._programs.ctl.apis.v3.ranges import KeyRange, Snapshot, directory_of, is_in_subtree
 from vard_http._programs.ctl.output.console import ExitCode, command_error, echo_error
 from vard_http.client import ApiError, ClientError, history, v3
 from vard_http.client._error_texts import ErrorText
@@ -42,46 +41,55 @@ def changes(client: v3.Client, key: bytes, before: int | None) -> list[history.C
     return [] if kv is None else [history.Change(kv.revision, 0.0, "", "put", kv.value)]
 
 
-def past_of_subtree(client: v3.Client, root: bytes, moment: Moment) -> Past:
-    """Returns the past of the key `root`, or if there is and was none, of those below it.
+def past_of_subtree(
+    client: v3.Client, root: bytes, moment: Moment, scope: Scope = Scope.KEY
+) -> Past:
+    """Returns the past of the keys that `root` and `scope` select, and names any wider selection.
 
-    A user may be allowed to read only one of the two, and the other is then left out.
+    Scope.KEY selects the key `root`, or if there is and was none, those below it. The key `root` is
+    left out for a user who may read only what is below it, as it is by `rm -r`.
     """
+    directory = directory_of(root)
+    if scope is Scope.PREFIX or root == directory:
+        return _past(client, root, moment, prefix=True)
     parts = []
-    denied = {}
-    for key in dict.fromkeys((root, directory_of(root))):
-        try:
-            past = _past(client, key, moment)
-            if key != directory_of(root) and (
-                past.keys or past.expired_keys or _exists(client, key)
-            ):
-                _report_changes_below(client, root, moment)
-                # The deletions of other keys do not matter here.
-                return past._replace(deletions_start=0)
-            parts.append(past)
-        except ClientError as error:
-            if ErrorText.PERMISSION_DENIED.matches(error):
-                denied[key] = error
-            elif key != root and ErrorText.HISTORY_EXCLUDED.matches(error):
-                parts.append(Past({}, unknown_prefixes=(key,)))
-            else:
-                raise
-    if not parts:
-        raise denied[root]
-    for key in denied:
-        echo_error(f"{printable_path(key)}: left out, because you may not read it")
-    return _join(parts)
+    is_key = False
+    try:
+        own = _past(client, root, moment)
+    except ClientError as error:
+        if not ErrorText.PERMISSION_DENIED.matches(error):
+            raise
+    else:
+        is_key = bool(own.keys or own.expired_keys) or _exists(client, root)
+        # Members up to 0.11 report the deletions of other keys too.
+        parts.append(own._replace(deletions_start=0) if is_key else own)
+    if is_key and scope is Scope.KEY:
+        if _has_changes(client, directory, moment):
+            echo_error(subtree_hint(root))
+    else:
+        parts.append(_past_of_directory(client, directory, moment))
+        if len(parts) == 1:
+            echo_error(f"{printable_path(root)}: left out, because you may not read it")
+    if _has_changes(client, root, moment, except_subtree=True):
+        echo_error(prefix_hint(root))
+    return join_pasts(parts)
 
 
-def _join(parts: Sequence[Past]) -> Past:
-    return Past(
-        {key: old for part in parts for key, old in part.keys.items()},
-        tuple(dict.fromkeys(prefix for part in parts for prefix in part.unknown_prefixes)),
-        all(part.has_leases for part in parts),
-        parts[0].latest_revision,
-        tuple(key for part in parts for key in part.expired_keys),
-        max(part.deletions_start for part in parts),
-    )
+def subtree_hint(key: bytes) -> str:
+    return f"{printable_path(directory_of(key))}: left out; to include its changes, add -r"
+
+
+def prefix_hint(key: bytes) -> str:
+    return f"Further keys begin with {printable_path(key)}; to include their changes, add --prefix"
+
+
+def _past_of_directory(client: v3.Client, directory: bytes, moment: Moment) -> Past:
+    try:
+        return _past(client, directory, moment)
+    except ClientError as error:
+        if not ErrorText.HISTORY_EXCLUDED.matches(error):
+            raise
+    return Past({}, unknown_prefixes=(directory,))
 
 
 def _exists(client: v3.Client, key: bytes) -> bool:
@@ -89,36 +97,55 @@ def _exists(client: v3.Client, key: bytes) -> bool:
     return bool(client.call(read_page(key, b"", 0, keys_only=True, serializable=True)).keys)
 
 
-def _report_changes_below(client: v3.Client, key: bytes, moment: Moment) -> None:
-    directory = directory_of(key)
-    with suppress(ClientError):
-        if _past(client, directory, moment).keys:
-            echo_error(f"{printable_path(directory)}: left out; for its changes, add the slash")
-
-
-def _pages(client: v3.Client, key: bytes, moment: Moment) -> Iterator[Past]:
+def _has_changes(
+    client: v3.Client, prefix: bytes, moment: Moment, *, except_subtree: bool = False
+) -> bool:
+    """Returns whether a key with `prefix` has changed. It is for hints, so an error means no."""
+    skipped = KeyRange.of_prefix(directory_of(prefix))
     start: bytes | None = b""
-    while start is not None:
-        call = history.past(key, revision=moment.revision, at=moment.at, api=3, start=start)
-        page = client.call(replace(call, timeout=QUERY_TIMEOUT_SECONDS))
-        yield page
-        start = page.next_key
+    with suppress(ClientError):
+        while start is not None:
+            page = _page(client, prefix, moment, start, prefix=True)
+            changed = (*page.keys, *page.expired_keys)
+            if any(not (except_subtree and is_in_subtree(key, prefix)) for key in changed):
+                return True
+            start = page.next_key
+            if except_subtree and start is not None and start.startswith(skipped.first):
+                start = skipped.end
+    return False
 
 
-def _past(client: v3.Client, key: bytes, moment: Moment) -> Past:
-    """Returns the keys that have changed since `moment`, as they were.
-
-    A `key` that is empty or ends with a slash stands for all keys with that prefix.
-    """
+def _page(client: v3.Client, key: bytes, moment: Moment, start: bytes, *, prefix: bool) -> Past:
+    """Returns the page of `_past` that begins at `start`. From etcd, all keys are one page."""
+    call = history.past(
+        key, revision=moment.revision, at=moment.at, api=3, start=start, prefix=prefix
+    )
     try:
-        return _join(list(_pages(client, key, moment)))
+        return client.call(replace(call, timeout=QUERY_TIMEOUT_SECONDS))
     except ApiError as error:
         if not lacks_history(error):
             raise
+    is_range = prefix or key == directory_of(key)
+    return _past_in_etcd(client, KeyRange.of_prefix(key) if is_range else KeyRange(key), moment)
+
+
+def _past(client: v3.Client, key: bytes, moment: Moment, *, prefix: bool = False) -> Past:
+    """Returns the keys that have changed since `moment`, as they were.
+
+    With `prefix`, or if it is empty or ends with a slash, `key` stands for all that begin with it.
+    """
+    pages = []
+    start: bytes | None = b""
+    while start is not None:
+        pages.append(_page(client, key, moment, start, prefix=prefix))
+        start = pages[-1].next_key
+    return join_pasts(pages)
+
+
+def _past_in_etcd(client: v3.Client, key_range: KeyRange, moment: Moment) -> Past:
     if moment.revision is None:
         reason = "this server does not record when keys change: use KEY@REVISION"
         raise command_error(ExitCode.SERVER_ERROR, reason)
-    key_range = KeyRange.of_prefix(key) if key == directory_of(key) else KeyRange(key)
     now = {kv.key: kv for kv in Snapshot(client).keys(key_range, values=False)}
     keys = {}
     for kv in Snapshot(client, max(moment.revision, 1)).keys(key_range):

@@ -232,8 +232,8 @@ class V3Keyspace(Keyspace):
     def changes(self, key: str, before: int | None) -> list[Change]:
         return history.changes(self._client, _single_key(key), before)
 
-    def past(self, key: str, moment: Moment) -> Past:
-        return history.past_of_subtree(self._client, raw(key), moment)
+    def past(self, key: str, moment: Moment, scope: Scope = Scope.KEY) -> Past:
+        return history.past_of_subtree(self._client, raw(key), moment, scope)
 
     def _ttls(self) -> LeaseTtls | None:
         """Returns a lookup for TTLs, or None if the output format does not show them."""

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import accumulate
-from typing import Final
+from typing import Any, Final
 
 from vard_http._base.undo import Write
 from vard_http._base.util.formatting import format_size
@@ -19,7 +19,7 @@ from vard_http.client import ApiError, ClientError, v3
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.v3.keys import commit, compare_mod_revision, key_range, put_operation
 from vard_http.client.v3.limits import has_too_many_operations, is_too_large
-from vard_http.client.v3.messages import NOT_FOUND
+from vard_http.client.v3.messages import NOT_FOUND, PERMISSION_DENIED
 
 _ROW_OVERHEAD_BYTES: Final = 32
 """A stored key also has its revisions, version and lease."""
@@ -53,13 +53,7 @@ def require_space(
     if all(write.value is None for write in writes):
         return
     needs = _needs(writes)
-    scope = key if all(write.key == key for write in writes) else directory_of(key)
-    when = {"at": int(moment.at * 1000)} if moment.revision is None else {"then": moment.revision}
-    try:
-        call = history_query(scope, below=scope == directory_of(scope), space=needs, **when)
-        answer = session.v3.call(call)
-    except ApiError:  # etcd lacks the path, and a member before 0.10 takes it for another query.
-        answer = {}
+    answer = _ask_for_space(session, key, moment, writes, needs)
     if "obstacle" in answer:
         obstacle, size = answer["obstacle"], answer["size"]
     else:
@@ -72,6 +66,32 @@ def require_space(
             f"nothing was written: this needs {format_size(needs['added'])}, and {remedy}."
             f" Then restore {argument}",
         )
+
+
+def _ask_for_space(
+    session: Session, key: bytes, moment: Moment, writes: Sequence[Write], needs: dict[str, int]
+) -> dict[str, Any]:
+    """Returns the member's answer for the narrowest range that has all writes, or an empty one."""
+    when = {"at": int(moment.at * 1000)} if moment.revision is None else {"then": moment.revision}
+    directory = directory_of(key)
+    if all(write.key == key for write in writes):
+        ranges = [(key, key == directory)]
+    elif all(write.key.startswith(directory) for write in writes):
+        ranges = [(directory, True)]
+    else:
+        # The user of -r may be allowed to read the key and those below it, but not all between.
+        ranges = [(key, True), (directory, True)]
+    for scope, below in ranges:
+        try:
+            return session.v3.call(history_query(scope, below=below, space=needs, **when))
+        except (
+            ApiError
+        ):  # etcd lacks the path, and a member before 0.10 takes it for another query.
+            break
+        except v3.Refused as error:
+            if error.code != PERMISSION_DENIED or (scope, below) == ranges[-1]:
+                raise
+    return {}
 
 
 def _needs(writes: Sequence[Write]) -> dict[str, int]:

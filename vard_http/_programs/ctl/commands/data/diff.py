@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 import click
 
-from vard_http._base.undo import Past
+from vard_http._base.undo import REGISTRY, Past, lacks_only_kubernetes
 from vard_http._base.util.formatting import pluralize, printable_path, summarize_paths
 from vard_http._base.util.terminal import Styled, write
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
@@ -15,16 +15,22 @@ from vard_http._features.backup.places.times import parse_time
 from vard_http._features.backup.tree import text_of
 from vard_http._programs.ctl.apis.backends import pass_keyspace
 from vard_http._programs.ctl.apis.hints import print_hint
-from vard_http._programs.ctl.apis.keyspace import Keyspace, KeyState, Moment
+from vard_http._programs.ctl.apis.keyspace import Keyspace, KeyState, Moment, Scope
 from vard_http._programs.ctl.completion import complete_key
-from vard_http._programs.ctl.options import show_secrets_option
+from vard_http._programs.ctl.options import (
+    prefix_option,
+    scope_of,
+    show_secrets_option,
+    subtree_option,
+)
 from vard_http._programs.ctl.output.console import CommandError, ExitCode, command_error, echo_error
 from vard_http._programs.ctl.output.objects import comparable, decodes_by_default, manager_of
 from vard_http.client import ApiError, ClientError
+from vard_http.client.requests import raw
 
 _LINE_COLOURS: Final = {"+": "green", "-": "red"}
 
-_REGISTRY: Final = "/registry/"
+_REGISTRY: Final = text_of(REGISTRY)
 
 
 class ChangedKey(NamedTuple):
@@ -42,22 +48,39 @@ class ChangedKey(NamedTuple):
     default=None,
     help="Compare Kubernetes objects as YAML, or as stored. [default: YAML on a terminal]",
 )
+@subtree_option
+@prefix_option
 @show_secrets_option
 @pass_keyspace
-def diff(keyspace: Keyspace, key_at_time: str, decode: bool | None, show_secrets: bool) -> None:
+def diff(
+    keyspace: Keyspace,
+    key_at_time: str,
+    decode: bool | None,
+    show_secrets: bool,
+    recursive: bool = False,
+    prefix: bool = False,
+) -> None:
     """Show how KEY and the keys below it have changed since WHEN.
 
     WHEN is an index from `vardctl history`, a time such as 2026-12-24T18:00, or an age such as
     1h30m. Without KEY, @WHEN means all keys.
+
+    The exit status is 4 if the history may lack some of the changes.
     """
     key, when = split_key_at_time(key_at_time)
-    for changed in find_changed_keys(keyspace, key, when):
+    scope = scope_of(recursive=recursive, prefix=prefix)
+    past = read_past(keyspace, key, when, scope)
+    for changed in _changed_keys(keyspace, key, past):
         values = (changed.old_value, changed.current.value)
         by_default = decode is None and decodes_by_default(*values, show_secrets=show_secrets)
-        raw = not (decode or by_default)
-        manager = "" if raw else manager_of(changed.key, *values)
+        is_raw = not (decode or by_default)
+        manager = "" if is_raw else manager_of(changed.key, *values)
         now = f"now\tby {manager}" if manager else "now"  # In a diff, a tab ends the file's name.
-        print_diff(changed.key, *values, when, now, raw=raw, show_secrets=show_secrets)
+        print_diff(changed.key, *values, when, now, raw=is_raw, show_secrets=show_secrets)
+    report_unknown(past.unknown_prefixes)
+    report_expired(past)
+    if not past.is_complete:
+        raise command_error(ExitCode.SERVER_ERROR, "not all changes can be shown")
 
 
 def split_key_at_time(argument: str) -> tuple[str, str]:
@@ -73,30 +96,42 @@ def find_changed_keys(
 ) -> Iterator[ChangedKey]:
     """Yields the keys at or below `key` that had another value at `when`. Raises CommandError."""
     past = read_past(history or keyspace, key, when)
-    present = keyspace.read_all(past.keys)
-    for path, old_value in past.values().items():
-        current = present[path]
-        if current.value != old_value:
-            yield ChangedKey(path, old_value, current)
+    yield from _changed_keys(keyspace, key, past)
     report_unknown(past.unknown_prefixes)
     report_expired(past)
 
 
-def read_past(keyspace: Keyspace, key: str, when: str) -> Past:
-    """Returns the keys at or below `key` that have changed since `when`, as they were.
+def _changed_keys(keyspace: Keyspace, key: str, past: Past) -> Iterator[ChangedKey]:
+    present = read_present(keyspace, key, past)
+    for path, old_value in past.values().items():
+        if present[path].value != old_value:
+            yield ChangedKey(path, old_value, present[path])
+
+
+def read_present(keyspace: Keyspace, key: str, past: Past) -> dict[bytes, KeyState]:
+    """Returns the current state of the keys in the `past` of `key`.
+
+    `key` itself is read apart, because the user may not be allowed to read the keys that follow it.
+    """
+    own = past.keys.keys() & {raw(key)}
+    return keyspace.read_all(own) | keyspace.read_all(past.keys.keys() - own)
+
+
+def read_past(keyspace: Keyspace, key: str, when: str, scope: Scope = Scope.KEY) -> Past:
+    """Returns the selected keys that have changed since `when`, as they were.
 
     Adds a hint if the user seems to mean the other API. Raises CommandError.
     """
     moment = parse_when(when)
     try:
-        past = keyspace.past(key, moment)
+        past = keyspace.past(key, moment, scope)
         reject_future(moment, past.latest_revision)
     except (ApiError, CommandError):
         print_hint(keyspace.history_hint(key, moment).lstrip())
         raise
     if not past.keys:
         _explain_no_changes(keyspace, key, moment, past)
-    if _excludes_only_unused_prefixes(keyspace, key, past):
+    if lacks_only_kubernetes(raw(key), past) and not _may_have_registry(keyspace):
         echo_error(f"Parts of {_REGISTRY} have no history (--history-exclude), but it seems unused")
         return past._replace(unknown_prefixes=())
     return past
@@ -108,7 +143,12 @@ def _explain_no_changes(keyspace: Keyspace, key: str, moment: Moment, past: Past
     Raises CommandError if the changes are only unknown.
     """
     if past.expired_keys or past.deletions_start:
+        report_unknown(past.unknown_prefixes)
+        report_expired(past)
+        print_hint(keyspace.history_hint(key, moment).lstrip())
         reason = "The history does not go back that far: `vardctl du` shows where it begins"
+        if keyspace.name == "v2":
+            reason = "The history does not go back that far"
         raise command_error(ExitCode.SERVER_ERROR, reason)
     if hint := keyspace.miss_hint(key) or keyspace.history_hint(key, moment):
         echo_error(f"Nothing has changed in {keyspace.name}{hint}")
@@ -124,21 +164,6 @@ def reject_future(moment: Moment, latest_revision: int | None) -> None:
     if latest_revision is not None and (moment.revision or 0) > latest_revision:
         reason = f"revision {moment.revision} is in the future: the latest is {latest_revision}"
         raise command_error(ExitCode.SERVER_ERROR, reason)
-
-
-def _excludes_only_unused_prefixes(keyspace: Keyspace, key: str, past: Past) -> bool:
-    """Returns whether `key` is the root, and only unused Kubernetes prefixes lack a history.
-
-    The default exclusions overlap `/` in every cluster, also in one without Kubernetes.
-    """
-    if key.strip("/") or not past.unknown_prefixes:
-        return False
-    prefixes = map(text_of, past.unknown_prefixes)
-    return (
-        all(prefix.startswith(_REGISTRY) and prefix != _REGISTRY for prefix in prefixes)
-        and not any(text_of(path).startswith(_REGISTRY) for path in past.keys)
-        and not _may_have_registry(keyspace)
-    )
 
 
 def _may_have_registry(keyspace: Keyspace) -> bool:
@@ -165,6 +190,11 @@ def report_expired(past: Past) -> None:
     if past.deletions_start:
         echo_error(
             f"Further keys that were deleted up to revision {past.deletions_start} may be missing"
+        )
+    if not past.reports_gaps:
+        echo_error(
+            "Any key may be missing: this member is too old to tell whether its history reaches"
+            " back that far. Ask a member of 0.12 or later"
         )
 
 

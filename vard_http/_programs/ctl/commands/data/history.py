@@ -1,21 +1,40 @@
 """`vardctl history`, which lists the recorded changes of a key."""
 
 import sys
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any, Final
 
 import click
 
 from vard_http._base.util.formatting import printable_path
+from vard_http._programs.ctl.api import needs_api
 from vard_http._programs.ctl.apis.backends import pass_keyspace
-from vard_http._programs.ctl.apis.keyspace import Keyspace, Moment
-from vard_http._programs.ctl.apis.recent_writes import RecentWrite, recent_writes
-from vard_http._programs.ctl.apis.v3.history import lacks_history
+from vard_http._programs.ctl.apis.keyspace import Keyspace, Moment, Scope
+from vard_http._programs.ctl.apis.recent_writes import (
+    MAX_WRITES,
+    RecentWrite,
+    merge_writes,
+    recent_writes,
+)
+from vard_http._programs.ctl.apis.v3.history import lacks_history, prefix_hint, subtree_hint
 from vard_http._programs.ctl.apis.v3.ranges import directory_of
 from vard_http._programs.ctl.commands.data.diff import print_diff
 from vard_http._programs.ctl.commands.data.purge import purge
 from vard_http._programs.ctl.completion import complete_key
-from vard_http._programs.ctl.options import show_secrets_option
-from vard_http._programs.ctl.output.console import ExitCode, command_error, echo, echo_json
+from vard_http._programs.ctl.options import (
+    prefix_option,
+    scope_of,
+    show_secrets_option,
+    subtree_option,
+)
+from vard_http._programs.ctl.output.console import (
+    ExitCode,
+    command_error,
+    echo,
+    echo_error,
+    echo_json,
+)
 from vard_http._programs.ctl.output.formatting import encode_field, format_table, format_time
 from vard_http._programs.ctl.output.objects import is_kubernetes_object, manager_of, preview
 from vard_http._programs.ctl.session import V2, V3, Session, pass_session
@@ -26,7 +45,6 @@ from vard_http.client.requests import raw
 
 _HEADER: Final = ("INDEX", "WHEN", "BY", "CHANGE", "VALUE")
 _VALUE_COLUMNS: Final = 60
-_MAX_WRITES: Final = 10_000
 
 
 class HistoryCommand(click.Command):
@@ -62,6 +80,8 @@ class HistoryCommand(click.Command):
     "--decode", is_flag=True, help="Add diffs. [default: for a Kubernetes object on a terminal]"
 )
 @click.option("--deleted", is_flag=True, help="List only deletions, also those below KEY.")
+@subtree_option
+@prefix_option
 @show_secrets_option
 @pass_keyspace
 @pass_session
@@ -73,21 +93,31 @@ def history(
     decode: bool,
     show_secrets: bool,
     deleted: bool = False,
+    recursive: bool = False,
+    prefix: bool = False,
 ) -> None:
     """Show who changed KEY, when, and to what, newest first.
 
     With `-o json`, values are not shortened. `diff` and `restore` accept an index from this list as
     KEY@INDEX.
 
-    For a directory, or without KEY for all keys, each write is listed with the number of its keys.
+    For a directory, with -r or --prefix, or without KEY for all keys, each write is listed with the
+    number of its keys.
 
     See `vardctl history purge --help` for how to delete history.
     """
+    scope = scope_of(recursive=recursive, prefix=prefix)
+    if prefix and session.select(V2, V3) == V2:
+        raise needs_api(V3, "--prefix")
+    is_of_one_key = key and scope is Scope.KEY and not deleted
     # The last change is compared with one more.
-    fetched = _fetch_changes(keyspace, key, count + 1) if key and not deleted else []
+    fetched = _fetch_changes(keyspace, key, count + 1) if is_of_one_key else []
     recent = fetched[:count]
+    writes = _Writes(session, raw(keyspace.normalize(key)), min(count, MAX_WRITES), deleted)
+    for hint in writes.hints(scope):
+        echo_error(hint)
     if not recent:
-        _list_writes(session, keyspace, key, count, deleted=deleted)
+        _list_writes(session, keyspace, key, writes.of(scope))
         return
     if session.wants_json():
         for change in recent:
@@ -104,23 +134,66 @@ def history(
         echo(format_table(_HEADER, [_table_row(change) for change in recent]))
 
 
-def _list_writes(
-    session: Session, keyspace: Keyspace, key: str, count: int, *, deleted: bool
-) -> None:
-    name = raw(keyspace.normalize(key))
-    writes: list[RecentWrite] = []
-    for scope in dict.fromkeys((name, directory_of(name))):
+class _Writes:
+    """Reads the latest writes that a key selects in each scope. Raises ClientError."""
+
+    def __init__(self, session: Session, key: bytes, count: int, deleted: bool) -> None:
+        self._session = session
+        self._api = session.select(V2, V3)
+        self._key = key
+        self._count = count
+        self._deleted = deleted
+
+    def of(self, scope: Scope) -> list[RecentWrite]:
+        if scope is Scope.PREFIX:
+            return self._read(self._key, prefix=True)
+        if self._is_range:
+            return self._read(self._key)
+        if scope is Scope.SUBTREE:
+            own = self._if_permitted(self._key)
+            return merge_writes(own, self._read(directory_of(self._key)))[: self._count]
+        return self._read(self._key) or self._if_permitted(directory_of(self._key))
+
+    def hints(self, scope: Scope) -> Iterator[str]:
+        """Names the flags with which the list would have more."""
+        if self._is_range or scope is Scope.PREFIX:
+            return
+        with suppress(ClientError):
+            own = self._if_permitted(self._key)
+            below = self._if_permitted(directory_of(self._key))
+            if scope is Scope.KEY and own and below:
+                yield subtree_hint(self._key)
+            if self.of(Scope.PREFIX) != merge_writes(own, below)[: self._count]:
+                yield prefix_hint(self._key)
+
+    @property
+    def _is_range(self) -> bool:
+        """Returns whether one query has the key and all keys below it."""
+        return self._api == V2 or self._key == directory_of(self._key)
+
+    def _if_permitted(self, key: bytes) -> list[RecentWrite]:
         try:
-            writes = writes or recent_writes(
-                session, session.select(V2, V3), scope, min(count, _MAX_WRITES), deleted=deleted
-            )
+            return self._read(key)
         except ClientError as error:
-            is_denied_below = scope != name and ErrorText.PERMISSION_DENIED.matches(error)
-            if not (is_denied_below or (isinstance(error, ApiError) and lacks_history(error))):
+            if not ErrorText.PERMISSION_DENIED.matches(error):
                 raise
+        return []
+
+    def _read(self, key: bytes, *, prefix: bool = False) -> list[RecentWrite]:
+        try:
+            return recent_writes(
+                self._session, self._api, key, self._count, deleted=self._deleted, prefix=prefix
+            )
+        except ApiError as error:
+            if not lacks_history(error):
+                raise
+        return []
+
+
+def _list_writes(session: Session, keyspace: Keyspace, key: str, writes: list[RecentWrite]) -> None:
     if not writes:
         hint = keyspace.miss_hint(key) or keyspace.history_hint(key, Moment())
-        reason = f"no history for {printable_path(name) or 'any key'}{hint}"
+        reason = f"no history for {printable_path(raw(keyspace.normalize(key))) or 'any key'}{hint}"
         raise command_error(ExitCode.SERVER_ERROR, reason)
     if session.wants_json():
         for write in writes:

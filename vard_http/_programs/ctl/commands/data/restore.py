@@ -14,7 +14,7 @@ from vard_http._base.undo import CurrentKey, SkipReason, UndoPlan, Write, plan_u
 from vard_http._base.util.formatting import pluralize, printable_path
 from vard_http._features.backup.tree import text_of
 from vard_http._programs.ctl.apis.backends import pass_keyspace
-from vard_http._programs.ctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState
+from vard_http._programs.ctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState, Scope
 from vard_http._programs.ctl.apis.v3 import undo
 from vard_http._programs.ctl.apis.v3.leases import format_lease
 from vard_http._programs.ctl.apis.v3.standby_history import (
@@ -26,12 +26,19 @@ from vard_http._programs.ctl.commands.data.diff import (
     parse_when,
     print_diff,
     read_past,
+    read_present,
     report_expired,
     report_unknown,
     split_key_at_time,
 )
 from vard_http._programs.ctl.completion import complete_key
-from vard_http._programs.ctl.options import show_secrets_option, yes_option
+from vard_http._programs.ctl.options import (
+    prefix_option,
+    scope_of,
+    show_secrets_option,
+    subtree_option,
+    yes_option,
+)
 from vard_http._programs.ctl.output.console import CommandError, ExitCode, command_error, echo_error
 from vard_http._programs.ctl.output.objects import decodes_by_default, is_kubernetes_object
 from vard_http._programs.ctl.output.progress import progress_bar
@@ -43,9 +50,13 @@ from vard_http.client.requests import raw
 _MAX_DIFFS: Final = 100
 """A terminal shows the changes of this many keys, and for more a progress bar."""
 
+_FLAGS: Final = {Scope.KEY: "", Scope.SUBTREE: "-r ", Scope.PREFIX: "--prefix "}
+
 
 @click.command()
 @click.argument("key_at_time", metavar="KEY@WHEN", shell_complete=complete_key)
+@subtree_option
+@prefix_option
 @yes_option
 @click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
 @history_from_option
@@ -66,6 +77,8 @@ def restore(
     history_from: str | None,
     ignore_leases: bool,
     show_secrets: bool,
+    recursive: bool = False,
+    prefix: bool = False,
 ) -> None:
     """Reset KEY and the keys below it to their values at WHEN.
 
@@ -74,35 +87,38 @@ def restore(
     skipped, and so are new keys that have one. Without KEY, @WHEN means all keys.
 
     In v3, nothing is written unless all of it fits. An interrupted run can be repeated.
+
+    The exit status is 4 if the history may lack some of the keys.
     """
     key, when = split_key_at_time(key_at_time)
+    scope = scope_of(recursive=recursive, prefix=prefix)
     fixed_when = _fix_moment(when)
     moment = parse_when(fixed_when)
     is_v3 = session.options.api == V3
     with history_session(session, history_from) as history:
         if is_v3:
             await_standby(session, history, raw(key))
-        past = read_past(type(keyspace)(history), key, fixed_when)
+        past = read_past(type(keyspace)(history), key, fixed_when, scope)
     if not past.keys and keyspace.history_hint(key, moment):
         raise command_error(ExitCode.SERVER_ERROR, "nothing restored: repeat this with --v3")
     read_at = time.monotonic()
-    present = {path: _current_key(state) for path, state in keyspace.read_all(past.keys).items()}
+    states = read_present(keyspace, key, past)
+    present = {path: _current_key(state) for path, state in states.items()}
     leases = {old.lease for old in past.keys.values() if old.lease}
     live_leases = {lease for lease in leases if session.v3.time_to_live(lease)}
     plan = plan_undo(past, present, live_leases, ignore_leases=ignore_leases)
 
     _print_plan(plan, when, show_secrets, shortens=sys.stdout.isatty() and not dry_run)
     report_expired(past)
-    has_gaps = bool(plan.unknown_prefixes or past.expired_keys or past.deletions_start)
-    if not (plan.writes or plan.skipped or has_gaps):
+    if past.is_complete and not (plan.writes or plan.skipped):
         echo_error(
             f"Nothing to restore in {keyspace.name}: no key here differs from what it was at {when}"
         )
-    _warn_of_deletions(plan, key, when, past.latest_revision)
+    _warn_of_deletions(plan, key, scope, when, past.latest_revision)
     if not past.has_leases:
         echo_error("This member is too old to report leases and TTLs: keys return without them")
     if plan.writes and not dry_run:
-        argument = shlex.quote(f"{printable_path(raw(key))}@{fixed_when}")
+        argument = _arguments(key, scope, fixed_when)
         if is_v3:
             undo.require_space(session, raw(key), moment, plan.writes, argument)
             results = undo.write_all(session.v3, plan.writes)
@@ -111,7 +127,7 @@ def restore(
         if not yes:
             _confirm(plan)
         _apply(plan, results, argument)
-    if has_gaps or SkipReason.DIRECTORY in plan.skipped.values():
+    if not past.is_complete or SkipReason.DIRECTORY in plan.skipped.values():
         raise command_error(ExitCode.SERVER_ERROR, "not all keys can be restored")
 
 
@@ -121,6 +137,11 @@ def _fix_moment(when: str) -> str:
     if moment.revision is not None or moment.at > time.time():
         return when
     return datetime.fromtimestamp(moment.at, UTC).isoformat()
+
+
+def _arguments(key: str, scope: Scope, when: object) -> str:
+    """Returns the arguments that select the same keys at `when`, quoted for a shell."""
+    return _FLAGS[scope] + shlex.quote(f"{printable_path(raw(key))}@{when}")
 
 
 def _current_key(state: KeyState) -> CurrentKey:
@@ -149,7 +170,9 @@ def _print_plan(plan: UndoPlan, when: str, show_secrets: bool, *, shortens: bool
         )
 
 
-def _warn_of_deletions(plan: UndoPlan, key: str, when: str, latest_revision: int | None) -> None:
+def _warn_of_deletions(
+    plan: UndoPlan, key: str, scope: Scope, when: str, latest_revision: int | None
+) -> None:
     """Prints how many keys the plan deletes, if any.
 
     `@10` in place of `@10m` deletes nearly all keys, which "Restore N keys?" would hide.
@@ -160,7 +183,7 @@ def _warn_of_deletions(plan: UndoPlan, key: str, when: str, latest_revision: int
     moment = f"revision {when}" if when.isdigit() else when
     echo_error(f"This deletes {pluralize(count, 'key', 'keys')} that did not exist at {moment}")
     if latest_revision is not None:
-        echo_error(f"The present state is {printable_path(raw(key))}@{latest_revision}")
+        echo_error(f"The present state is {_arguments(key, scope, latest_revision)}")
 
 
 def _describe_expiry(write: Write) -> str:
