@@ -1,5 +1,7 @@
 """Tests that `vardctl auth setup` ends in the same state from any beginning."""
 
+import json
+
 import pytest
 
 from tests.harness.clients.vardctl import run_with_environment
@@ -70,3 +72,29 @@ def test_access_that_remains_is_named(api, other):
         for command in ("passwd", "remove"):
             assert other in run(server, f"-u root:pw {api} user {command} shop", b"new\n").err
         assert run(server, f"-u root:pw {other} user remove shop").err == ""
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+def test_a_user_reads_and_restores_its_own_directory(api):
+    with Server(bcrypt_cost=4) as server:
+        run(server, "-u root:pw auth setup --grant shop=/shop/*")
+        run(server, f"{api} -u root:pw user passwd shop", b"own\n")
+        run(server, f"{api} -u root:pw put /shopping/k secret")
+
+        def as_shop(command):
+            return run(server, f"{api} -u shop:own {command}")
+
+        index = json.loads(as_shop("-o json put /shop/k v").out)["node"]["modifiedIndex"]
+        for command in ("ls", "ls -r", "tree", "dump", "history", "history -r", "find v --under"):
+            result = as_shop(f"{command} /shop/")
+            assert (result.status, "k" in result.out) == (0, True), (command, result)
+        for selection in ("/shop/", "-r /shop"):
+            assert as_shop("rm -r /shop/").status == 0
+            for command in ("diff", "restore -y"):
+                result = as_shop(f"{command} {selection}@{index}")
+                assert (result.status, "/shop/k@" in result.out) == (0, True), (command, result)
+            assert as_shop("get /shop/k").out == "v\n"
+        for command in ("ls /shopping/", "history /", "diff /shopping/@1", "diff --prefix /shop@1"):
+            result = as_shop(command)
+            assert (result.status != 0, result.out) == (True, ""), command

@@ -62,6 +62,21 @@ def test_a_kubernetes_object_can_be_restored_but_not_edited(cluster, page):
     assert value_v3(cluster.leader(), key) == old
 
 
+def test_a_plan_lists_what_the_history_may_lack(page):
+    script = """async ([name, gaps]) => {
+      const { planUndo } = await import("/ui/undo.js");
+      const plan = { writes: [], skipped: [], unknown: [], ...gaps };
+      const api = { name, show: (key) => key, undoPlan: () => plan };
+      return (await planUndo(api, "/app", { then: 1 })).omissions.join(" ");
+    }"""
+    text = page.evaluate(script, ["v2", {"expired": ["L2E="], "deletions_start": 7}])
+    assert re.search("deleted up to 7 may be missing.* /a is left out", text)
+    assert page.evaluate(script, ["v2", {"expired": [], "deletions_start": 0}]) == ""
+    # A member of 0.11 sends neither field.
+    assert "cannot tell" in page.evaluate(script, ["v2", {}])
+    assert page.evaluate(script, ["v3", {}]) == ""
+
+
 def test_the_page_recognizes_the_same_objects_as_the_server(page):
     samples = (
         kubernetes_object("Pod", "shop", "web", 3),

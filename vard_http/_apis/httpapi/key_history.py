@@ -30,6 +30,10 @@ _NOT_STORED: Final = (
     "This member cannot write to its disk, so its history lacks the latest v2 changes:"
     " ask another member, or free some space"
 )
+_STORED_IN_V3: Final = (
+    "v2's keys are stored in v3 (--v2-data), and only v3 has their history:"
+    " use --v3 with their prefix"
+)
 
 
 async def history(service: Service, request: Request) -> Response:
@@ -118,8 +122,10 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
         return await render_revisions(service, query)
     if query.then is None and query.at is None:
         return await (list_object_changes if query.objects else list_changes)(service, query)
-    past = await read_past(service.replica, query)
     replica = service.replica
+    if query.api == V2 and service.v2_api.store is not replica.store:
+        raise HistoryUnavailable(_STORED_IN_V3)
+    past = await read_past(replica, query)
     latest = replica.store.index if query.api == V2 else replica.mvcc.revisions.revision
     if query.undo:
         if (query.then or 0) > latest:

@@ -92,3 +92,38 @@ def test_a_kubernetes_object_is_not_edited_as_text(vardctl, client):
     result = vardctl("edit --v3 pod", EDITOR="sed -i s/1.29/1.29.1/")
     assert "kubectl edit" in result.err
     assert (result.status, client.get("pod").revision) == (4, revision)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("flag", "key", "selected"),
+    [("--prefix", "app", ["app", "app-x", "app/a", "apple"]), ("-r", "app", ["app", "app/a"])],
+)
+def test_a_flag_selects_what_it_has_deleted(vardctl, client, server, flag, key, selected):
+    names = ["ap", "app", "app-x", "app/a", "apple"]
+    for name in names:
+        revision = client.put(name, "1")
+    client.delete("ap")
+    vardctl(f"rm --v3 {flag} {key}")
+
+    assert f"add {flag}" in vardctl(f"diff --v3 {key}@{revision}").err
+    diff = vardctl(f"diff --v3 {flag} {key}@{revision}")
+    assert (re.findall(r"--- (\S+)@", diff.out), diff.err) == (selected, "")
+    if server.kind == "vard":
+        assert f"add {flag}" in vardctl(f"history --v3 -n 1 {key}").err
+        listed = vardctl(f"history --v3 -n 1 {flag} {key}").out
+        assert listed.endswith(f"app and {len(selected) - 1} more\n")
+    assert vardctl(f"restore --v3 --yes {flag} {key}@{revision}").status == 0
+    assert [kv.name for kv in client.range("")] == names[1:]
+
+
+def test_a_prefix_that_is_no_directory_names_its_flag(vardctl, client, server):
+    revision = client.put("session:1", "1")
+    client.put("session:2", "1")
+    client.delete("session:1")
+    assert "add --prefix" in vardctl(f"restore --v3 --yes session:@{revision}").err
+    result = vardctl(f"restore --v3 --yes --prefix session:@{revision}")
+    assert "The present state is --prefix session:@" in result.err or server.kind == "etcd"
+    assert [kv.name for kv in client.range("")] == ["session:1"]
+    for command in ("restore", "diff", "history"):
+        assert "needs the v3 API" in vardctl(f"{command} --v2 --prefix session:@1").err
