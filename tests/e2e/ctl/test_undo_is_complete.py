@@ -1,7 +1,7 @@
 """An undo is complete or says what may be missing, and does not say so without a reason.
 
-Each seed draws changes, limits and faults. `restore`, `diff` and the web UI's route are then compared
-with a model that has every past state. UNDO_SEEDS=0:200 runs other seeds.
+Each seed draws changes, limits and faults. `restore`, `diff` and the web UI's route are then
+compared with a model that has every past state. UNDO_SEEDS=0:200 runs other seeds.
 """
 
 import os
