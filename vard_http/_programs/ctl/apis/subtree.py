@@ -6,6 +6,7 @@ taken from a member's backup if possible, and from a listing only as a fallback.
 
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Final, Literal
@@ -13,9 +14,17 @@ from typing import Final, Literal
 import msgspec
 
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
-from vard_http._features.backup.tree import Tree, TreeEntry, parents, read_hidden, text_of, tree_of
-from vard_http._programs.ctl.apis.v2.trailing_slash import call_for_key
-from vard_http.client import ApiError, Client, InvalidAnswer, Response, keys
+from vard_http._features.backup.tree import (
+    Tree,
+    TreeEntry,
+    parents,
+    read_hidden,
+    read_listing,
+    text_of,
+    tree_of,
+)
+from vard_http._programs.ctl.apis.v2.trailing_slash import with_trailing_slash
+from vard_http.client import ApiError, Client, InvalidAnswer, Response, Unauthorized, keys
 from vard_http.client.requests import Call, Request
 
 Source = Literal["auto", "backup", "listing"]
@@ -73,8 +82,10 @@ def read_subtree(
 
 
 def _read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[Tree, int]:
-    call = keys.get(text_of(key), recursive=True, quorum=True)
-    result = call_for_key(client.call, call, text_of(key) + "/")
+    with suppress(Unauthorized):
+        return read_listing(client, key, hidden)
+    # The permission /shop/* allows a read of /shop/, but not of /shop.
+    result = client.call(with_trailing_slash(keys.get(text_of(key), recursive=True, quorum=True)))
     return tree_of(result.node) | read_hidden(client, hidden), result.etcd_index
 
 

@@ -22,7 +22,12 @@ def call_for_key(send: Callable[[Call[T]], R], call: Call[T], key: str) -> R:
     try:
         return send(call)
     except Unauthorized:
-        path, mark, query = call.request.target.partition("?")
-        if not key.endswith("/") or path.endswith("/"):
+        if not key.endswith("/"):
             raise
-    return send(replace(call, request=replace(call.request, target=f"{path}/{mark}{query}")))
+    return send(with_trailing_slash(call))
+
+
+def with_trailing_slash(call: Call[T]) -> Call[T]:
+    path, mark, query = call.request.target.partition("?")
+    target = f"{path.removesuffix('/')}/{mark}{query}"
+    return replace(call, request=replace(call.request, target=target))
