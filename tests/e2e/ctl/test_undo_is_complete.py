@@ -167,6 +167,15 @@ class World:
         self.remember(api)
         self.remove(api, Selection(self.rng.choice(DIRECTORIES), "-r"))
 
+    def accident(self, api):
+        """Deletes a large directory, and then pushes a part of the history out."""
+        self.put(api, [f"/app/{number}" for number in range(40)])
+        self.remember(api)
+        self.remove(api, Selection("/app", "-r"))
+        self.put(api, ["/churn"] * self.rng.randrange(40))
+        if api == 3:
+            self.compact(api)
+
     def remove(self, api, selection):
         self.vardctl(f"rm --v{api} {selection.flag} {selection.key}")
         keys = self.keys[api]
@@ -272,12 +281,9 @@ def check_route(world, moment, selection, by_time, expected):
     return bool(plan["expired"] or plan["unknown"] or plan["deletions_start"])
 
 
-def check_undo(world, tally):
-    rng = world.rng
-    moment = rng.choice(world.moments[-rng.choice((2, 6, 100)) :])
+def check_undo(world, moment, selection, tally):
     api = moment.api
-    selection = draw_selection(rng, api)
-    by_time = rng.random() < 0.4
+    by_time = world.rng.random() < 0.3
     when = datetime.fromtimestamp(moment.time_ns / SECOND, UTC).isoformat()
     arguments = f"--v{api} {selection.flag} {selection.key}@{when if by_time else moment.revision}"
     before = world.keys[api]
@@ -333,9 +339,15 @@ def test_an_undo_is_complete_or_says_what_may_be_missing(first_seed, tmp_path):
             world = World(seed, monkeypatch, tmp_path / str(seed), resources)
             for api in (2, 3):
                 world.remember(api)
-            for _ in range(12):
-                for _ in range(world.rng.randrange(1, 7)):
+            rng = world.rng
+            for accident_api in (None, None, 2, None, None, 3, None, 2, None, None):
+                for _ in range(rng.randrange(1, 7)):
                     world.step()
-                check_undo(world, tally)
+                if accident_api:
+                    world.accident(accident_api)
+                    check_undo(world, world.moments[-1], Selection("/app", "-r"), tally)
+                else:
+                    moment = rng.choice(world.moments[-rng.choice((2, 6, 100)) :])
+                    check_undo(world, moment, draw_selection(rng, moment.api), tally)
     print(dict(tally))
     assert tally["needless"] <= MAX_NEEDLESS_SHARE * (tally["needless"] + tally["complete"]), tally
