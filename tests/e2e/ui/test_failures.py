@@ -156,6 +156,24 @@ def test_an_import_that_is_only_partly_permitted_writes_nothing(browser, tmp_pat
             expect(dialog).to_have_count(0)
 
 
+def test_a_restore_that_is_only_partly_permitted_writes_nothing(browser):
+    with embed.Server(bcrypt_cost=4) as server:
+        for text in ("old", "new"):
+            for key in ("/ann/a", "/bob/b"):
+                _, body = send(server, "PUT", f"/v2/keys{key}?value={text}")
+        moment = json.loads(body)["node"]["modifiedIndex"] - 2
+        enable_v2_auth_for_one_directory(server)
+        with open_page(browser, server.endpoint, "/ui#keys") as page:
+            sign_in(page, "ann")
+            press(page, "Point in time")
+            dialog = page.get_by_role("dialog")
+            dialog.get_by_label("Time, index or revision").fill(str(moment))
+            press(dialog, "Show")
+            press(dialog, "Restore everything")
+            expect(dialog).to_contain_text("You may not write all of these keys")
+        assert json.loads(send(server, "GET", "/v2/keys/ann/a")[1])["node"]["value"] == "new"
+
+
 def test_a_folder_that_is_only_partly_readable_is_not_deleted(browser):
     with embed.Server(bcrypt_cost=4) as server:
         enable_v3_auth(server)

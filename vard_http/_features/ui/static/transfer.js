@@ -82,7 +82,7 @@ async function completeSubtree(api, key) {
 }
 
 // Throws unless the user may write all of the nodes, so that an action does not stop halfway.
-async function requirePermission(api, nodes) {
+export async function requirePermission(api, nodes) {
   const { auth, user } = api.cluster;
   if (auth[api.name] && user !== "root" && !(await api.mayWrite(nodes.map(({ key }) => key))))
     throw new Error("You may not write all of these keys; nothing was written.");

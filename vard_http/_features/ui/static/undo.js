@@ -1,10 +1,10 @@
 // Shows and applies the plan that takes keys back to an earlier time. The server makes the plan.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { PLAIN, buttons, dialog, h, setText } from "./dom.js";
+import { PLAIN, buttons, dialog, h, runAction, setText } from "./dom.js";
 import { isOwned } from "./kubernetes.js";
 import { integer } from "./measure.js";
-import { forEachNode, line, listed } from "./transfer.js";
+import { forEachNode, line, listed, requirePermission } from "./transfer.js";
 
 const USE_UNDELETE =
   "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners, addresses and volumes.";
@@ -45,13 +45,16 @@ export async function planUndo(api, key, query) {
   return { writes, omissions };
 }
 
-// Returns the first error message, or null. Deletions go first, to make room for v2's directories.
+// Throws an Error for the user. Deletions go first, to make room for v2's directories.
 async function applyWrites(api, writes) {
   const deletions = writes.filter(({ wanted }) => !wanted);
   const puts = writes.filter(({ wanted }) => wanted);
   const put = ({ key, now, wanted }) => (now ? api.write(now, wanted) : api.create(key, wanted));
-  const problem = await forEachNode(api, deletions, ({ now }) => api.remove(now));
-  return problem ?? forEachNode(api, puts, put);
+  await requirePermission(api, writes);
+  const problem =
+    (await forEachNode(api, deletions, ({ now }) => api.remove(now))) ??
+    (await forEachNode(api, puts, put));
+  if (problem) throw new Error(`The restore is incomplete. ${problem}`);
 }
 
 // Returns the part of a plan that creates keys again, and so loses no later write.
@@ -118,11 +121,9 @@ export const showPointInTime = (api, top, revision) =>
         plan.replaceChildren(...renderPlan(api, found));
         back.disabled = !writes.length;
       };
-      const write = async () => {
-        back.disabled = true;
-        const problem = await applyWrites(api, writes);
-        if (problem) setText(message, `The restore is incomplete. ${problem}`);
-        else close(true);
+      const write = () => {
+        back.disabled = true; // After a failure, the plan is out of date.
+        return runAction(message, () => applyWrites(api, writes).then(() => close(true)));
       };
       const submit = (event) => {
         event?.preventDefault();
