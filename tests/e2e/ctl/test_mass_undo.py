@@ -144,18 +144,43 @@ def test_deleted_keys_outlive_the_churn_of_others(restarts):
         assert result.status == 0
 
 
-@pytest.mark.parametrize(("prefix", "status"), [("/app/", 0), ("", 4)])
-def test_after_a_queue_and_a_restart_only_the_queue_has_gaps(prefix, status):
-    with Server(quota_backend_bytes=QUOTA_BYTES, quota_mode="recover", **SMALL_HISTORY) as server:
+def run_queue(server, jobs, size):
+    with v3_client(server) as client:
+        for number in range(jobs):
+            client.put(f"/queue/{number}", "v" * size)
+            client.delete(f"/queue/{number}")
+        client.compact(client.put("/queue/end", ""), physical=True)
+
+
+@pytest.mark.ci
+def test_a_queue_displaces_other_keys_until_the_advice_of_du_is_followed(tmp_path):
+    settings = {"data_dir": tmp_path / "data", "quota_backend_bytes": 4_000_000, **SMALL_HISTORY}
+    with Server(**settings) as server:
+        _, revision = fill_and_delete(server, ["/app/"])
+        run_queue(server, 30, 50_000)
+        assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 4
+        report = vardctl(server, "du").out
+        assert json.loads(vardctl(server, "-o json du").out)["deleted"]["prefix"] == "/queue/"
+    assert re.search(r"and reach back to .*\nMost of that is in /queue/", report)
+    excluded = re.search("--history-exclude=(.*)", report)[1]
+    assert "/registry/secrets/" in excluded.split(",")
+    with Server(history_exclude=excluded, **settings) as server:
         keys, revision = fill_and_delete(server, ["/app/"])
-        with v3_client(server) as client:
-            client.put("/app/new", "v")
-            for number in range(80):
-                client.put(f"/queue/{number}", "v" * 50_000)
-                client.delete(f"/queue/{number}")
+        run_queue(server, 30, 50_000)
         server.restart()
-        result = vardctl(server, f"restore --v3 --yes {prefix}@{revision}")
-        assert (result.status, state(server)) == (status, keys)
+        assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 0
+        assert state(server).keys() - {b"/queue/end"} == keys.keys() - {b"/queue/end"}
+
+
+def test_by_default_deleted_keys_outlast_100_mb_of_jobs():
+    with start_server("vard") as process:
+        url = process.endpoint.client_url
+        server = mock.Mock(endpoint=url, endpoints=[url])
+        keys, revision = fill_and_delete(server, ["/app/"])
+        run_queue(server, 1000, 100_000)
+        process.restart()
+        assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 0
+        assert state(server) == keys | {b"/queue/end": b""}
 
 
 def test_keys_that_the_release_before_has_dropped_are_reported_missing():
@@ -174,13 +199,11 @@ def test_keys_that_the_release_before_has_dropped_are_reported_missing():
         assert (result.status, "does not go back" in result.err) == (4, True)
 
 
-@pytest.mark.parametrize("cause", ["history-bytes", "purge", "disk", "backups"])
-def test_deleted_keys_give_way(cause, monkeypatch, tmp_path):
+@pytest.mark.parametrize("cause", ["history-bytes", "purge", "disk"])
+def test_deleted_keys_give_way(cause, monkeypatch):
     free_bytes = mock.Mock(return_value=10 << 30)
     monkeypatch.setattr("vard_http._member.replica.disk.disk.free_bytes", free_bytes)
     settings = {"history_bytes": 20_000} if cause == "history-bytes" else SMALL_HISTORY
-    if cause == "backups":
-        settings = settings | {"backup_dir": tmp_path}
     with Server(**settings) as server:
         _, revision = fill_and_delete(server, ["/app/"])
         churn_and_compact(server)
@@ -188,17 +211,15 @@ def test_deleted_keys_give_way(cause, monkeypatch, tmp_path):
             assert vardctl(server, "history purge /app/ --yes").status == 0
         elif cause == "disk":
             free_bytes.return_value = 45 << 20
-        elif cause == "backups":
-            usage = mock.Mock(free=120 << 20)  # Backups have to leave the store 128 MiB.
-            monkeypatch.setattr(room, "shutil", mock.Mock(disk_usage=lambda _: usage))
         wait_until(lambda: report(server, "usage")["root"].get("history_bytes", 0) <= 20_000)
         assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 4
         restored = state(server).keys() - {b"/churn"}
         assert len(restored) * 2000 <= (0 if cause == "purge" else 20_000)
 
 
-def test_deleted_keys_stay_while_the_next_backup_fits(monkeypatch, tmp_path):
-    disk_usage = mock.Mock(return_value=mock.Mock(free=135 << 20))
+def test_deleted_keys_do_not_make_room_for_the_next_backup(monkeypatch, tmp_path):
+    # Backups have to leave the store 128 MiB.
+    disk_usage = mock.Mock(return_value=mock.Mock(free=120 << 20))
     monkeypatch.setattr(room, "shutil", mock.Mock(disk_usage=disk_usage))
     with Server(backup_dir=tmp_path, **SMALL_HISTORY) as server:
         keys, revision = fill_and_delete(server, ["/app/"])

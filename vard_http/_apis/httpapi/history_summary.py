@@ -101,7 +101,7 @@ async def _v3_writes(replica: ServerReplica, query: HistoryQuery, summary: Summa
 
 def _latest_stamps(item: Item, wanted: range, summary: Summary) -> list[int]:
     stamps: list[int] = []
-    for stamp in chain((item.last,), reversed(item.older)):
+    for stamp in chain((item.last,), reversed(item.older_stamps)):
         if stamp == ABSENT or stamp < wanted.start or len(stamps) == summary.count:
             break
         if stamp < wanted.stop and (is_deletion(stamp) or not summary.deleted):

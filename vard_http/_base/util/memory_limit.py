@@ -14,7 +14,7 @@ _LIMIT: Final = re.compile(r"^(?:hierarchical_memory_limit )?(\d+)$", re.MULTILI
 
 _REFRESH_SECONDS: Final = 5.0
 
-# What the index takes for a key besides its name, and for a lease.
+# What the index takes for a live or a deleted key besides its name, and for a lease.
 KEY_MEMORY_BYTES: Final = 250
 _LEASE_MEMORY_BYTES: Final = 500
 
@@ -24,6 +24,10 @@ _KEYS_SHARE: Final = 0.85
 _MIN_INDEX_DIVISOR: Final = 3
 
 _DELETED_DIVISOR: Final = 4
+_MIN_DELETED_DIVISOR: Final = 16
+
+CACHE_DIVISOR: Final = 32
+"""The cache of v3 rows takes at most this part of a limit."""
 
 _MAX_CATCH_UP_FACTOR: Final = 4
 _BYTES_PER_CATCH_UP_FACTOR: Final = 512 << 20
@@ -63,13 +67,16 @@ class MemoryLimit:
         limit = self._available_bytes
         return max(1, int((limit - _PROCESS_BYTES) * _KEYS_SHARE), limit // _MIN_INDEX_DIVISOR)
 
-    def for_deleted_keys(self, live_bytes: int) -> int:
+    def for_deleted_keys(self, live_bytes: int, waiting_bytes: int = 0) -> int:
         """Returns how much the history's deleted keys may take, beside the live ones.
 
-        They get half of what those leave, so that deleting keys at the limit frees memory.
+        They get half of what is left by those, and by the deleted keys that have yet to reach
+        the history, which take `waiting_bytes`. So deleting keys at the limit frees memory. A
+        queue's jobs can fill the rest between two compactions, but never take away all of it.
         """
         unused = max(0, self.for_keys() - live_bytes)
-        return min(self._available_bytes // _DELETED_DIVISOR, unused // 2)
+        share = max((unused - waiting_bytes) // 2, unused // _MIN_DELETED_DIVISOR)
+        return min(self._available_bytes // _DELETED_DIVISOR, share)
 
     @property
     def _available_bytes(self) -> int:
@@ -102,6 +109,8 @@ def _limit_files(root: Path) -> Iterator[Path]:
         for cgroup in (group, *group.parents):
             if not controllers:
                 yield root / "sys/fs/cgroup" / cgroup / "memory.max"
+                # Above this one, the kernel slows the process down until it is of no use.
+                yield root / "sys/fs/cgroup" / cgroup / "memory.high"
             elif "memory" in controllers.split(","):
                 yield root / "sys/fs/cgroup/memory" / cgroup / "memory.limit_in_bytes"
         if "memory" in controllers.split(","):

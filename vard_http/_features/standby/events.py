@@ -79,7 +79,7 @@ class EventCopier:
         item = revisions.get(change.key)
         return item is not None and any(
             revisions.kv(stamp) == change.kv if change.version else is_deletion(stamp)
-            for stamp in (item.last, *item.older)
+            for stamp in (item.last, *item.older_stamps)
             if revision_of(stamp) == change.revision
         )
 

@@ -19,7 +19,7 @@ from vard_http._base.dial import dialing
 from vard_http._base.dial.tls import SYSTEM_TLS
 from vard_http._base.util import clocks
 from vard_http._base.util.logger import Logger
-from vard_http._base.util.memory_limit import catch_up_factor, memory_limit_bytes
+from vard_http._base.util.memory_limit import CACHE_DIVISOR, catch_up_factor, memory_limit_bytes
 from vard_http._base.util.randomness import rng as process_rng
 from vard_http._member.peer import Handshake, InboundConnection, Transport
 from vard_http._member.replica.clock import Clock
@@ -241,6 +241,8 @@ def _load_opened(
     storage.history.deletion_limits = deletion_limits(config)
     storage.history.max_rows = max_history_rows(config)
     storage.history.set_excluded(map(os.fsencode, config.history_exclude))
+    if limit := memory_limit_bytes(config.memory_limit_bytes):
+        storage.limit_cache(limit // CACHE_DIVISOR)
     identity = storage.identity
     return _load_state(
         ReplicaSettings(

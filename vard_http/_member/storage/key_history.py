@@ -243,7 +243,7 @@ class SqliteKeyHistory:
         deletions = self.deletion_limits if self.is_enabled else DeletionLimits()
         if self.deleted_bytes_that_fit is not None:
             size = min(deletions.max_bytes, self.deleted_bytes_that_fit)
-            deletions = DeletionLimits(size, deletions.max_memory_bytes)
+            deletions = msgspec.structs.replace(deletions, max_bytes=size)
         return HistoryRules(
             row_bytes, self._max_age_ns, self.excluded, self.purges, deletions, self.max_rows
         )

@@ -28,8 +28,7 @@ from vard_http._apis.v3.backend.quota_recovery.reclaiming import Reclaimer
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
 from vard_http._base.util import memory_limit
-from vard_http._base.util.memory_limit import MemoryLimit
-from vard_http._member.statemachine.mvcc.keys.deletions import DELETED_KEY_MEMORY_BYTES
+from vard_http._base.util.memory_limit import KEY_MEMORY_BYTES, MemoryLimit
 from vard_http._member.statemachine.mvcc.keys.obsolete import ObsoleteRows
 from vard_http.raft import Raft
 from vard_http.raft.messages import AppendEntries
@@ -266,7 +265,7 @@ def test_a_member_that_has_not_seen_the_store_full_compacts_no_deletion(compacts
 @pytest.mark.parametrize("name_bytes", [10, 300])
 def test_a_queue_stays_within_the_memory_for_keys_also_after_a_restart(name_bytes):
     limit_bytes = 150_000
-    max_jobs = MemoryLimit(limit_bytes).for_keys() // (DELETED_KEY_MEMORY_BYTES + name_bytes)
+    max_jobs = MemoryLimit(limit_bytes).for_keys() // (KEY_MEMORY_BYTES + name_bytes)
 
     async def scenario(world):
         for number in range(3 * max_jobs):

@@ -12,7 +12,7 @@ from contextlib import closing, suppress
 from itertools import chain
 
 import pytest
-from msgspec.structs import astuple
+from msgspec.structs import replace
 
 from tests.harness.in_process.database import use_tiny_slices
 from tests.harness.in_process.v3_rows import MemoryRows
@@ -153,8 +153,8 @@ def index_of(v3):
     """Returns the whole index, which is comparable only after a complete sweep."""
     revisions = v3.store.revisions
     items = [
-        (key, last, [stamp for stamp in older if stamp != ABSENT], rest)
-        for key, last, older, *rest in map(astuple, revisions._index.between(b"", None))
+        replace(item, older=[stamp for stamp in item.older_stamps if stamp != ABSENT])
+        for item in revisions._index.between(b"", None)
     ]
     return items, sorted((row.revision, row.stamp) for row in revisions.obsolete._readable)
 

@@ -17,10 +17,13 @@ from functools import partial
 from typing import Final
 
 from vard_http._base.util.logger import Logger
-from vard_http._base.util.memory_limit import MemoryLimit
+from vard_http._base.util.memory_limit import MemoryLimit, index_bytes
 from vard_http._member.replica import ServerReplica
 from vard_http._member.replica.maintenance.free_space import start_cleanup
-from vard_http._member.replica.maintenance.history_limits import limit_deleted_keys
+from vard_http._member.replica.maintenance.history_limits import (
+    fit_deleted_keys_to_disk,
+    fit_deleted_keys_to_memory,
+)
 from vard_http._member.statemachine.mvcc.log.apply import SWEEP_SLICE_ROWS, V3Applier
 from vard_http._member.storage import StorageError
 
@@ -75,7 +78,7 @@ class Compactor:
     def tick(self) -> None:
         """Fits the history to the disk. A read that was blocking a sweep may have finished, too."""
         now = self._replica.clock.monotonic()
-        is_short = limit_deleted_keys(self._replica, self._applier.store, self._memory_limit)
+        is_short = fit_deleted_keys_to_disk(self._replica, self._applier.store)
         if is_short and now >= self._next_warning_at:
             self._next_warning_at = now + _WARNING_INTERVAL_SECONDS
             log.warning("the disk is short of space: dropping deleted keys from the history early")
@@ -123,6 +126,7 @@ class Compactor:
             replica.when_free(partial(self._sweep, now))
             return
         self._end_slow_readers()
+        fit_deleted_keys_to_memory(replica, self._applier.store, self._memory_limit)
         next_row = self._applier.store.revisions.next_number
         limit = max(MIN_SLICE_ROWS, SWEPT_ROWS_PER_NEW_ROW * (next_row - self._next_row))
         self._next_row = next_row
@@ -137,7 +141,10 @@ class Compactor:
     @property
     def _unswept_share(self) -> float:
         limit = self._memory_limit.limit_bytes
-        return self._applier.store.revisions.obsolete.unswept_memory_bytes / limit if limit else 0
+        obsolete = self._applier.store.revisions.obsolete
+        # The sweep reaches deletions after their values, and only they free the keys.
+        keys = index_bytes(obsolete.unswept_deletion_count, obsolete.unswept_deletion_bytes, 0)
+        return max(obsolete.unswept_memory_bytes, keys) / limit if limit else 0
 
     def _on_cleaned_up(self, outcome: object) -> None:
         if isinstance(outcome, StorageError):

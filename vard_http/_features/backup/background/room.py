@@ -126,10 +126,7 @@ class Room:
         missing = _ROOM_FACTOR * (RESERVE_BYTES + size) - free_bytes
         lasting = self._shortage.observe(missing, self._replica.clock.monotonic())
         if missing + size <= 0 or not await threads.in_thread(self._shares_disk):
-            self._replica.quota.max_size_for_backups = None
             return 0
-        # Each byte is in the store, in the next backup, and several times in the store's room.
-        self._replica.quota.max_size_for_backups = size - (missing + size) // (2 + _ROOM_FACTOR)
         urgent = min_free_bytes(self._replica) - free_bytes
         due = max(urgent, lasting, min(missing, written_bytes))
         deleted, kept, kept_bytes = await threads.in_thread(self._free, due)

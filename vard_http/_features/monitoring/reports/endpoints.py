@@ -130,7 +130,7 @@ class ReportEndpoints:
     async def _usage(self, request: Request, query: reports.UsageQuery) -> reports.UsageReport:
         await self._catch_up()
         applier = self._replica.v3
-        usage = UsageScan(query)
+        usage = UsageScan(query, applier.history_rules.excluded)
         async with readable_ranges(self._service, request, query.prefix) as (ranges, partial):
             async with self._scanning.hold(request.address):
                 pause_at = clocks.monotonic() + USAGE_SLICE_SECONDS
@@ -151,6 +151,7 @@ class ReportEndpoints:
             root=usage.tree(),
             largest=usage.largest,
             history_since=store.revisions.history_start_time() // NANOSECONDS_PER_SECOND,
+            deleted=usage.deleted.report(store.revisions),
         )
 
     async def _search(self, request: Request, query: reports.SearchQuery) -> reports.SearchReport:

@@ -175,6 +175,19 @@ class LargeKey(msgspec.Struct):
     object: StoredObject | None = None
 
 
+class DeletedKeys(msgspec.Struct):
+    """Describes the stored values of deleted keys, except those that the key history excludes."""
+
+    count: int
+    size: int = msgspec.field(name="bytes")
+    since: int
+    """The oldest of them was deleted at this time, in seconds since 1970. 0 means unknown."""
+    prefix: bytes
+    """The keys with this prefix take most of their space. It is empty if no prefix does."""
+    excluded: bytes
+    """The value of the member's --history-exclude."""
+
+
 class UsageReport(msgspec.Struct):
     """Describes what fills the v3 store. `partial` says that permissions have hidden some keys."""
 
@@ -187,6 +200,7 @@ class UsageReport(msgspec.Struct):
     largest: list[LargeKey]
     history_since: int = 0
     """The key history is complete from this time on, in seconds since 1970. 0 means unknown."""
+    deleted: DeletedKeys | None = None
 
 
 # Search.

@@ -12,6 +12,7 @@ from itertools import accumulate, compress, count
 from operator import add, attrgetter, sub
 from typing import Final
 
+from vard_http._features.monitoring.reports.deleted_keys import DeletedKeyScan
 from vard_http._features.monitoring.reports.messages import LargeKey, UsageNode, UsageQuery
 from vard_http._member.statemachine.mvcc.keys.key_index import Item, KeyRange
 from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
@@ -31,6 +32,7 @@ MAX_NODES: Final = 20_000
 _key_of: Final = attrgetter("key")
 _last_of: Final = attrgetter("last")
 _older_of: Final = attrgetter("older")
+_older_stamps_of: Final = attrgetter("older_stamps")
 _created_of: Final = attrgetter("created")
 
 _Sums = list[int]
@@ -52,7 +54,7 @@ class _Slice:
         history_bytes = [0] * len(items)
         first_readable = start_of(compacted + 1)
         for index in compress(count(), map(_older_of, items)):
-            older: Sequence[int] = items[index].older
+            older = items[index].older_stamps
             if older[0] >= first_readable:
                 old_revisions[index] = len(older)
                 self.old_bytes[index] = total_size(older)
@@ -86,7 +88,7 @@ class _Slice:
 def _count_history(item: Item, compacted: int) -> int:
     """Returns how many of a key's older stamps a compaction has passed."""
     first_readable = start_of(compacted + 1)
-    older = item.older
+    older = item.older_stamps
     if item.last < first_readable:
         return len(older)
     # The last row up to the compaction is the key's value there, unless it is an earlier deletion.
@@ -185,9 +187,11 @@ def _heavier(weights: list[int], floor: int, limit: int) -> list[int]:
 
 
 class UsageScan:
-    """Computes one report. `tree` and `largest` are complete once `run` has ended."""
+    """Computes one report. `tree`, `largest` and `deleted` are complete once `run` has ended."""
 
-    def __init__(self, query: UsageQuery) -> None:
+    def __init__(self, query: UsageQuery, excluded: tuple[bytes, ...] = ()) -> None:
+        """Prepares the report. `excluded` has the prefixes of --history-exclude."""
+        self.deleted = DeletedKeyScan(excluded)
         limit = min(query.limit, int(MAX_NODES ** (1 / max(query.depth, 1))))
         self._root = _Subtree(query.prefix, query.depth, limit)
         self._largest_count = query.largest
@@ -204,6 +208,7 @@ class UsageScan:
                 keys = _Slice(items, max(0, revisions().compacted))
                 self._root.add(keys, 0, len(items))
                 self._note_largest(keys)
+                self.deleted.add(filter(_older_of, items))
                 first = items[-1].key + b"\0"  # This is the next key in byte order.
                 yield
 
@@ -225,5 +230,5 @@ def _weight(key: LargeKey) -> int:
 def _next_items(revisions: Revisions, first: bytes, end: bytes | None) -> list[Item]:
     """Returns the items of the next slice, including those of deleted keys."""
     items, _ = revisions.visit(first, end, 0, SLICE_KEYS)
-    old_rows = list(accumulate(map(len, map(_older_of, items))))
+    old_rows = list(accumulate(map(len, map(_older_stamps_of, items))))
     return items[: max(1, bisect_right(old_rows, SLICE_OLD_ROWS))]

@@ -5,6 +5,7 @@ entries to the state machine, and passes each outcome to the client that is wait
 """
 
 import contextlib
+import math
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
@@ -26,6 +27,9 @@ SNAPSHOT_BYTES_PER_LOG_BYTE: Final = 2
 
 The leader retains all that is written during a transfer, and the receiver has to apply it.
 """
+
+_LIMIT_BYTES_PER_UNWRITTEN_ROW: Final = 16 << 10
+"""With this, the rows that a large deletion is ahead of the disk take 2% of a memory limit."""
 
 # The two parts of an entry's data.
 _REQUEST_NUMBER: Final = slice(REQUEST_NUMBER_BYTES)
@@ -67,6 +71,9 @@ class ReplicaReadyHandler:
         self._receiver = disk.receiver
         self._writer = disk.writer
         self._snapshotter = disk.snapshotter
+        self._storage = disk.storage
+        limit = context.settings.memory_limit_bytes
+        self._max_unwritten_rows = limit // _LIMIT_BYTES_PER_UNWRITTEN_ROW if limit else math.inf
         self._transport = context.transport
         self._traffic = context.traffic
         self._metrics = context.metrics
@@ -97,7 +104,12 @@ class ReplicaReadyHandler:
     @property
     def is_blocked(self) -> bool:
         """Returns whether the first of the `unapplied` entries has to wait for the storage."""
-        if self._pauses and not self._writer.is_stalled():
+        is_ahead = (
+            self.is_inside_command
+            and self._writer.busy
+            and self._storage.unwritten_rows > self._max_unwritten_rows
+        )
+        if (self._pauses or is_ahead) and not self._writer.is_stalled():
             return True
         return self._needs_storage() and (
             self._writer.busy or self.applied >= self._raft.state.log.durable_index
@@ -191,7 +203,7 @@ class ReplicaReadyHandler:
         monotonic = self._clock.monotonic
         needs_storage = self._needs_storage
         while committed:
-            if (self._pauses or needs_storage()) and self.is_blocked:
+            if (self._pauses or self.is_inside_command or needs_storage()) and self.is_blocked:
                 break
             entry = committed[0]
             if entry.kind == NORMAL:

@@ -73,8 +73,6 @@ class Quota:
         """Writes could add this many bytes to the disk when that was last calculated."""
         self.expendable_bytes = 0
         """This much of the state is deleted keys, which the history drops before the disk fills."""
-        self.max_size_for_backups: int | None = None
-        """Is set while the next backup would push out another, to the size that avoids that."""
         self._disk_credit_bytes = 0
         """Later writes may add this many bytes without a new calculation of the free space."""
         self._limit_credit_bytes = 0
@@ -168,8 +166,8 @@ class Quota:
 
     @property
     def room_beside_expendable_bytes(self) -> int:
-        """Returns how many bytes writes may add if all of the state is to stay."""
-        return self._room_bytes(self._machine.snapshot_bytes)
+        """Returns how many bytes writes may add before the expendable data has to go."""
+        return self._room_bytes(self._machine.snapshot_bytes - self.expendable_bytes)
 
     def _available_bytes(self) -> int:
         """Returns how many bytes a write may add to the disk. The result can be negative.

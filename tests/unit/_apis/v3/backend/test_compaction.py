@@ -8,6 +8,7 @@ from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.waiting import until
 from vard_http._apis.v3.backend.compaction import MIN_SLICE_ROWS, SWEPT_ROWS_PER_NEW_ROW, Compactor
 from vard_http._base.pb.messages import CompactionRequest, PutRequest
+from vard_http._member.statemachine.mvcc.keys.key_history import DeletionLimits
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 
 
@@ -31,7 +32,11 @@ def idle_replica(rows, clock=None):
         settings=SimpleNamespace(
             compacted_read_timeout=500, memory_limit_bytes=0, recovers_from_quota=False
         ),
-        storage=SimpleNamespace(has_cleanup=rows.pending_drops > 0, clean_up=lambda **_: None),
+        storage=SimpleNamespace(
+            has_cleanup=rows.pending_drops > 0,
+            clean_up=lambda **_: None,
+            history=SimpleNamespace(deletion_limits=DeletionLimits()),
+        ),
         submit_storage_job=lambda _, done: jobs.append(done),
         jobs=jobs,
     )

@@ -92,6 +92,8 @@ def test_the_levels_are_those_of_the_manual(sizes, lease, levels):
     [
         ("0::/", {"memory.max": "500\n"}, 500),
         ("0::/a/b", {"a/b/memory.max": "max\n", "a/memory.max": "700\n"}, 700),
+        ("0::/", {"memory.max": "500\n", "memory.high": "max\n"}, 500),
+        ("0::/a/b", {"a/b/memory.max": "500\n", "a/memory.high": "400\n"}, 400),
         ("3:cpu:/\n2:memory:/docker/1", {"memory/memory.limit_in_bytes": "900\n"}, 900),
         ("2:memory:/", {"memory/memory.stat": "rss 5\nhierarchical_memory_limit 800\n"}, 800),
         ("2:memory:/", {"memory/memory.limit_in_bytes": "9223372036854771712\n"}, 0),

@@ -2,9 +2,11 @@
 
 from unittest import mock
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.harness.in_process.v3_rows import MemoryRows
 from vard_http._apis.web.accounting.prefixes import end_of
 from vard_http._features.monitoring.reports import usage
 from vard_http._features.monitoring.reports.messages import UsageQuery
@@ -64,3 +66,27 @@ def test_the_tree_adds_up_to_what_the_quota_counts(changes, compacted, slice_key
     by_key = {child.prefix: weight(child) for children in own for child in children if child.is_key}
     largest = sorted(filter(None, by_key.values()), reverse=True)[:3]
     assert list(map(weight, scanner.largest)) == largest
+
+
+@pytest.mark.parametrize(
+    ("job", "prefix"),
+    [
+        (b"/app/jobs/%d", b"/app/jobs/"),
+        (b"/jobs/%d/log", b"/jobs/"),
+        (b"job:%d:log", b"job:"),
+        (b"lock%.0a", b"lock"),
+        (b"%d", b""),
+    ],
+)
+def test_the_prefix_with_most_deleted_values_is_found(job, prefix):
+    revisions = Revisions(MemoryRows())
+    keys = [b"/app/%d" % number for number in range(300)] + [b"/secret/key"] * 5000
+    for key in keys + [job % number for number in range(1000, 4000)]:
+        revisions.at += 10**9
+        revisions.put(key, b"value", 0)
+        revisions.delete([revisions.get_live(key)])
+        revisions.commit()
+    scanner = usage.UsageScan(UsageQuery(), excluded=(b"/secret/",))
+    list(scanner.run(lambda: revisions, [(b"", None)]))
+    found = scanner.deleted.report(revisions)
+    assert (found.count, found.since, found.prefix) == (3300, 1, prefix)

@@ -17,7 +17,7 @@ from vard_http._base.pb import messages as pb
 from vard_http._base.util.memory_limit import KEY_MEMORY_BYTES, index_bytes
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.keyvalue import encode_kv
-from vard_http._member.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
+from vard_http._member.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES, ObsoleteRow
 from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
 from vard_http._member.statemachine.mvcc.keys.stamps import (
     is_deletion,
@@ -26,14 +26,6 @@ from vard_http._member.statemachine.mvcc.keys.stamps import (
     sizes_of,
 )
 from vard_http._member.statemachine.mvcc.store import MvccStore
-
-DELETED_FACTORS: Final = {Resource.QUOTA: 1, Resource.MEMORY: 3}
-"""A deleted key that is still readable takes up to so many times as much as a live one."""
-
-_DELETION_MEMORY_BYTES: Final = (
-    DELETED_FACTORS[Resource.MEMORY] * KEY_MEMORY_BYTES - ROW_OVERHEAD_BYTES
-)
-"""A deletion keeps its key in the index. That takes this much besides the name and the value."""
 
 _SAMPLED_KEYS: Final = 4000
 _SLICE_KEYS: Final = 2048
@@ -46,9 +38,9 @@ def usage_of(store: MvccStore, resource: Resource, capacity: int) -> Usage:
         old = obsolete.readable_bytes
         return Usage(capacity, store.size - old, old - obsolete.deletion_bytes)
     live = index_bytes(*store.revisions.live_keys, len(store.leases))
-    old_values = obsolete.readable_count - obsolete.deletion_count
-    deletions = obsolete.deletion_count * _DELETION_MEMORY_BYTES + obsolete.deletion_bytes
-    return Usage(capacity, live, old_values * ROW_OVERHEAD_BYTES + deletions)
+    overwritten = obsolete.readable_count - obsolete.deletion_count - obsolete.deleted_value_count
+    deleted = index_bytes(obsolete.deletion_count, obsolete.deletion_bytes, leases=0)
+    return Usage(capacity, live, overwritten * ROW_OVERHEAD_BYTES + deleted)
 
 
 def total_deleted(revisions: Revisions, resource: Resource) -> int:
@@ -59,11 +51,16 @@ def total_deleted(revisions: Revisions, resource: Resource) -> int:
     return index_bytes(obsolete.total_deleted_count, obsolete.total_deleted_key_bytes, leases=0)
 
 
-def old_bytes_of(stamp: int, resource: Resource) -> int:
-    """Returns what one obsolete row adds to `Usage.old`."""
+def old_bytes_of(row: ObsoleteRow, resource: Resource) -> int:
+    """Returns what one obsolete row adds to `Usage.old`.
+
+    A deletion keeps its key in the index, so it stands for the memory of the key and its value.
+    """
     if resource is Resource.QUOTA:
-        return 0 if is_deletion(stamp) else size_of(stamp)
-    return _DELETION_MEMORY_BYTES + size_of(stamp) if is_deletion(stamp) else ROW_OVERHEAD_BYTES
+        return 0 if is_deletion(row.stamp) else size_of(row.stamp)
+    if is_deletion(row.stamp):
+        return KEY_MEMORY_BYTES + size_of(row.stamp)
+    return 0 if row.belongs_to_deletion else ROW_OVERHEAD_BYTES
 
 
 def growth_of(put: Put, resource: Resource) -> int:

@@ -31,7 +31,7 @@ class Resource(StrEnum):
 class Usage(NamedTuple):
     """Holds the bytes of one resource that live data and old values take.
 
-    Deleting a key adds nothing to the sum of the two in the quota, and at most triples its memory.
+    Deleting a key moves its bytes from the first to the second.
     """
 
     capacity: int

@@ -9,11 +9,7 @@ from functools import partial
 from typing import Final
 
 from vard_http._apis.v3.backend.proposals import Proposer
-from vard_http._apis.v3.backend.quota_recovery.measuring import (
-    DELETED_FACTORS,
-    old_bytes_of,
-    total_deleted,
-)
+from vard_http._apis.v3.backend.quota_recovery.measuring import old_bytes_of, total_deleted
 from vard_http._apis.v3.backend.quota_recovery.monitor import ResourceMonitor
 from vard_http._apis.v3.backend.quota_recovery.policy import (
     LOCK_LEVEL,
@@ -105,11 +101,11 @@ class Reclaimer:
             if row.revision > self._old_enough:
                 break
             revision = row.revision
-            freed += old_bytes_of(row.stamp, self._monitor.resource)
+            freed += old_bytes_of(row, self._monitor.resource)
         return revision if freed >= min(wanted, RESERVE * self._monitor.usage().capacity) else 0
 
     def _update_baseline(self, usage: Usage) -> float:
-        """Returns the live data, plus what its fall from a still readable peak now takes.
+        """Returns the most live data of any revision that is still readable.
 
         All that was deleted since the last look may have been live together, as a member that lags
         applies much at once. But live data cannot have grown beyond the last level.
@@ -124,8 +120,7 @@ class Reclaimer:
             # Until the member has published itself, it may still be replaying its log.
             self._store = replica.mvcc if replica.published.done() else None
         deleted = total_deleted(revisions, self._monitor.resource)
-        factor = DELETED_FACTORS[self._monitor.resource]
-        together = usage.live + min(usage.old / factor, deleted - self._deleted)
+        together = usage.live + min(usage.old, deleted - self._deleted)
         peak = max(self._live, min(together, LOCK_LEVEL * usage.capacity))
         if peak > usage.live:
             while peaks and peaks[-1][1] <= peak:
@@ -135,8 +130,7 @@ class Reclaimer:
         self._deleted = deleted
         while peaks and peaks[0][0] <= revisions.compacted:
             peaks.popleft()
-        shrunk = max(0, peaks[0][1] - usage.live) if peaks else 0
-        return usage.live + factor * shrunk
+        return max(usage.live, peaks[0][1]) if peaks else usage.live
 
     async def _compact(self) -> None:
         """Proposes a compaction if one is still due, as another member may just have compacted."""

@@ -1,8 +1,7 @@
 """Remembers in which directories the key history lacks deleted keys, so that an undo can say so.
 
 Directories are hashed into a fixed number of *buckets*, which bounds the memory and stores no name
-that a purge would have to erase. A collision can cause a needless warning here. In deletions.py,
-it makes two directories share their budgets.
+that a purge would have to erase. A collision can cause a needless warning.
 """
 
 import re
@@ -19,11 +18,6 @@ _IDENTIFIER: Final = re.compile(rb"[0-9a-fA-F-]{8,}|[0-9]+")
 
 _GAP_FORMAT: Final = struct.Struct(">Hq")
 """A bucket and a revision. The hash and the two limits above are part of this format."""
-
-
-def directory_of(key: bytes) -> int:
-    """Returns the bucket of a key's own directory."""
-    return _buckets_of(key)[-1]
 
 
 def _buckets_of(key: bytes) -> tuple[int, ...]:

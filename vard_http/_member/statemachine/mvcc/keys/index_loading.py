@@ -2,6 +2,9 @@
 
 A key with a single row costs almost no bytecode here. Nothing is sorted as a whole either: sorting
 millions of keys would hold the GIL for seconds, during which no probe is answered.
+
+Until the merge, every row takes the memory of a key. So after many deletions, the remaining rows
+are indexed one by one: a store must not need more memory to start than it did to run.
 """
 
 from bisect import bisect_left
@@ -23,8 +26,16 @@ SAMPLES_PER_PART: Final = 128
 
 _REVISIONS_PER_GROUP: Final = 4096
 
+MAX_DELETION_BYTES = 16 << 20
+"""The merge takes segments until their deletions need this much memory, some 70,000 of them."""
+_ROW_MEMORY_BYTES: Final = 200
+
 _key_of: Final = attrgetter("key")
 _created_of: Final = attrgetter("created")
+
+
+IndexEntry = tuple[int, int, int, bytes, int, int, int]
+"""A row's number, revision, size, key, create revision (0 for a deletion), version and lease."""
 
 
 class _Run(NamedTuple):
@@ -42,12 +53,14 @@ class IndexLoader:
 
     def __init__(self, segments: Iterable[Segment]) -> None:
         self.total_bytes = 0
+        self.last_revision = 0
         self._runs: list[_Run] = []
         self._samples: list[bytes] = []
         self._obsolete: defaultdict[int, list[ObsoleteRow]] = defaultdict(list)
         rows = 0
         for segment in segments:
             self.total_bytes += sum(segment.sizes)
+            self.last_revision = max(segment.revisions, default=self.last_revision)
             self._runs.append(_Run(segment.keys, _items_of(segment)))
             self._samples += segment.keys[-rows % ROWS_PER_SAMPLE :: ROWS_PER_SAMPLE]
             rows += len(segment.keys)
@@ -98,7 +111,24 @@ class IndexLoader:
 
     def _add_obsolete(self, item: Item, revision: int) -> None:
         group = self._obsolete[revision // _REVISIONS_PER_GROUP]
-        group.append(ObsoleteRow(revision, item, item.last, item.created))
+        group.append(ObsoleteRow(revision, item, item.last))
+
+
+def leading_segments(segments: Iterator[Segment]) -> Iterator[Segment]:
+    """Yields the segments to merge, and leaves the others in `segments`."""
+    size = 0
+    for segment in segments:
+        yield segment
+        deleted = list(compress(segment.keys, map(not_, segment.created)))
+        size += len(deleted) * _ROW_MEMORY_BYTES + sum(map(len, deleted))
+        if size >= MAX_DELETION_BYTES:
+            return
+
+
+def entries_of(segment: Segment) -> list[IndexEntry]:
+    """Returns the rows of a segment in the order of their creation."""
+    columns = (segment.keys, segment.created, segment.versions, segment.leases)
+    return sorted(zip(segment.numbers, segment.revisions, segment.sizes, *columns, strict=True))
 
 
 def _items_of(segment: Segment) -> list[Item]:

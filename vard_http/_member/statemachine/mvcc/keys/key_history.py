@@ -94,6 +94,8 @@ class DeletionLimits(msgspec.Struct, frozen=True):
 
     max_bytes: int = 0
     max_memory_bytes: int = 0
+    margin_bytes: int | None = None
+    """If set, they may also take no more than the live data at its peak, plus this."""
 
     def holds(self, size: int, memory_bytes: int) -> bool:
         return size <= self.max_bytes and memory_bytes <= self.max_memory_bytes

@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from vard_http._member.statemachine.mvcc.keys.stamps import ABSENT
+from vard_http._member.statemachine.mvcc.keys.stamps import ABSENT, DELETION
 
 MAX_CHUNK_KEYS: Final = 1024
 """A chunk that would grow beyond this size is split in two."""
@@ -40,46 +40,59 @@ class Item(msgspec.Struct, gc=False):
 
     Most keys have a single row and therefore need no list. That matters with millions of keys,
     where every object per key is costly, especially one that the garbage collector tracks.
+    Nor does deleting such a key need one: `older` is then the stamp of its value. So read
+    `older_stamps`, which is always a sequence.
     """
 
     key: bytes
     last: int = 0
-    older: list[int] | tuple[()] = ()
+    older: list[int] | tuple[()] | int = ()
     created: int = 0
     version: int = 0
     lease: int = 0
 
+    @property
+    def older_stamps(self) -> Sequence[int]:
+        older = self.older
+        return (older,) if isinstance(older, int) else older
+
     def add_stamp(self, stamp: int) -> None:
         """Records the stamp of the key's newest row."""
-        if self.older:
-            self.older.append(self.last)
+        older = self.older
+        if isinstance(older, list):
+            older.append(self.last)
+        elif older:
+            self.older = [*self.older_stamps, self.last]
         elif self.last:
-            self.older = [self.last]
+            self.older = self.last if stamp & DELETION else [self.last]
         self.last = stamp
 
     def before(self, end: int) -> int:
         """Returns the last stamp below `end`, or ABSENT if there is none."""
         if self.last < end:
             return self.last or ABSENT
-        index = bisect_left(self.older, end)
-        return self.older[index - 1] if index else ABSENT
+        older = self.older if isinstance(self.older, list) else self.older_stamps
+        index = bisect_left(older, end)
+        return older[index - 1] if index else ABSENT
 
     def after(self, stamp: int) -> int | None:
         """Returns the first stamp above `stamp`, or None if there is none."""
         if self.last <= stamp:
             return None
-        index = bisect_right(self.older, stamp)
-        return self.older[index] if index < len(self.older) else self.last
+        older = self.older if isinstance(self.older, list) else self.older_stamps
+        index = bisect_right(older, stamp)
+        return older[index] if index < len(older) else self.last
 
     @property
     def oldest(self) -> int:
         """Returns the first stamp that has not been forgotten."""
-        first = bisect_right(self.older, ABSENT)
-        return self.older[first] if first < len(self.older) else self.last
+        older = self.older_stamps
+        first = bisect_right(older, ABSENT)
+        return older[first] if first < len(older) else self.last
 
     def forget(self, end: int) -> Sequence[int]:
         """Drops the stamps below `end` and returns them."""
-        older = self.older or []
+        older = self.older if isinstance(self.older, list) else [*self.older_stamps]
         first = bisect_right(older, ABSENT)
         if self.last < end:
             dropped = [*older[first:], self.last]

@@ -27,16 +27,17 @@ from itertools import chain, takewhile
 from operator import attrgetter
 from typing import Final
 
-import msgspec
-
 from vard_http._member.statemachine.mvcc.keys.deletion_gaps import DeletionGaps
 from vard_http._member.statemachine.mvcc.keys.deletions import (
     DELETED_KEY_MEMORY_BYTES,
+    DeletedRow,
+    DeletionBudget,
     ProtectedRows,
 )
 from vard_http._member.statemachine.mvcc.keys.key_history import DeletionLimits, HistoryRules, Purge
 from vard_http._member.statemachine.mvcc.keys.key_index import Item
-from vard_http._member.statemachine.mvcc.keys.ranked_rows import DeletedRow
+from vard_http._member.statemachine.mvcc.keys.row_queue import ObsoleteRow as ObsoleteRow
+from vard_http._member.statemachine.mvcc.keys.row_queue import RowQueue, obsolete_row
 from vard_http._member.statemachine.mvcc.keys.stamps import (
     DELETION,
     REVISION_SHIFT,
@@ -52,32 +53,9 @@ ROW_OVERHEAD_BYTES: Final = 200
 _RUN_ROWS: Final = 64
 """This many rows enter the history before the oldest ones are dropped to make room for them."""
 
+_RETAINED_RUN_ROWS: Final = 1000
+
 _stamp_of: Final = attrgetter("stamp")
-
-
-class ObsoleteRow(msgspec.Struct, gc=False):
-    """Identifies a row of `item`. A compaction at `revision` or later makes it unreadable."""
-
-    revision: int
-    item: Item
-    stamp: int
-    created_at: int = 0
-    """The create revision in a value. The item forgets it when the key is deleted."""
-
-    @property
-    def changed_at(self) -> int:
-        """Returns the revision of the change that made the row obsolete."""
-        return self.revision - (self.stamp & DELETION)
-
-    @property
-    def belongs_to_deletion(self) -> bool:
-        """Returns whether this is a deletion, or the value that one has removed."""
-        return bool((self.stamp | (self.item.after(self.stamp) or 0)) & DELETION)
-
-    def as_deleted(self) -> DeletedRow:
-        # A subtraction would give each row an int object of its own, even that of 0.
-        deleted_at = self.revision - 1 if self.stamp & DELETION else self.revision
-        return DeletedRow(deleted_at, self.item.key, self.stamp, self.item, self.created_at)
 
 
 def _memory_of(rows: Sequence[ObsoleteRow]) -> int:
@@ -87,40 +65,41 @@ def _memory_of(rows: Sequence[ObsoleteRow]) -> int:
 
 
 def _as_obsolete(row: DeletedRow) -> ObsoleteRow:
-    return ObsoleteRow(row.revision, row.item, row.stamp, row.created_at)
+    return ObsoleteRow(row.revision, row.item, row.stamp)
 
 
-def _trimmed(
-    protected: ProtectedRows, limits: DeletionLimits, unprotected: int
-) -> Iterator[ObsoleteRow | None]:
-    """Removes and yields all rows beyond the limits. It also yields None after each step."""
-    while (rows := protected.trim(limits, unprotected)) is not None:
-        yield from map(_as_obsolete, rows)
-        yield None
+def _is_deleted_value(row: ObsoleteRow) -> bool:
+    return not row.stamp & DELETION and row.belongs_to_deletion
 
 
 class ObsoleteRows:
     """Holds all obsolete rows, ordered by the revision at which a compaction passes them."""
 
     def __init__(self) -> None:
-        self._readable: deque[ObsoleteRow] = deque()
-        self._next_revision: list[ObsoleteRow] = []
+        self._readable = RowQueue()
+        self._next_revision = RowQueue()
         """These rows of the write in progress are needed by a watch that starts at its revision."""
         self.readable_bytes = 0
         """The size of the rows in those two queues."""
         # The part of those rows that are deletions, not values.
         self.deletion_bytes = 0
         self.deletion_count = 0
+        self.deleted_value_count = 0
+        """This many of the other rows are values that a deletion has removed."""
         # These count what deletions have removed since the load, and never fall.
         self.total_deleted_bytes = 0
         self.total_deleted_count = 0
         self.total_deleted_key_bytes = 0
-        self._unchecked: deque[ObsoleteRow] = deque()
+        self._unchecked = RowQueue()
         """These are retained, but may turn out to be excluded or purged."""
         self._unchecked_bytes = 0
         self.unswept_memory_bytes = 0
         """The memory of the rows that compactions have freed, and the sweep has yet to reach."""
+        # The part of those rows that are deletions, each of which keeps its key in the index.
+        self.unswept_deletion_count = 0
+        self.unswept_deletion_bytes = 0
         self._overwritten: deque[ObsoleteRow] = deque()
+        self.deletion_budget = DeletionBudget()
         self._protected = ProtectedRows()
         self._deleted: list[DeletedRow] = []
         """A heap of the rows that belong to deletions, but are not protected any more."""
@@ -170,6 +149,11 @@ class ObsoleteRows:
         """Yields the rows in the order in which compactions free them."""
         return iter(self._readable)
 
+    def latest_deletions(self) -> Iterator[tuple[Item, int]]:
+        """Yields the items and stamps of the readable deletions, newest first."""
+        rows = zip(reversed(self._readable.items), reversed(self._readable.stamps), strict=True)
+        return ((item, stamp) for item, stamp in rows if stamp & DELETION)
+
     def after_compaction(
         self, rules: HistoryRules, unprotected: int
     ) -> Iterator[ObsoleteRow | None]:
@@ -178,14 +162,20 @@ class ObsoleteRows:
         It works on copies, and yields None for a step without a row, so the caller can pause.
         """
         protected = self._protected.copy()
-        upcoming = [*self._unchecked, *self._readable]
+        limits = self.deletion_budget.apply_to(rules.deletions)
+        upcoming = chain(self._unchecked.copy(), self._readable.copy())
+
+        def excess() -> Iterator[ObsoleteRow]:
+            while (row := protected.pop_excess(limits, unprotected)) is not None:
+                yield _as_obsolete(row)
+
         yield from chain(self._overwritten.copy(), map(_as_obsolete, self._deleted.copy()))
-        yield from _trimmed(protected, rules.deletions, unprotected)
+        yield from excess()
         for row in upcoming:
             if row.belongs_to_deletion and not rules.hides(row.item.key, row.changed_at):
                 protected.add(row.as_deleted())
                 yield None
-                yield from _trimmed(protected, rules.deletions, unprotected)
+                yield from excess()
             else:
                 yield row
 
@@ -196,11 +186,26 @@ class ObsoleteRows:
 
     def load(self, rows: Sequence[ObsoleteRow]) -> None:
         """Appends the rows of completed writes, which must be in order."""
-        self._readable += rows
-        self.readable_bytes += total_size([row.stamp for row in rows])
+        self._readable.extend(rows)
+        self._count_readable(rows, 1)
+
+    def reopen_write(self, revision: int) -> None:
+        """Lets further rows of `revision` follow the loaded ones, which must end with it."""
+        later = [*takewhile(lambda row: row.revision > revision, reversed(self._readable))]
+        for _ in later:
+            self._readable.pop()
+        self._next_revision.extend(later[::-1])
+
+    def _count_readable(self, rows: Sequence[ObsoleteRow], sign: int) -> int:
+        """Adds rows to the sums of the readable ones, or subtracts them. Returns their size."""
+        size = total_size(map(_stamp_of, rows))
         deletions = [row.stamp for row in rows if row.stamp & DELETION]
-        self.deletion_bytes += total_size(deletions)
-        self.deletion_count += len(deletions)
+        self.readable_bytes += sign * size
+        self.deletion_bytes += sign * total_size(deletions)
+        self.deletion_count += sign * len(deletions)
+        if sign > 0 or self.deleted_value_count:
+            self.deleted_value_count += sign * sum(map(_is_deleted_value, rows))
+        return size
 
     def forget(self, limit: int) -> bool:
         """Frees up to `limit` rows of a discarded store, and returns whether it found any."""
@@ -210,54 +215,60 @@ class ObsoleteRows:
             if queue:
                 queue.pop()
             else:
-                self._protected.trim(DeletionLimits(), 0)
+                self._protected.pop_excess(DeletionLimits(), 0)
         return count > 0
 
     def supersede(self, item: Item, revision: int) -> None:
         """Records that a row of `revision` is about to follow the last row of a live key."""
-        self.readable_bytes += (item.last & SIZE_BITS) >> SIZE_SHIFT  # Saves each put a call.
-        if item.last >> REVISION_SHIFT == revision:
-            self._next_revision.append(ObsoleteRow(revision + 1, item, item.last, item.created))
-        else:
-            self._readable.append(ObsoleteRow(revision, item, item.last, item.created))
+        stamp = item.last
+        self.readable_bytes += (stamp & SIZE_BITS) >> SIZE_SHIFT  # Saves each put a call.
+        queue = self._next_revision if stamp >> REVISION_SHIFT == revision else self._readable
+        queue.items.append(item)
+        queue.stamps.append(stamp)
 
     def add_deletion(self, item: Item, next_revision: int) -> None:
-        """Records that the last row of `item` is a deletion of the write in progress."""
+        """Records that the last row of `item` is a deletion of the write before `next_revision`."""
         size = size_of(item.last)
         self.readable_bytes += size
         self.deletion_bytes += size
         self.deletion_count += 1
-        self.total_deleted_bytes += size_of(item.older[-1]) if item.older else 0
+        if not (value := item.before(item.last)) & DELETION:
+            self.deleted_value_count += 1
+            self.total_deleted_bytes += size_of(value)
         self.total_deleted_count += 1
         self.total_deleted_key_bytes += len(item.key)
-        self._next_revision.append(ObsoleteRow(next_revision, item, item.last))
+        self._next_revision.items.append(item)
+        self._next_revision.stamps.append(item.last)
 
     def end_write(self) -> None:
         """Must be called between the rows of two revisions."""
-        if self._next_revision:
-            self._readable += self._next_revision
-            self._next_revision = []
+        if self._next_revision.stamps:
+            self._readable.take_all(self._next_revision)
 
     def has_readable(self, compacted: int) -> bool:
         """Returns whether `retain` has work left for a compaction at this revision."""
-        return bool(self._readable) and self._readable[0].revision <= compacted
+        return self._readable.has_freed(compacted)
 
     def retain(self, compacted: int, limit: int) -> int:
         """Moves up to `limit` rows past the first boundary, and returns their total size."""
-        readable = self._readable
-        run: list[ObsoleteRow] = []
-        while len(run) < limit and readable and readable[0].revision <= compacted:
-            run.append(readable.popleft())
-        size = total_size(map(_stamp_of, run))
-        deletions = [row.stamp for row in run if row.stamp & DELETION]
-        self.deletion_bytes -= total_size(deletions)
-        self.deletion_count -= len(deletions)
-        self._unchecked += run
-        self.unswept_memory_bytes += _memory_of(run)
-        self.readable_bytes -= size
-        self._retained_bytes += size
-        self._unchecked_bytes += size
-        return size
+        total = 0
+        # A start moves all rows at once, and has no memory for a list of them.
+        while run := self._readable.pop_freed(compacted, min(limit, _RETAINED_RUN_ROWS)):
+            limit -= len(run)
+            total += self._count_readable(run, -1)
+            self._unchecked.extend(run)
+            self._count_unswept(run, 1)
+        self._retained_bytes += total
+        self._unchecked_bytes += total
+        return total
+
+    def _count_unswept(self, rows: Sequence[ObsoleteRow], sign: int) -> None:
+        """Updates the sums, which lack the rows that are checked again after a load or a purge."""
+        deletions = [row.stamp for row in rows if row.stamp & DELETION]
+        self.unswept_memory_bytes = max(0, self.unswept_memory_bytes + sign * _memory_of(rows))
+        self.unswept_deletion_count = max(0, self.unswept_deletion_count + sign * len(deletions))
+        size = sign * total_size(deletions)
+        self.unswept_deletion_bytes = max(0, self.unswept_deletion_bytes + size)
 
     def has_checked(self, rules: HistoryRules) -> bool:
         """Returns whether `take_droppable` has begun to look for the rows of the latest purge."""
@@ -275,13 +286,15 @@ class ObsoleteRows:
         if not self.has_checked(rules):
             self._checked_purges = rules.purges
             self._check_again()
+        self.deletion_budget.forget(unprotected)
+        limits = self.deletion_budget.apply_to(rules.deletions)
         droppable: list[ObsoleteRow] = []
         while limit > 0:
             run = min(_RUN_ROWS, (limit + 1) // 2)  # Each row may push another one out.
             steps = (
-                self._trim_protected(rules, unprotected)
+                self._trim_protected(limits, unprotected, run)
                 or self._expire_run(rules, boundary, expired, limit, droppable)
-                or self._check_run(rules, boundary, unprotected, run, droppable)
+                or self._check_run(rules, boundary, run, droppable)
             )
             if not steps:
                 return droppable, False
@@ -289,55 +302,46 @@ class ObsoleteRows:
         return droppable, True
 
     def _check_run(
-        self,
-        rules: HistoryRules,
-        boundary: int,
-        unprotected: int,
-        limit: int,
-        droppable: list[ObsoleteRow],
+        self, rules: HistoryRules, boundary: int, limit: int, droppable: list[ObsoleteRow]
     ) -> int:
         """Moves up to `limit` rows to the history or to `droppable`, and returns their number."""
-        unchecked = self._unchecked
-        run: list[ObsoleteRow] = []
-        while len(run) < limit and unchecked and unchecked[0].revision <= boundary:
-            row = unchecked.popleft()
-            run.append(row)
+        run = self._unchecked.pop_freed(boundary, limit)
+        for row in run:
             if rules.hides(row.item.key, row.changed_at):
                 self._retained_bytes -= size_of(row.stamp)
                 droppable.append(row)
-            elif self._keep(row, rules) and self._trim_protected(rules, unprotected):
-                break  # The protected rows must be within their limits before the next one.
+            elif not row.belongs_to_deletion:
+                self._overwritten.append(row)
+            elif rules.deletions.max_bytes:
+                self._protected.add(row.as_deleted())
+            else:
+                heappush(self._deleted, row.as_deleted())
         self._unchecked_bytes -= total_size(map(_stamp_of, run))
-        # The rows that are checked again, after a load or a purge, were not counted.
-        self.unswept_memory_bytes = max(0, self.unswept_memory_bytes - _memory_of(run))
+        self._count_unswept(run, -1)
         return len(run)
 
-    def _trim_protected(self, rules: HistoryRules, unprotected: int) -> bool:
-        """Takes a step of making excess deleted keys ordinary history, or returns False."""
-        excess = self._protected.trim(rules.deletions, unprotected)
-        for row in excess or ():
+    def _trim_protected(self, limits: DeletionLimits, unprotected: int, limit: int) -> int:
+        """Makes up to `limit` excess rows ordinary history, and returns their number."""
+        for count in range(limit):
+            if (row := self._protected.pop_excess(limits, unprotected)) is None:
+                return count
             heappush(self._deleted, row)
-        return excess is not None
+        return limit
 
     def _check_again(self) -> None:
         deleted = map(_as_obsolete, chain(self._deleted, self._protected))
-        rows = chain(deleted, self._overwritten, self._unchecked)
-        self._unchecked = deque(sorted(rows, key=attrgetter("revision")))
-        self._unchecked_bytes = self._retained_bytes
+        # A row may have been dropped together with a later one of its key.
+        rows = [
+            obsolete_row(row.item, row.stamp)
+            for row in chain(deleted, self._overwritten)
+            if 0 < row.item.oldest <= row.stamp
+        ]
+        self._unchecked.prepend(sorted(rows, key=attrgetter("revision", "stamp")))
+        self._unchecked_bytes += total_size(map(_stamp_of, rows))
+        self._retained_bytes = self._unchecked_bytes
         self._overwritten.clear()
         self._deleted.clear()
         self._protected = ProtectedRows()
-
-    def _keep(self, row: ObsoleteRow, rules: HistoryRules) -> bool:
-        """Adds a row to the history, and returns whether it is protected."""
-        if not row.belongs_to_deletion:
-            self._overwritten.append(row)
-        elif rules.deletions.max_bytes:
-            self._protected.add(row.as_deleted())
-            return True
-        else:
-            heappush(self._deleted, row.as_deleted())
-        return False
 
     def _expire_run(
         self,
@@ -366,7 +370,7 @@ class ObsoleteRows:
             if revision > boundary or (revision > expired and rules.holds(size, count)):
                 break
             if is_deleted:
-                self.deletion_gaps.add(deleted[0].key, deleted[0].deleted_at)
+                self.deletion_gaps.add(deleted[0].item.key, deleted[0].deleted_at)
                 row = _as_obsolete(heappop(deleted))
             else:
                 row = overwritten.popleft()

@@ -1,50 +1,33 @@
-"""Finds the most bytes that a set of deleted keys took at one time, while they were live."""
+"""Tracks the highest value of a size over a sliding window of revisions."""
 
-from array import array
-from bisect import bisect_right
-from typing import Self
+from collections import deque
+from typing import Final
+
+_PRECISION_SHIFT: Final = 6
+"""Sizes within 1/64 of each other share an entry, so a falling size needs few of them."""
 
 
 class Peak:
-    """Computes the most bytes that the added keys took at one time.
-
-    Each key reuses the space that the latest deletions before its creation have freed. The space
-    that all keys need in this way is their peak, as in the partitioning of intervals.
-    """
+    """Knows the largest size that was recorded after the forgotten revisions, or 1/64 more."""
 
     def __init__(self) -> None:
-        self.size = 0
-        self._freed_at = array("q")
-        self._freed_bytes = array("q")
+        self._entries: deque[tuple[int, int]] = deque()
+        """Has sizes, each with the last revision that reached it. The sizes fall."""
 
-    def copy(self) -> Self:
-        other = type(self)()
-        other.size = self.size
-        other._freed_at += self._freed_at
-        other._freed_bytes += self._freed_bytes
-        return other
+    @property
+    def size(self) -> int:
+        return self._entries[0][0] if self._entries else 0
 
-    def add(self, created_at: int, deleted_at: int, size: int) -> None:
-        """Counts a key. Keys must come in the order of their deletion."""
-        freed_at, freed_bytes = self._freed_at, self._freed_bytes
-        missing = size
-        start = end = bisect_right(freed_at, created_at)
-        while start and freed_bytes[start - 1] <= missing:
-            start -= 1
-            missing -= freed_bytes[start]
-        del freed_at[start:end], freed_bytes[start:end]
-        if start:
-            freed_bytes[start - 1] -= missing
-        else:
-            self.size += missing
-        if freed_at and freed_at[-1] == deleted_at:
-            freed_bytes[-1] += size
-        else:
-            freed_at.append(deleted_at)
-            freed_bytes.append(size)
+    def record(self, size: int, revision: int) -> None:
+        """Records the size at a revision, which must not precede the last one."""
+        entries = self._entries
+        while entries and entries[-1][0] <= size:
+            entries.pop()
+        if entries and entries[-1][0] - size <= size >> _PRECISION_SHIFT:
+            size, _ = entries.pop()
+        entries.append((size, revision))
 
     def forget(self, revision: int) -> None:
-        """Stops counting the keys that were deleted up to `revision`."""
-        if end := bisect_right(self._freed_at, revision):
-            self.size -= sum(self._freed_bytes[:end])
-            del self._freed_at[:end], self._freed_bytes[:end]
+        """Forgets the sizes that were recorded up to `revision`."""
+        while self._entries and self._entries[0][1] <= revision:
+            self._entries.popleft()

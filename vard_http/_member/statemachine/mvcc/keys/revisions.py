@@ -19,7 +19,12 @@ from operator import attrgetter
 from typing import Final
 
 from vard_http._member.statemachine.mvcc.errors import COMPACTED, FUTURE_REVISION
-from vard_http._member.statemachine.mvcc.keys.index_loading import IndexLoader
+from vard_http._member.statemachine.mvcc.keys.index_loading import (
+    IndexEntry,
+    IndexLoader,
+    entries_of,
+    leading_segments,
+)
 from vard_http._member.statemachine.mvcc.keys.key_history import HistoryRules
 from vard_http._member.statemachine.mvcc.keys.key_index import Item, KeyIndex, KeyRange, bounds
 from vard_http._member.statemachine.mvcc.keys.keyvalue import (
@@ -71,6 +76,12 @@ _MAX_PRELOADED_BYTES: Final = 2 << 10
 _COMMIT_SLICE_ROWS: Final = 2000
 _DISCARD_SLICE_ROWS: Final = 256
 
+MAX_RETURNED_DELETIONS: Final = 5000
+"""A write stops collecting its deletions at this many rows, as they would double the keys' memory.
+
+It must exceed what watchers get from memory (watch/delivery.py). They read larger writes from disk.
+"""
+
 _GUESS_DISTANCES: Final = (0, 1, 16, 256)
 
 LeaseMove = Callable[[bytes, int, int], None]
@@ -88,7 +99,7 @@ def mod_revision_of(item: Item) -> int:
 
 def _readable_stamps(item: Item, compacted: int, end: int) -> list[int]:
     """Returns the stamps below `end`. Of those below `compacted`, only a final put is included."""
-    stamps = [*item.older, item.last]
+    stamps = [*item.older_stamps, item.last]
     later = stamps[bisect_left(stamps, compacted) : bisect_left(stamps, end)]
     survivor = item.before(compacted)
     return later if is_deletion(survivor) else [survivor, *later]
@@ -110,7 +121,7 @@ class Revisions:
         self.next_number = 1
         """The next row gets this number."""
         self._uncommitted: list[Row] = []
-        """The rows of the write in progress."""
+        """The rows of the write in progress, without the rest of a large deletion."""
         self.at = 0
         """New rows record this as the time of their request, in nanoseconds since 1970."""
         self.by = ""
@@ -153,13 +164,14 @@ class Revisions:
 
     def state(self) -> tuple[int, int, int]:
         """Returns `revision`, `compacted` and `next_number` as of the last committed write."""
-        return self.revision, self.compacted, self.next_number - len(self._uncommitted)
+        return self.revision, self.compacted, self.next_number - self.changed
 
     def load(self, move_lease: LeaseMove) -> None:
         """Builds the index of the stored rows. The attributes that `state` returns must be set."""
         staged = range(self.next_number, self.next_number + self.staged)
         self.rows.truncate(staged.stop)
-        loader = IndexLoader(segment.without(staged) for segment in self.rows.segments())
+        segments = (segment.without(staged) for segment in self.rows.segments())
+        loader = IndexLoader(leading_segments(segments))
         for items in loader.parts():
             self._index.extend(items, self.revision)
             for item in filter(attrgetter("lease"), items):
@@ -167,12 +179,27 @@ class Revisions:
         for rows in loader.obsolete_rows():
             self.obsolete.load(rows)
         self.size = loader.total_bytes
-        self._release_loaded()
+        self._copied_revision = loader.last_revision
+        live = (self.size - self.obsolete.readable_bytes, *self.live_keys)
+        self.obsolete.deletion_budget.estimate(self.obsolete.latest_deletions(), *live)
+        self.obsolete.reopen_write(loader.last_revision)
+        for segment in segments:
+            self._index_entries(entries_of(segment), move_lease)
+        self.end_copies()
+
+    def _record_live(self, revision: int) -> None:
+        """Tells the budget of deleted keys how much is live. That must precede each deletion."""
+        size = self.size - self.obsolete.readable_bytes
+        index = self._index
+        budget = self.obsolete.deletion_budget
+        budget.record_live(revision, size, index.live_count, index.live_key_bytes)
 
     def _release_loaded(self) -> None:
         """The compacted rows were history already, so no write has to wait for their sweep."""
         self.release_compacted(self.next_number)
-        self.obsolete.unswept_memory_bytes = 0
+        obsolete = self.obsolete
+        obsolete.unswept_memory_bytes = 0
+        obsolete.unswept_deletion_count = obsolete.unswept_deletion_bytes = 0
 
     def add_copies(self, rows: Sequence[Row] | StoredRows, move_lease: LeaseMove) -> None:
         """Stores and indexes the next rows of another store. `end_copies` must follow the last.
@@ -190,26 +217,35 @@ class Revisions:
         self.release_compacted(self.next_number)
 
     def _index_rows(self, rows: Iterable[RowSummary], move_lease: LeaseMove) -> None:
+        entries = [
+            (row.number, row.revision, row.size, *parse_index_fields(row.kv, row.revision))
+            for row in rows
+        ]
+        self._index_entries(entries, move_lease)
+
+    def _index_entries(self, entries: Iterable[IndexEntry], move_lease: LeaseMove) -> None:
         index = self._index
         obsolete = self.obsolete
         revision = self._copied_revision
-        for row in rows:
-            if row.revision != revision:
-                revision = row.revision
+        for number, row_revision, size, key, created, version, lease in entries:
+            if row_revision != revision:
+                revision = row_revision
                 obsolete.end_write()
-            key, created, version, lease = parse_index_fields(row.kv, revision)
+            if not created:
+                self._record_live(revision)
+            elif created == revision:
+                created = revision  # The keys that one write has created share one int object.
             item = index.get_for_put(key, revision)
             if item.created:
                 obsolete.supersede(item, revision)
             if item.lease != lease:
                 move_lease(item.key, item.lease, lease)
-            size = row.size
             self.size += size
-            item.add_stamp(stamp_of(revision, row.number, size, row.deleted))
+            item.add_stamp(stamp_of(revision, number, size, not created))
             item.created = created
             item.version = version
             item.lease = lease
-            if row.deleted:
+            if not created:
                 index.mark_deleted((item,), revision)
                 obsolete.add_deletion(item, revision + 1)
         self._copied_revision = revision
@@ -392,7 +428,8 @@ class Revisions:
         size = len(kv)
         number = self.next_number
         item.add_stamp(stamp_of(revision, number, size))
-        row = Row(number, revision, len(uncommitted), False, kv, self.at, self.by)
+        position = number - uncommitted[0].number if uncommitted else 0
+        row = Row(number, revision, position, False, kv, self.at, self.by)
         self.next_number = number + 1
         self.size += size
         uncommitted.append(row)
@@ -403,8 +440,9 @@ class Revisions:
         """Deletes live keys, which must be sorted."""
         revision = self.revision + 1
         next_revision = revision + 1
+        self._record_live(revision)
         self._index.mark_deleted(items, revision)
-        first_number = self.next_number - len(self._uncommitted)
+        first_number = self.next_number - self.changed
         rows = []
         for number, item in enumerate(items, self.next_number):
             self.obsolete.supersede(item, revision)
@@ -417,16 +455,19 @@ class Revisions:
             self.size += len(kv)
             rows.append(Row(number, revision, number - first_number, True, kv, self.at, self.by))
         self.next_number += len(rows)
-        self._uncommitted += rows
+        self._uncommitted += rows[: max(0, MAX_RETURNED_DELETIONS - len(self._uncommitted))]
         self.rows.add(rows)
 
     @property
     def changed(self) -> int:
         """Returns the number of changes in the write in progress."""
-        return len(self._uncommitted)
+        return self.next_number - self._uncommitted[0].number if self._uncommitted else 0
 
     def commit(self) -> list[Row]:
-        """Ends a write and returns its rows. The revision advances only if there are any."""
+        """Ends a write and returns its rows. The revision advances only if there are any.
+
+        Deletions after the first MAX_RETURNED_DELETIONS rows are left out.
+        """
         changes = self._uncommitted
         if changes:
             self.revision += 1
@@ -488,6 +529,7 @@ class Revisions:
         has_readable = self.release_compacted(limit)
         boundary = self.readers.oldest(self.compacted)
         expired = self._expired(rules, now)
+        self._record_live(self.current)
         rows, more = self.obsolete.take_droppable(
             rules, boundary, expired, limit, self._unprotected
         )
@@ -498,6 +540,8 @@ class Revisions:
             if item.last:
                 for old in item.forget(row.stamp + 1):
                     sizes[number_of(old)] = size_of(old)
+                    if old & DELETION and old != row.stamp:
+                        self.obsolete.deletion_gaps.add(item.key, revision_of(old))
                 if not item.last:
                     self._index.remove(item.key)
         self.rows.drop(sizes)

@@ -1,5 +1,6 @@
 """`vardctl du`, which shows what fills the v3 store."""
 
+import shlex
 import sys
 from collections.abc import Iterator
 from typing import Final
@@ -11,6 +12,7 @@ from vard_http._features.monitoring.reports.messages import (
     MAX_DEPTH,
     MAX_LARGEST_KEYS,
     MAX_ROWS,
+    DeletedKeys,
     LargeKey,
     UsageNode,
     UsageQuery,
@@ -68,6 +70,8 @@ def du(
 
     LIVE is the size of the current keys and values. OLD is that of old revisions, which `compact`
     frees. Both count toward the quota. HISTORY has been compacted, and is kept as key history.
+
+    It also shows how far back the values of deleted keys reach, and which prefix has most of them.
     """
     root = raw(prefix)
     # The server's first level only completes such a prefix: "" to "/", or "/app" to "/app/".
@@ -84,6 +88,8 @@ def du(
         echo(f"\n{_summary(report)}")
         if report.history_since and sys.stdout.isatty():
             echo(f"The key history reaches back to {format_time(report.history_since)}.")
+        if report.deleted is not None:
+            echo("\n".join(_deleted_lines(report.deleted)))
     if report.partial:
         echo_error("only the keys that you may read are counted")
 
@@ -134,3 +140,17 @@ def _summary(report: UsageReport) -> str:
         text += f"\n`vardctl compact` would free {format_size(report.root.old_bytes)} here."
         text += " Undo any mistake first."
     return text
+
+
+def _deleted_lines(deleted: DeletedKeys) -> Iterator[str]:
+    reach = f", and reach back to {format_time(deleted.since)}" if deleted.since else ""
+    yield f"Deleted keys take {format_size(deleted.size)}{reach}."
+    if not deleted.prefix:
+        return
+    yield f"Most of that is in {shorten(deleted.prefix, KEY_COLUMNS)}"
+    # The flag replaces its default, so the advice repeats what is excluded now, such as Secrets.
+    prefixes = filter(None, (deleted.excluded, deleted.prefix))
+    value = b",".join(prefixes).decode(errors="surrogateescape")
+    if value.isprintable() and b"," not in deleted.prefix:
+        yield "If that is a queue whose keys you will never restore, start the members with"
+        yield f"  --history-exclude={shlex.quote(value)}"

@@ -189,43 +189,6 @@ def test_deleted_values_have_limits_of_their_own(limits, hours, kept):
     assert revisions.obsolete.deletion_gaps.last_below(b"") == (0 if len(kept) == 3 else 5)
 
 
-@pytest.mark.parametrize(
-    "job", first_in_smoke([b"/q/%d", b"/app/q/%d", b"/jobs/%d/log", b"/%032x/log", b"q%d"])
-)
-@pytest.mark.parametrize("backlog", [0, 10])
-@pytest.mark.parametrize("keys_per_deletion", [1, 50])
-def test_a_queue_pushes_out_only_its_own_keys(job, backlog, keys_per_deletion):
-    revisions = Revisions(MemoryRows())
-    rules = HistoryRules(1, 10**18, deletions=DeletionLimits(70_000, 10**6))
-    numbers = itertools.count(backlog)
-
-    def write(puts=(), deletes=(), size=1000):
-        for key in puts:
-            revisions.put(key, bytes(size), 0)
-        revisions.delete([item for key in deletes if (item := revisions.get_live(key))])
-        if revisions.commit():
-            revisions.compact(revisions.revision)
-        sweep_all(revisions, rules)
-
-    def run_queue(count):
-        for number in itertools.islice(numbers, count):
-            write(puts=[job % number])
-            write(deletes=[job % (number - backlog)])
-
-    keys = [b"/app/%02d" % number for number in range(50)]
-    small_jobs = [job % number for number in range(1000, 1100)]
-    write(puts=small_jobs, size=1)
-    write(deletes=small_jobs)
-    run_queue(100)
-    write(puts=keys)
-    for start in range(0, len(keys), keys_per_deletion):
-        write(deletes=keys[start : start + keys_per_deletion])
-        run_queue(1)
-    run_queue(100)
-    assert all(len(list(revisions.changes(key, revisions.revision))) == 2 for key in keys)
-    assert len(revisions.rows) <= 2 * (70 + len(small_jobs)) + backlog + 1
-
-
 @pytest.mark.parametrize("seed", first_in_smoke(range(20)))
 def test_no_deleted_key_is_missing_without_a_gap_and_all_expire(seed):
     rng = random.Random(seed)
