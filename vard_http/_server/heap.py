@@ -26,22 +26,28 @@ YOUNG_OBJECTS_PER_COLLECTION: Final = 20_000
 # These are parameters of glibc's mallopt, from <malloc.h>.
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
+_M_ARENA_MAX: Final = -8
 
 _MMAP_THRESHOLD_BYTES: Final = 4 << 20
 _TRIM_THRESHOLD_BYTES: Final = 16 << 20
 
 
-def tune_allocation() -> None:
+def tune_allocation(*, has_memory_limit: bool = False) -> None:
     """Makes garbage collection rarer, and lets malloc reuse the buffers of large requests.
 
     By default glibc returns such buffers to the kernel at once. The page faults for the next one
     then cost more than filling it.
+
+    Under a memory limit, all threads share one heap. Otherwise no other thread could reuse what
+    the start has allocated, such as the recovered log.
     """
     gc.set_threshold(YOUNG_OBJECTS_PER_COLLECTION)
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:
         mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD_BYTES)
         mallopt(_M_TRIM_THRESHOLD, _TRIM_THRESHOLD_BYTES)
+        if has_memory_limit:
+            mallopt(_M_ARENA_MAX, 1)
 
 
 @contextmanager

@@ -10,6 +10,7 @@ import signal
 
 from vard_http._base.config import Config
 from vard_http._base.util.logger import Logger
+from vard_http._base.util.memory_limit import memory_limit_bytes
 from vard_http._base.util.system import raise_open_file_limit
 from vard_http._server.heap import freeze_growing_index, frozen_afterwards, tune_allocation
 from vard_http._server.member import Member
@@ -33,7 +34,7 @@ async def run_member(config: Config) -> signal.Signals | None:
     """
     log_start(config)
     raise_open_file_limit()
-    tune_allocation()
+    tune_allocation(has_memory_limit=memory_limit_bytes(config.memory_limit_bytes) > 0)
     member = Member(config)
     while True:
         try:

@@ -167,7 +167,7 @@ def test_a_crash_between_the_slices_of_a_large_write_loses_nothing(tmp_path, mon
     drafts.create(path, MIGRATIONS, ())
     slice_rows = 256
     monkeypatch.setattr("vard_http._member.storage.revisions.SLICE_ROWS", slice_rows)
-    # Putting and deleting these keys makes a little more than four slices of rows.
+    # Putting and deleting these keys makes four slices of rows, of which the first are larger.
     keys = 2 * slice_rows + 100
     log = [
         *(PutRequest(key=b"%d" % number, value=b"1") for number in range(keys)),
@@ -184,7 +184,7 @@ def test_a_crash_between_the_slices_of_a_large_write_loses_nothing(tmp_path, mon
 
     expected = replay(V3Applier(MemoryRows()))
     applied_at_start = []
-    for slices in range(1, 7):
+    for slices in range(1, 6):
         opened = Database(path, MIGRATIONS)
         stored = SqliteRevisions(opened, CACHE_BYTES)
         applier = V3Applier(stored)
@@ -193,7 +193,7 @@ def test_a_crash_between_the_slices_of_a_large_write_loses_nothing(tmp_path, mon
         for _ in range(slices):
             write(stored, opened)
         opened.close()
-    assert applied_at_start == [0] * 5 + [len(log)]
+    assert applied_at_start == [0] * 4 + [len(log)]
 
 
 def test_damaged_rows_and_metadata_fail_their_checksums(opened: Database) -> None:
