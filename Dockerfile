@@ -7,7 +7,7 @@
 #
 # docker build --target etcd -t vard-http/etcd .
 #
-# This second image replaces etcd's image in an existing manifest. See docs/kubernetes.md.
+# This second image replaces etcd's image in an existing manifest. See docs/guides/kubernetes.md.
 
 # To pin the base, pass --build-arg BASE=python@sha256:...
 ARG BASE=python:3.14-slim-bookworm

@@ -369,7 +369,7 @@ upgrade:
 	@build/upgrade/bin/pip list --format=freeze --exclude-editable --exclude pip >constraints.txt
 
 clean:
-	rm -rf $(VENV) .venv-* .coverage* build dist site docs/reference.md *.egg-info .cache .mypy_cache .ruff_cache .pytest_cache .hypothesis \
+	rm -rf $(VENV) .venv-* .coverage* build dist site docs/reference/python-classes.md *.egg-info .cache .mypy_cache .ruff_cache .pytest_cache .hypothesis \
 	    .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 

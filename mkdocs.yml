@@ -41,57 +41,51 @@ validation:
   nav: {omitted_files: warn, not_found: warn, absolute_links: warn}
   links: {not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn}
 
+# Each section is a folder of docs/. The pages of "Running a cluster" are in docs/ itself, because messages
+# of released versions cite their paths. For the same reason, helm-reference.md points to its sections.
+not_in_nav: /helm-reference.md
 nav:
   - Home: index.md
   - Getting started:
-      - Quick start: quickstart.md
-      - Deployment: deploy.md
-  - How-to:
+      - Quick start: start/quickstart.md
+      - Deployment: start/deploy.md
+  - Running a cluster:
       - Operations: operations.md
-      - Monitoring: monitoring.md
-      - A full store: quota.md
-      - History and undo: history.md
-      - Backup and restore: backups.md
-      - Upgrade and rollback: upgrade.md
-      - A standby: standby.md
-      - Going back to etcd: hand-back.md
-      - Migration: migration.md
-      - Kubernetes: kubernetes.md
-      - The Helm chart: helm.md
-      - Undo in Kubernetes: kubernetes-undo.md
-      - The v2 gateway: gateway.md
-      - Reverse proxies: proxies.md
-      - The web UI: ui.md
-      - Python client: python-client.md
-      - Embedding and pytest: embedding.md
-  - Troubleshooting: troubleshooting.md
-  - Reference:
-      - Configuration: configuration.md
-      - Faults of earlier releases: known-faults.md
-      - What it survives: survival.md
-      - Limits: limits.md
-      - Sizing: sizing.md
-      - Security: security.md
-      - Networking: networking.md
-      - Slow disks: slow-disks.md
-      - Compatibility with etcd: compatibility.md
-      - The APIs: api.md
-      - HTTP servers and aiohttp: http-servers.md
+      - Troubleshooting: troubleshooting.md
       - Command-line tools: tools.md
-      - Metrics: metrics.md
-      - Benchmarks: benchmarks.md
-      - All benchmark results: benchmarks/report.md
-      - Python classes: reference.md
-      - Features in detail:
-          - Members and recovery: members-reference.md
-          - Checks, reports and probes: monitoring-reference.md
-          - Backups: backups-reference.md
-          - The standby: standby-reference.md
-          - Versions before 0.11: upgrade-reference.md
-          - Imports: migration-reference.md
-          - Kubernetes: kubernetes-reference.md
-          - The Helm chart: helm-reference.md
-          - Embedded servers: embedding-reference.md
+      - The Helm chart: helm.md
+      - The v2 gateway: gateway.md
+  - Guides:
+      - Monitoring: guides/monitoring.md
+      - The web UI: guides/ui.md
+      - A full store: guides/quota.md
+      - History and undo: guides/history.md
+      - Backup and restore: guides/backups.md
+      - Upgrade and rollback: guides/upgrade.md
+      - Networking: guides/networking.md
+      - Migration: guides/migration.md
+      - A standby: guides/standby.md
+      - Going back to etcd: guides/hand-back.md
+      - Kubernetes: guides/kubernetes.md
+      - Undo in Kubernetes: guides/kubernetes-undo.md
+      - Python client: guides/python-client.md
+      - Embedding and pytest: guides/embedding.md
+  - Reference:
+      - Configuration: reference/configuration.md
+      - What it survives: reference/survival.md
+      - Limits: reference/limits.md
+      - Sizing: reference/sizing.md
+      - Security: reference/security.md
+      - Slow disks: reference/slow-disks.md
+      - Compatibility with etcd: reference/compatibility.md
+      - The APIs: reference/api.md
+      - HTTP servers and aiohttp: reference/http-servers.md
+      - Metrics: reference/metrics.md
+      - Python classes: reference/python-classes.md
+  - Benchmarks:
+      - Main results: benchmarks.md
+      - All results: benchmarks/report.md
+      - Method: benchmarks/method.md
   - Internals:
       - Architecture: internals/architecture.md
       - A tour of the Raft code: internals/raft-tour.md

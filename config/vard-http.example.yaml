@@ -1,6 +1,6 @@
 # This file configures one of three members: vard-http --config-file vard-http.example.yaml
 #
-# The keys are the names of the flags, which docs/configuration.md describes. A list is a YAML list
+# The keys are the names of the flags, which docs/reference/configuration.md describes. A list is a YAML list
 # or comma-separated.
 # With a configuration file, all other flags and all ETCD_* and VARD_* variables are ignored. The
 # other two members use the same file with their own names and addresses.

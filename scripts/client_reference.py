@@ -1,4 +1,4 @@
-"""`python -m scripts.client_reference` writes docs/reference.md from the clients' docstrings.
+"""Writes docs/reference/python-classes.md from the clients' docstrings.
 
 `make docs` runs it every time, so the page is not in the repository.
 """
@@ -21,7 +21,8 @@ from vard_http.client.v3.clients import Txn
 
 HEAD: Final = """# Reference of the Python clients
 
-This page is generated from the docstrings. [The Python client](python-client.md) is the guide.
+This page is generated from the docstrings.
+[The Python client](../guides/python-client.md) is the guide.
 """
 _RETURNED_CLASSES: Final = {"v3": (Txn, KeepAlive, Mirror)}
 """No package exports these classes, but the clients return instances of them."""
@@ -100,4 +101,4 @@ def _plain(signature: str) -> str:
 
 
 if __name__ == "__main__":
-    write(ROOT / "docs" / "reference.md")
+    write(ROOT / "docs" / "reference/python-classes.md")

@@ -1,4 +1,4 @@
-"""`make generate` writes docs/configuration.md.
+"""`make generate` writes docs/reference/configuration.md.
 
 The text is in configuration_reference.md, and the tables come from the server's own definitions.
 """
@@ -19,7 +19,7 @@ from vard_http._base.config.table import (
     VARD_SETTINGS,
 )
 
-PAGE: Final = Path(__file__).parents[1] / "docs" / "configuration.md"
+PAGE: Final = Path(__file__).parents[1] / "docs" / "reference/configuration.md"
 
 
 def render() -> str:

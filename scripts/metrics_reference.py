@@ -1,4 +1,4 @@
-"""Writes docs/metrics.md from the definitions of the metrics.
+"""Writes docs/reference/metrics.md from the definitions of the metrics.
 
 Run `make generate` after changing vard_http/_apis/httpapi/metrics.txt. A test checks that it was
 run.
@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-PATH = ROOT / "docs" / "metrics.md"
+PATH = ROOT / "docs" / "reference/metrics.md"
 
 _HEAD = """\
 # Metrics reference
@@ -17,12 +17,14 @@ _HEAD = """\
 <!-- `make generate` writes this page. -->
 
 A member serves these metrics at `/metrics`, besides the `process_*` and `python_*` metrics of
-Prometheus's Python client. [Monitoring](monitoring.md) describes the alerts and the dashboard.
+Prometheus's Python client.
+[Monitoring](../guides/monitoring.md) describes the alerts and the dashboard.
 
 - Metrics with the label `api` measure v2 and v3 in the same terms.
 - `vard_backup_*` need `--backup-dir`, and `grpc_server_handling_seconds` needs
   `--metrics=extensive`. Only a v2 proxy serves `etcd_proxy_*`.
-- `vard_standby_*` exist on a [standby](standby.md), where every member reports its leader's values.
+- `vard_standby_*` exist on a [standby](../guides/standby.md), where every member reports its
+  leader's values.
 - Metrics with etcd's names are only listed, with their labels. `/metrics` has etcd's descriptions
   of them, although [some measure something else](compatibility.md#metrics).
 """

@@ -8,7 +8,7 @@ from tests.e2e.kubernetes.pods import MANIFESTS
 PATH = MANIFESTS / "statefulset.yaml"
 
 HEADER = """\
-# This file runs three members for the applications of one namespace. See docs/kubernetes.md.
+# This file runs three members for the applications of one namespace. See docs/guides/kubernetes.md.
 #
 #   kubectl apply --namespace NAMESPACE -f statefulset.yaml
 #

@@ -1,4 +1,4 @@
-# This configuration makes kubeadm use three members that run elsewhere. See docs/kubernetes.md.
+# This configuration makes kubeadm use three members that run elsewhere. See docs/guides/kubernetes.md.
 #
 #   kubeadm init --config kubeadm-external.yaml
 #

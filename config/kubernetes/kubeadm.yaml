@@ -1,4 +1,4 @@
-# This configuration makes kubeadm run vard_http as its local etcd. See docs/kubernetes.md.
+# This configuration makes kubeadm run vard_http as its local etcd. See docs/guides/kubernetes.md.
 #
 #   kubeadm init --config kubeadm.yaml
 #
@@ -25,7 +25,7 @@ etcd:
     extraArgs:
       - name: claim-version
         value: 3.5.24
-      - name: history-bytes  # See docs/kubernetes-undo.md.
+      - name: history-bytes  # See docs/guides/kubernetes-undo.md.
         value: "1073741824"
-      - name: quota-mode  # See docs/quota.md.
+      - name: quota-mode  # See docs/guides/quota.md.
         value: recover

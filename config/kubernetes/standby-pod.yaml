@@ -1,4 +1,4 @@
-# A standby beside kubeadm's etcd, which takes over its addresses. See docs/standby.md.
+# A standby beside kubeadm's etcd, which takes over its addresses. See docs/guides/standby.md.
 #
 # Change the registry, the three members in --initial-cluster and --standby-of, and in the other
 # flags the name node1 and the address 10.0.0.1. Then copy it to /etc/kubernetes/manifests/.

@@ -1,4 +1,4 @@
-# This file runs three members for the applications of one namespace. See docs/kubernetes.md.
+# This file runs three members for the applications of one namespace. See docs/guides/kubernetes.md.
 #
 #   kubectl apply --namespace NAMESPACE -f statefulset.yaml
 #

@@ -2,7 +2,7 @@
 #
 # To use it directly, change the name node1, the address 10.0.0.1 and the registry, and copy it to
 # /etc/kubernetes/manifests/etcd.yaml. `kubeadm upgrade` overwrites that file, so also store the
-# image in the cluster's configuration. See docs/kubernetes.md.
+# image in the cluster's configuration. See docs/guides/kubernetes.md.
 apiVersion: v1
 kind: Pod
 metadata:

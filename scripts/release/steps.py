@@ -33,14 +33,14 @@ FAST_DISK_ROWS: Final = "kubernetes,rows,apps,v2-cluster"
 PYTHONS: Final = ("3.13", "3.14")
 
 MANUAL: Final = ("docs", "*.md")
-FOLLOWED_PAGES: Final = ("hand-back.md", "helm-reference.md")
+FOLLOWED_PAGES: Final = ("guides/hand-back.md", "helm.md")
 """The Kubernetes scenarios run commands from these pages."""
 
 ROOT: Final = Path(__file__).parents[2]
 OTHER_PAGES: Final = tuple(
     str(path.relative_to(ROOT))
-    for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/*"))
-    if path.name not in FOLLOWED_PAGES
+    for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.*"))
+    if path not in [ROOT / "docs" / page for page in FOLLOWED_PAGES]
 )
 
 UPGRADE_CHECKS: Final = "tests/release/upgrade/check_*.py"

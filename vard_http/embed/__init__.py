@@ -5,7 +5,7 @@
     with Cluster(3) as cluster:
         cluster.leader.kill()
 
-docs/embedding.md is the guide. The fixtures for pytest are in `vard_http.pytest_plugin`.
+docs/guides/embedding.md is the guide. The fixtures for pytest are in `vard_http.pytest_plugin`.
 
 The package may import `_server` and the layers below that. Start with server.py.
 """

@@ -1,7 +1,7 @@
 """Provides a member's HTTP API as an aiohttp application, which another program can mount.
 
-docs/http-servers.md is the guide. The code is in `_apis/httpapi/app.py`, which is the file to read
-first, and this package imports nothing else.
+docs/reference/http-servers.md is the guide. The code is in `_apis/httpapi/app.py`, which is the
+file to read first, and this package imports nothing else.
 """
 
 from vard_http._apis.httpapi.app import create_app

@@ -148,7 +148,7 @@ def reject_requests(monkeypatch, error_code):
 
 
 def test_the_manuals_policy_is_enough(s3, member, monkeypatch):
-    page = (DOCS / "backups-reference.md").read_text()
+    page = (DOCS / "guides/backups.md").read_text()
     policy = json.loads(re.search(r'(?s)\{"Version".*?\n\n', page)[0])
     actions = {"ListObjectsV2": "ListBucket", "ListMultipartUploads": "ListBucketMultipartUploads"}
 

@@ -1,4 +1,4 @@
-"""Tests that run the v2 examples of docs/python-client.md, with only the port changed."""
+"""Tests that run the v2 examples of docs/guides/python-client.md, with only the port changed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from vard_http.client import Client, KeyNotFound
 
 pytestmark = pytest.mark.ci
 
-PAGE = (DOCS / "python-client.md").read_text()
+PAGE = (DOCS / "guides/python-client.md").read_text()
 V2_SECTION = PAGE.partition("\n## v2\n")[2]
 BLOCKS = re.findall(r"```python\n(.*?)```", V2_SECTION, re.DOTALL)
 
@@ -35,7 +35,7 @@ def test_the_example_prints_the_expected_output(block: str, output: str, server:
     program = block.replace("http://127.0.0.1:2379", url).replace("Client()", f'Client("{url}")')
     printed = io.StringIO()
     with contextlib.redirect_stdout(printed):
-        exec(compile(program, "docs/python-client.md", "exec"), {"__name__": "example"})
+        exec(compile(program, "docs/guides/python-client.md", "exec"), {"__name__": "example"})
     assert re.fullmatch(output, printed.getvalue())
     with Client(url) as client, contextlib.suppress(KeyNotFound):
         client.delete("/colours", recursive=True)

@@ -1,7 +1,7 @@
 """Tests of access to every HTTP route and RPC, with v2 auth, v3 auth and v2 on or off.
 
 The routes and RPCs come from the member's own tables, so a new one fails here until ROUTES or RPCS
-states its access rule. docs/security.md gives the same rules for operators.
+states its access rule. docs/reference/security.md gives the same rules for operators.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tests that run the commands in docs/migration.md, with only addresses and paths replaced."""
+"""Runs the commands in docs/guides/migration.md, with only addresses and paths replaced."""
 
 from __future__ import annotations
 

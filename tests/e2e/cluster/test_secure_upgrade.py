@@ -1,4 +1,4 @@
-"""Follows docs/upgrade.md from the last release and back, with mutual TLS and auth, under load."""
+"""Follows docs/guides/upgrade.md from the last release and back, with TLS, auth and load."""
 
 from contextlib import ExitStack
 

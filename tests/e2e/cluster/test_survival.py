@@ -1,4 +1,4 @@
-"""Causes three accidents of docs/survival.md on vard_http and on etcd."""
+"""Causes three accidents of docs/reference/survival.md on vard_http and on etcd."""
 
 import pytest
 

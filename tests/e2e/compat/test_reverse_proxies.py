@@ -25,7 +25,7 @@ from tests.harness.waiting import wait_until
 
 pytestmark = needs_curl
 
-MANUAL = DOCS / "proxies.md"
+MANUAL = DOCS / "guides/networking.md"
 
 NGINX_MAIN = """
 daemon off;

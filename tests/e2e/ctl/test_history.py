@@ -49,7 +49,7 @@ def test_history_lists_changes_newest_first(server: Server, client: Client) -> N
 
 
 def test_documented_examples_match_the_output() -> None:
-    text = (DOCS / "history.md").read_text()
+    text = (DOCS / "guides/history.md").read_text()
     section = text.partition("\n## Undo a change\n")[2].partition("\n## ")[0]
     examples = re.findall(r"^    \$ vardctl (.*)\n((?:    [^$].*\n)*)", section, re.MULTILINE)
     assert len(examples) == 5

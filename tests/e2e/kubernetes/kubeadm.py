@@ -1,4 +1,4 @@
-"""Runs the procedures of docs/kubernetes.md on the manifests that kubeadm writes."""
+"""Runs the procedures of docs/guides/kubernetes.md on the manifests that kubeadm writes."""
 
 from __future__ import annotations
 

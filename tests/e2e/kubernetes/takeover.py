@@ -106,7 +106,7 @@ def _hand_back(
     """This thread is the kubelet, which replaces the pods after --switch has moved their files."""
     snapshot = directory / "back.db"
     moved = directory / "manifests-moved"
-    _, restore, _ = command_blocks("hand-back.md", "The move")
+    _, restore, _ = command_blocks("guides/hand-back.md", "The move")
     restore = restore.replace("etcdctl", find_program("etcdctl")).replace("back.db", str(snapshot))
     script = ["set -e"]
     for number, pod in enumerate(cluster.pods, 1):

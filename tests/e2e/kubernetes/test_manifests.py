@@ -95,7 +95,7 @@ def test_a_file_has_the_current_version_and_the_advised_claim(name):
     text = (MANIFESTS / name).read_text()
     assert re.findall(r"image(?:Tag: |: \S+:)(\S+)", text) == [__version__]
     assert re.findall(r"claim-version(?:=|\s+value: )([\d.]+)", text) == [CLAIM]
-    assert f"`--claim-version={CLAIM}`" in (DOCS / "compatibility.md").read_text()
+    assert f"`--claim-version={CLAIM}`" in (DOCS / "reference/compatibility.md").read_text()
 
 
 @pytest.mark.parametrize("field", ["memory_bytes", "file_bytes"])

@@ -155,5 +155,5 @@ def test_a_connection_leaves_room_for_others_of_its_address():
 
 
 def test_the_manual_lists_every_budget():
-    page = (DOCS / "limits.md").read_text()
+    page = (DOCS / "reference/limits.md").read_text()
     assert [budget for budget in Budget if f"| `{budget}` |" not in page] == []

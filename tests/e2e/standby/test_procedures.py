@@ -53,7 +53,7 @@ def shell(tmp_path, bystanders):
     with Deployment(tmp_path) as shell:
         own = re.sub(r":23(\d\d)", r":24\1", shell.create_site())
         for machine in MACHINES:
-            shell.configure(machine, own + settings_in("standby.md", MOVE))
+            shell.configure(machine, own + settings_in("guides/standby.md", MOVE))
             shell.start(machine)
         start_etcd(shell, "first")
         shell.type("vard-http issue operator --no-user\n. site/operator/env\n")
@@ -67,18 +67,19 @@ def shell(tmp_path, bystanders):
         shell.type("mkdir bin; echo 'kill -9 $(cat $1.pid)' > bin/ssh; chmod +x bin/ssh")
         shell.type("export PATH=$PWD/bin:$PATH ETCDCTL_USER=root\n")
         wait_until(
-            lambda: shell.type(command_blocks("standby.md", MOVE)[0]), stops_raising=CHECK_ERRORS
+            lambda: shell.type(command_blocks("guides/standby.md", MOVE)[0]),
+            stops_raising=CHECK_ERRORS,
         )
         bystanders["etcd"].expect_fence()
         yield shell
 
 
 def test_moving_from_etcd_and_back(shell, bystanders):
-    shell.type(command_blocks("standby.md", MOVE)[1])
+    shell.type(command_blocks("guides/standby.md", MOVE)[1])
     bystanders["etcd"].close()
     assert "before" in shell.type(f"{ETCDCTL} put k after --prev-kv")
     assert "user name is empty" in shell.type(f"unset ETCDCTL_USER; ! {ETCDCTL} get k 2>&1")
-    dry_run, restore, hand_back = command_blocks("hand-back.md", "The move")
+    dry_run, restore, hand_back = command_blocks("guides/hand-back.md", "The move")
     assert "will pause" in shell.type(dry_run)
     for machine in MACHINES:
         script = as_machine(restore.replace("/var/lib/etcd/back", "node1.etcd"), machine)
@@ -103,5 +104,7 @@ def test_moving_from_etcd_and_back(shell, bystanders):
 
 def test_surviving_the_loss_of_a_site(shell):
     shell.type("kill -9 $(for file in *.pid; do cat $file; echo; done)")
-    assert "are lost" in shell.type(*command_blocks("standby.md", "Survive the loss of a site"))
+    assert "are lost" in shell.type(
+        *command_blocks("guides/standby.md", "Survive the loss of a site")
+    )
     assert shell.type("vardctl get --v3 k") == "before\n"

@@ -1,4 +1,4 @@
-"""Runs the cluster of docs/deploy.md on this machine, by typing the manual's commands.
+"""Runs the cluster of docs/start/deploy.md on this machine, by typing the manual's commands.
 
 Each of the three machines is a directory with ports of its own, and child processes stand in for
 systemd's services. machines.py is closer to the real thing, but needs root.
@@ -82,7 +82,7 @@ class Deployment(ExitStack):
 
     def create_site(self) -> str:
         """Puts each member's certificates on its machine, and returns node1's settings."""
-        self.type(*command_blocks("deploy.md", "Create certificates"))
+        self.type(*command_blocks("start/deploy.md", "Create certificates"))
         site = self.directory / "site"
         env = site / "admin" / "env"
         env.write_text(self.localize(env.read_text(), 1))

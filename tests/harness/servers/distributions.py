@@ -101,11 +101,11 @@ def smoke_test_installation(
 
 
 def run_embedding_examples(commands: Path, directory: Path) -> str:
-    """Runs the examples of docs/embedding.md with the installed package. Returns pytest's output.
+    """Runs the examples of docs/guides/embedding.md on an installation. Returns pytest's output.
 
     Each example becomes a test file in `directory`. One that is a program runs when it is imported.
     """
-    page = (DOCS / "embedding.md").read_text()
+    page = (DOCS / "guides/embedding.md").read_text()
     for number, example in enumerate(re.findall(r"```python\n(.*?)```", page, re.DOTALL)):
         (directory / f"test_example_{number}.py").write_text(example)
     return _run(str(commands / "python"), "-m", "pytest", "-q", cwd=directory)

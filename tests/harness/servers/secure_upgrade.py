@@ -1,4 +1,4 @@
-"""A cluster of the last release with mutual TLS and auth, and the steps of docs/upgrade.md."""
+"""A cluster of the last release with TLS and auth, and the steps of docs/guides/upgrade.md."""
 
 import itertools
 import subprocess

@@ -14,7 +14,7 @@ from tests.harness.servers.distributions import (
 )
 
 EXAMPLE_PACKAGES = ("aetcd", "pytest", "pytest-asyncio")
-"""The examples of docs/embedding.md need these."""
+"""The examples of docs/guides/embedding.md need these."""
 
 
 def main() -> int:

@@ -58,7 +58,7 @@ def test_the_image_runs_as_a_dedicated_numeric_user_and_group() -> None:
 
 
 def test_the_commands_and_the_compose_file_publish_ports_to_this_machine_only() -> None:
-    pages = (DOCKERFILE, (DOCS / "deploy.md").read_text())
+    pages = (DOCKERFILE, (DOCS / "start/deploy.md").read_text())
     published = [port for page in pages for port in re.findall(r"docker run -p (\S+)", page)]
     assert len(published) == 2
     published += [port for entry in COMPOSE["services"].values() for port in entry["ports"]]

@@ -16,7 +16,7 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.release.packaging.examples import find_examples, normalize, output_matches, run_example
 from vard_http._server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 
-PAGES = ("README.md", "docs/api.md", "docs/quickstart.md")
+PAGES = ("README.md", "docs/reference/api.md", "docs/start/quickstart.md")
 INTERNALS = tuple(
     f"docs/internals/{name}.md"
     for name in (
@@ -76,7 +76,7 @@ def test_the_readme_writes_deletes_and_restores_a_key() -> None:
 
 @pytest.mark.ci
 def test_only_the_documented_endpoints_are_open_without_credentials() -> None:
-    text = (DOCS / "security.md").read_text()
+    text = (DOCS / "reference/security.md").read_text()
     listed = re.search(r"^\| (.*) \| open, as in etcd \| open, as in etcd \|$", text, re.MULTILINE)
     assert listed is not None
     with start_server("vard") as server:
@@ -137,4 +137,6 @@ def test_the_pages_that_the_product_names_exist() -> None:
     named = {page for file in files for page in re.findall(r"docs/[\w/-]+\.md", file.read_text())}
     assert "docs/troubleshooting.md" in named
     # `make docs` generates the reference.
-    assert {page for page in named if not (ROOT / page).exists()} <= {"docs/reference.md"}
+    assert {page for page in named if not (ROOT / page).exists()} <= {
+        "docs/reference/python-classes.md"
+    }

@@ -12,7 +12,9 @@ from tests.harness.paths import ROOT
 @pytest.mark.timeout(300)  # mypy may have no cache yet
 def test_the_examples_pass_mypy(tmp_path):
     files = []
-    for page in (ROOT / "README.md", *ROOT.glob("docs/*.md")):
+    for page in (ROOT / "README.md", *ROOT.glob("docs/**/*.md")):
+        if page.parent.name == "internals" or page.name == "python-classes.md":
+            continue  # Their code is not meant to be complete.
         for number, block in enumerate(re.findall(r"```python\n(.*?)```", page.read_text(), re.S)):
             files.append(tmp_path / f"{page.stem.replace('-', '_')}_{number}.py")
             files[-1].write_text(block)

@@ -1,4 +1,4 @@
-"""Types docs/deploy.md as it is written, from "Create certificates" on, in network namespaces."""
+"""Types docs/start/deploy.md, from "Create certificates" on, in network namespaces."""
 
 import json
 import shutil
@@ -29,7 +29,7 @@ AS_SHOP = ". site/shop/env\n"
 
 
 def steps(heading):
-    return "".join(command_blocks("deploy.md", heading))
+    return "".join(command_blocks("start/deploy.md", heading))
 
 
 def test_the_manual_leads_to_a_secure_cluster_that_can_be_renewed_and_grown(tmp_path):

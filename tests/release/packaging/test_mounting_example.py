@@ -1,4 +1,4 @@
-"""Runs the program in docs/http-servers.md, which mounts the API, and compares its test."""
+"""Runs the code in docs/reference/http-servers.md that mounts the API, and compares its test."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.ci
 
 
 def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:
-    page = (DOCS / "http-servers.md").read_text()
+    page = (DOCS / "reference/http-servers.md").read_text()
     source, _ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     command = [sys.executable, "-c", source, "0"]
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as program:
@@ -43,7 +43,7 @@ def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:
 
 
 def test_the_test_on_the_page_is_one_of_ours() -> None:
-    page = (DOCS / "http-servers.md").read_text()
+    page = (DOCS / "reference/http-servers.md").read_text()
     _, shown = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     (path,) = (ROOT / "tests").rglob("test_manual_example.py")
     assert path.read_text().endswith(f"\n\n{shown}")

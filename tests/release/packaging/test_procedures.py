@@ -16,7 +16,7 @@ TEST_SETTINGS = "quota-backend-bytes: 1000000\nbcrypt-cost: 4\n"
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """Sets up three members as docs/deploy.md says, with a small quota that raises the alarm."""
+    """Sets up three members as docs/start/deploy.md says, with a quota that raises the alarm."""
     with Deployment(tmp_path_factory.mktemp("deployment")) as cluster:
         settings = cluster.create_site()
         assert "quota-mode: recover" in settings
@@ -26,14 +26,14 @@ def cluster(tmp_path_factory):
             cluster.start(machine)
         cluster.wait_until_ready()
         for heading in ("Connect", "Enable authentication"):
-            for block in command_blocks("deploy.md", heading):
+            for block in command_blocks("start/deploy.md", heading):
                 cluster.type(block)
         yield cluster
 
 
 @pytest.mark.skipif(not shutil.which("etcdctl"), reason="needs etcdctl")
 def test_the_certificates_of_grpc_clients_name_their_users(cluster):
-    _settings, create_user, _kubeadm = command_blocks("kubernetes.md", "An external cluster")
+    _settings, create_user, _kubeadm = command_blocks("guides/kubernetes.md", "An external cluster")
     cluster.type(create_user)
     etcdctl = "ETCDCTL_CERT=site/{0}/{0}.pem ETCDCTL_KEY=site/{0}/{0}-key.pem etcdctl {1}"
     assert cluster.type(etcdctl.format("apiserver", "put /registry/a x")) == "OK\n"
@@ -43,7 +43,7 @@ def test_the_certificates_of_grpc_clients_name_their_users(cluster):
 
 
 def test_the_backup_before_an_upgrade_has_the_flags_for_tls_and_auth(cluster):
-    backup, _install = command_blocks("upgrade.md", "Upgrade")
+    backup, _install = command_blocks("guides/upgrade.md", "Upgrade")
     cluster.type(backup.replace("--user root", "--user root:secret"))
     assert (cluster.directory / "before-upgrade.backup").stat().st_size > 0
 
@@ -75,9 +75,9 @@ def test_a_member_is_replaced(cluster):
 
 def test_a_backup_is_restored(cluster):
     cluster.type("vardctl put --v3 /shop/state saved")
-    cluster.type(*command_blocks("backups.md", "Backup"))
+    cluster.type(*command_blocks("guides/backups.md", "Backup"))
     cluster.type("vardctl put --v3 /shop/state lost")
-    (restore,) = command_blocks("backups.md", "Restore")
+    (restore,) = command_blocks("guides/backups.md", "Restore")
     for machine in MACHINES:
         cluster.stop(machine)
     for machine in MACHINES:

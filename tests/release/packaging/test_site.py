@@ -20,7 +20,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("site")
     shutil.copy(ROOT / "mkdocs.yml", directory)
     shutil.copytree(ROOT / "docs", directory / "docs")
-    client_reference.write(directory / "docs" / "reference.md")
+    client_reference.write(directory / "docs" / "reference/python-classes.md")
     program = Path(sys.executable).with_name("zensical")
     result = subprocess.run(
         [program, "build", "--strict"], cwd=directory, capture_output=True, text=True
@@ -38,7 +38,7 @@ def test_it_has_every_page_and_loads_nothing_from_elsewhere(site: Path) -> None:
 
 
 def test_the_reference_lists_the_methods_of_the_clients(site: Path) -> None:
-    text = (site / "reference.html").read_text()
+    text = (site / "reference" / "python-classes.html").read_text()
     assert {
         name for name in ("create_in_order", "fencing_index", "attempts") if name not in text
     } == set()

@@ -1,4 +1,4 @@
-"""Upgrades vard_http and etcd, and then goes back: the bad upgrade of docs/survival.md.
+"""Upgrades vard_http and etcd, and then goes back: the bad upgrade of docs/reference/survival.md.
 
 It needs two releases of etcd, so its name keeps it out of the test suite. `make check-upgrade`
 installs them and runs it.

@@ -201,7 +201,7 @@ def test_a_whole_run_puts_every_row_in_the_report_and_the_main_rows_on_the_page(
     text = (tmp_path / "report.md").read_text()
     rows = [row for group in GROUPS for row in group.rows]
     assert [row.name for row in rows if f"| `{row.name}` | {row.title} |" not in text] == []
-    summary, _method = page.read_text().split("## Method")
+    summary, _command = page.read_text().split("## Running the benchmarks")
     assert summary.count("`) | ") == sum(map(len, SUMMARY_ROWS.values()))
     chart = ElementTree.parse(tmp_path / "images" / "speed.svg")
     assert any(text.startswith("Put of 1 MiB") for text in chart.getroot().itertext())

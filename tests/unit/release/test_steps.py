@@ -55,4 +55,4 @@ def test_no_step_imports_a_module_whose_changes_it_ignores():
 def test_the_followed_pages_are_those_that_the_kubernetes_scenarios_read():
     files = (ROOT / "tests" / "e2e" / "kubernetes").rglob("*.py")
     source = "".join(file.read_text() for file in files if not file.name.startswith("test_"))
-    assert set(re.findall(r'([\w-]+\.md)"', source)) == set(FOLLOWED_PAGES)
+    assert set(re.findall(r'([\w/-]+\.md)"', source)) == set(FOLLOWED_PAGES)

@@ -1,6 +1,6 @@
 """Serves /vard/history/purge, which erases the history of keys on all members.
 
-docs/security.md describes what a purge covers.
+docs/reference/security.md describes what a purge covers.
 """
 
 from functools import partial

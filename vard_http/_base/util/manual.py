@@ -6,6 +6,9 @@ from typing import Final
 
 _PACKAGE: Final = Path(__file__).parents[2]
 
+_FOLDERS: Final = ("", "start/", "guides/", "reference/")
+"""A reference need not name these. The internals repeat some names of pages."""
+
 _HEADING_OR_CODE: Final = re.compile(r"^```.*?^```|^(#+) ([^\n]*)", re.MULTILINE | re.DOTALL)
 """Matches code blocks too, so that a comment in one is not taken for a heading."""
 
@@ -29,11 +32,13 @@ def pages() -> list[str]:
 def read(reference: str) -> str:
     """Returns the Markdown of a page, or of the section that follows `#`. Raises NotInManual.
 
-    The reference may omit `docs/` and `.md`.
+    The reference may omit `docs/`, the page's folder and `.md`.
     """
     name, _, anchor = reference.partition("#")
-    page = name.removeprefix("docs/").removesuffix(".md") + ".md"
-    if page not in pages():  # This also keeps a path from leading out of the folder.
+    wanted = name.removeprefix("docs/").removesuffix(".md") + ".md"
+    known = pages()  # Choosing among these keeps a path from leading out of the folder.
+    page = next((folder + wanted for folder in _FOLDERS if folder + wanted in known), None)
+    if page is None:
         raise NotInManual(f"the manual has no page {name!r}")
     text = (directory() / page).read_text("utf-8")
     if not anchor:

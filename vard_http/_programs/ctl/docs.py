@@ -15,7 +15,7 @@ def docs(page: str | None) -> None:
     """Print a page or a section of the manual, or list the pages.
 
     PAGE is written as messages cite it, as in docs/troubleshooting.md#a-slow-disk. You may omit
-    docs/ and .md.
+    the folders and .md.
     """
     if page is None:
         for name in manual.pages():

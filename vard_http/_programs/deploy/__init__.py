@@ -1,4 +1,4 @@
-"""Writes, renews and installs a cluster's certificates and configuration (docs/deploy.md).
+"""Writes, renews and installs a cluster's certificates and configuration (docs/start/deploy.md).
 
 Nothing here contacts a cluster, and a running member never imports it.
 

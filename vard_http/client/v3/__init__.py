@@ -1,7 +1,7 @@
 """Provides clients for etcd's v3 API, as served by vard_http and by etcd.
 
 `Client` blocks and `AsyncClient` is for asyncio. Both use the JSON gateway, so they need only the
-standard library. docs/python-client.md is the user guide.
+standard library. docs/guides/python-client.md is the user guide.
 
 The package may import the rest of `client`, and `_base`. Start with clients.py.
 """

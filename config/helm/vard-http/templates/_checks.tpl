@@ -113,7 +113,7 @@
 {{- $claims = append $claims (printf "data-%s-%d" $set.metadata.name .) }}
 {{- end }}
 {{- $patch := dict "spec" (dict "resources" (dict "requests" (dict "storage" $new))) | toJson }}
-{{- fail (printf "Helm cannot enlarge the volumes. 1. If their class allows it, run `%s patch pvc %s -p '%s'`. 2. %s. See docs/helm-reference.md#larger-volumes" $kubectl (join " " $claims) $patch $orphan) }}
+{{- fail (printf "Helm cannot enlarge the volumes. 1. If their class allows it, run `%s patch pvc %s -p '%s'`. 2. %s. See docs/helm.md#larger-volumes" $kubectl (join " " $claims) $patch $orphan) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-"""Tests that run the v3 examples of docs/python-client.md, some while members are killed."""
+"""Tests that run the v3 examples of docs/guides/python-client.md, some while members are killed."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from vard_http.client.v3 import Client
 
 pytestmark = pytest.mark.ci
 
-PAGE = (DOCS / "python-client.md").read_text()
+PAGE = (DOCS / "guides/python-client.md").read_text()
 BLOCKS = re.findall(r"```python\n(.*?)```", PAGE.partition("\n## v2\n")[0], re.DOTALL)
 CONFIGURATION, WORKER, REGISTRY = BLOCKS[4:]
 
@@ -42,7 +42,7 @@ def test_the_example_prints_the_expected_output(
     program = block.replace("http://127.0.0.1:2379", url).replace("Client()", f'Client("{url}")')
     printed = io.StringIO()
     with contextlib.redirect_stdout(printed):
-        exec(compile(program, "docs/python-client.md", "exec"), {"__name__": "example"})
+        exec(compile(program, "docs/guides/python-client.md", "exec"), {"__name__": "example"})
     assert re.fullmatch(output, printed.getvalue())
     with Client(url) as client:
         client.delete("/", prefix=True)

@@ -1,4 +1,4 @@
-"""The test that docs/http-servers.md shows. test_mounting_example.py compares the two."""
+"""The test that docs/reference/http-servers.md shows. test_mounting_example.py compares the two."""
 
 from vard_http.embed import Server
 from vard_http.httpapi import create_app

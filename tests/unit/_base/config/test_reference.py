@@ -1,4 +1,4 @@
-"""Checks that docs/configuration.md matches the settings."""
+"""Checks that docs/reference/configuration.md matches the settings."""
 
 from scripts.configuration_reference import PAGE, render
 

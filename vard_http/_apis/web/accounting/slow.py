@@ -53,7 +53,7 @@ class Timeline(NamedTuple):
 
 
 class Phases(msgspec.Struct, frozen=True):
-    """Divides the duration of a request, in seconds (docs/monitoring-reference.md)."""
+    """Divides the duration of a request, in seconds (docs/guides/monitoring.md)."""
 
     queue: float
     consensus: float

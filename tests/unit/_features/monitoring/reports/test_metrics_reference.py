@@ -1,4 +1,4 @@
-"""Checks that docs/metrics.md matches the source."""
+"""Checks that docs/reference/metrics.md matches the source."""
 
 from scripts import metrics_reference
 
