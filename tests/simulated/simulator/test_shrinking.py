@@ -85,8 +85,8 @@ def test_a_failure_names_the_error_and_the_command_to_reproduce_it(
     *_, found, command = str(failure).splitlines()
     assert found == failure.summary
     assert re.fullmatch(
-        rf"to reproduce: python -m tests\.simulation --profile crashy --seeds {seed}"
-        " --steps 600",
+        r"to reproduce: python -m tests\.simulated\.simulator"
+        f" --profile crashy --seeds {seed} --steps 600",
         command,
     )
 

@@ -171,7 +171,8 @@ NODE = (
     ),
     caught(
         node.restart_request_ids_at_zero,
-        members("kill,v2_keys", "output_correct", "state_machine_safety"),
+        # With a KeyError, an old entry has answered a request that is still queued.
+        members("kill,v2_keys", "output_correct", "state_machine_safety", "KeyError"),
         unit(f"{WAITING}::test_request_numbers_differ_between_members_and_runs"),
     ),
     caught(
