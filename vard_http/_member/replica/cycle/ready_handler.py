@@ -29,7 +29,7 @@ The leader retains all that is written during a transfer, and the receiver has t
 """
 
 _LIMIT_BYTES_PER_UNWRITTEN_ROW: Final = 16 << 10
-"""With this, the rows that a large deletion is ahead of the disk take 2% of a memory limit."""
+"""With this, the rows that a deletion is ahead of the disk take 2% of a limit that keys fill."""
 
 # The two parts of an entry's data.
 _REQUEST_NUMBER: Final = slice(REQUEST_NUMBER_BYTES)
@@ -107,9 +107,10 @@ class ReplicaReadyHandler:
         is_ahead = (
             self.is_inside_command
             and self._writer.busy
-            and self._storage.unwritten_rows > self._max_unwritten_rows
+            and self._storage.unwritten_rows > self._max_unwritten_rows + self._storage.spare_rows
         )
-        if (self._pauses or is_ahead) and not self._writer.is_stalled():
+        # Running ahead of even a stalled disk would get the member killed for lack of memory.
+        if is_ahead or (self._pauses and not self._writer.is_stalled()):
             return True
         return self._needs_storage() and (
             self._writer.busy or self.applied >= self._raft.state.log.durable_index

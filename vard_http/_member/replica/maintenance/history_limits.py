@@ -24,6 +24,9 @@ _MARGIN_DIVISOR: Final = 16
 _MAX_MEMORY_BYTES: Final = 512 << 20
 """Small keys would take many gigabytes before they reach a large --history-deleted-bytes."""
 
+_UNWRITTEN_ROW_BYTES: Final = 350
+"""The row of a deletion takes about this much memory until it is on the disk."""
+
 _LIMIT_BYTES_PER_ROW: Final = 8192
 """With this, the other rows of the history take at most a sixteenth of a memory limit."""
 
@@ -49,7 +52,7 @@ def max_history_rows(config: Config) -> int:
 def fit_deleted_keys_to_memory(
     replica: Replica[ServerMachine], store: MvccStore, memory_limit: MemoryLimit
 ) -> None:
-    """Gives the history's deleted keys the memory that the other keys in the index leave."""
+    """Divides the memory that the index leaves between the history and a deletion in progress."""
     history = replica.storage.history
     obsolete = store.revisions.obsolete
     live = index_bytes(*store.revisions.live_keys, len(store.leases))
@@ -60,6 +63,8 @@ def fit_deleted_keys_to_memory(
     )
     memory = min(_MAX_MEMORY_BYTES, memory_limit.for_deleted_keys(live, waiting))
     history.deletion_limits = replace(history.deletion_limits, max_memory_bytes=memory)
+    spare = memory_limit.for_keys() - live - waiting - memory
+    replica.storage.spare_rows = max(0, spare) // _UNWRITTEN_ROW_BYTES
 
 
 def fit_deleted_keys_to_disk(replica: Replica[ServerMachine], store: MvccStore) -> bool:
