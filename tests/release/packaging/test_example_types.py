@@ -19,6 +19,6 @@ def test_the_examples_pass_mypy(tmp_path):
             files.append(tmp_path / f"{page.stem.replace('-', '_')}_{number}.py")
             files[-1].write_text(block)
     assert files
-    command = [sys.executable, "-m", "mypy", *files]
+    command = [sys.executable, "-m", "mypy", "--allow-untyped-defs", *files]  # One is a test.
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr

@@ -93,7 +93,7 @@ def with_free_pages(space):
     stopped(space)
     with SteppedMember(space.data) as member:
         abandoned = member.storage.begin_snapshot(member.position)
-        abandoned.write(bytes(20_000))
+        abandoned.write(bytes(40_000))  # A chunk below 32 KiB would stay in memory.
         space.put(member, b"large-c")
         abandoned.abort()
         member.storage.release_snapshots()
