@@ -59,7 +59,7 @@ def test_a_directory_is_restored_to_an_earlier_index(
         expect(page.locator("#keys-v3 h2.path")).to_contain_text("/then/")
     page.get_by_role("button", name="Point in time").click()
     dialog = page.get_by_role("dialog")
-    for moment, expected in (("2999-01-01 12:00", "Nothing has changed"), (str(then), "3 keys")):
+    for moment, expected in (("2999-01-01 12:00", "is in the future"), (str(then), "3 keys")):
         dialog.get_by_label("Time, index or revision").fill(moment)
         dialog.get_by_role("button", name="Show").click()
         expect(dialog).to_contain_text(expected)
