@@ -53,6 +53,7 @@ _PAGE_KEYS: Final = 4000
 _PAGE_BYTES: Final = 4 << 20
 
 _BEGINS_AT: Final = "The history does not go back that far: it begins at {}"
+_KEYS_BEGIN_LATER: Final = "The history does not go back that far for all of these keys"
 _UNDATED: Final = (
     "The changes up to revision {0} were copied without their times, and may be later than that:"
     " give a revision, such as {0} for the state that was copied"
@@ -130,6 +131,8 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
                 _BEGINS_AT.format(replica.mvcc.revisions.obsolete.history_start)
             )
         oldest = await oldest_change(replica, V2)
+        if oldest and not query.precedes(oldest.revision, oldest.at):
+            raise HistoryUnavailable(_KEYS_BEGIN_LATER)
         raise HistoryUnavailable(
             _BEGINS_AT.format(oldest.revision if oldest else replica.store.index)
         )

@@ -128,7 +128,7 @@ def test_a_change_that_expires_before_an_earlier_one_ends_the_history_of_its_key
         page = json.loads(await world.api.request(host, "POST", "/vard/history", query))
         found = [(each["revision"], b64decode(each["value"])) for each in page["changes"]]
         assert found == [(third, b"3"), (second, b"2")]
-        with pytest.raises(Failed, match=f"it begins at {second}"):
+        with pytest.raises(Failed, match="does not go back that far for all of these keys"):
             await world.api.request(host, "POST", "/vard/history", query | {"then": first})
 
     profile = "members:size=1,history_bytes=100000,budget_percent=0,v2_events=1,kill"
