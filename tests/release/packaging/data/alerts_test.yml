@@ -1,5 +1,5 @@
 # promtool test rules: what each of the alerts that wake somebody up makes of a series.
-rule_files: [../../../config/prometheus/alerts.yml]
+rule_files: [../../../../config/prometheus/alerts.yml]
 evaluation_interval: 30s
 
 tests:
