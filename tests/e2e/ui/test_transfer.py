@@ -131,10 +131,10 @@ def test_enter_renames_a_key(cluster: Cluster, page: Page) -> None:
     put(server, "/entered", "1")
     open_key(page, "/entered")
     press(page, "Copy or rename")
-    page.get_by_label("New name").fill("/entered-anew")
+    page.get_by_label("New name").fill("/renamed-by-enter")
     page.keyboard.press("Enter")
-    expect(page.locator("h2.path")).to_have_text("/entered-anew")
-    assert [value(server, key) for key in ("/entered", "/entered-anew")] == [None, "1"]
+    expect(page.locator("h2.path")).to_have_text("/renamed-by-enter")
+    assert [value(server, key) for key in ("/entered", "/renamed-by-enter")] == [None, "1"]
 
 
 def test_the_preview_of_an_import_shows_the_ttls_that_it_sets_and_removes(

@@ -7,7 +7,12 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from vard_http._apis.httpapi.history_queries import prefixes_without_history
-from vard_http._apis.httpapi.history_request import HistoryQuery, Scan, key_range
+from vard_http._apis.httpapi.history_request import (
+    NANOSECONDS_PER_MILLISECOND,
+    HistoryQuery,
+    Scan,
+    key_range,
+)
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.key_index import Item, bounds
 from vard_http._member.statemachine.mvcc.keys.keyvalue import fields_of
@@ -25,8 +30,6 @@ PAGE_KEYS: Final = 10_000
 PAGE_BYTES: Final = 1 << 20
 _ROW_COST_BYTES: Final = 4 << 10
 
-_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
-
 
 def scan_history(replica: ServerReplica, query: HistoryQuery, scan: Scan) -> dict[str, Any]:
     """Returns the body of the response. It is not `complete` if the history begins too late."""
@@ -35,7 +38,7 @@ def scan_history(replica: ServerReplica, query: HistoryQuery, scan: Scan) -> dic
     wanted = query.then or 0
     is_dated = True
     if query.then is None and query.at is not None:
-        time_ns = query.at * _NANOSECONDS_PER_MILLISECOND
+        time_ns = query.at * NANOSECONDS_PER_MILLISECOND
         wanted = revisions.revision_at(time_ns)
         # Rows that were copied from etcd have no times, so they seem older than any time.
         is_dated = wanted == FIRST_REVISION or time_ns >= begins_at
@@ -49,7 +52,7 @@ def scan_history(replica: ServerReplica, query: HistoryQuery, scan: Scan) -> dic
         "then": first,
         "until": last,
         "complete": is_dated and first <= wanted,
-        "begins_at": begins_at // _NANOSECONDS_PER_MILLISECOND,
+        "begins_at": begins_at // NANOSECONDS_PER_MILLISECOND,
         "unknown": [*unknown, *(key for key in lost if not key.startswith(unknown))],
     }
 
@@ -101,7 +104,7 @@ def _row_to_json(row: Row) -> dict[str, Any]:
     return {
         "key": row.key,
         "revision": row.revision,
-        "at": row.at // _NANOSECONDS_PER_MILLISECOND,
+        "at": row.at // NANOSECONDS_PER_MILLISECOND,
         "by": row.by,
         "value": fields.value if fields else None,
         "created": fields.created if fields else 0,

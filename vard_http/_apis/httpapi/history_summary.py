@@ -8,7 +8,12 @@ from typing import Any, Final
 import msgspec
 
 from vard_http._apis.httpapi.history_queries import stored_changes
-from vard_http._apis.httpapi.history_request import HistoryQuery, Summary, key_range
+from vard_http._apis.httpapi.history_request import (
+    NANOSECONDS_PER_MILLISECOND,
+    HistoryQuery,
+    Summary,
+    key_range,
+)
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.key_history import V2
 from vard_http._member.statemachine.mvcc.keys.key_index import Item, bounds
@@ -22,7 +27,6 @@ from vard_http._member.statemachine.mvcc.keys.stamps import (
 )
 
 _SLICE_KEYS: Final = 1000
-_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 _V2_DELETIONS: Final = ("delete", "compareAndDelete", "expire")
 
 
@@ -57,7 +61,7 @@ async def _v2_writes(replica: ServerReplica, query: HistoryQuery, summary: Summa
         if not writes or writes[-1].revision != change.revision:
             if len(writes) == summary.count:
                 break
-            at = change.at // _NANOSECONDS_PER_MILLISECOND
+            at = change.at // NANOSECONDS_PER_MILLISECOND
             writes.append(_Write(change.revision, change.action, change.key, 0, at, change.by))
             keys.clear()
         keys.add(change.key)
@@ -117,5 +121,5 @@ def _add_author(revisions: Revisions, write: _Write, stamp: int) -> None:
     item = revisions.get(write.key)
     if item is not None and item.before(stamp + 1) == stamp:
         row = revisions.rows.row(number_of(stamp))
-        write.at = row.at // _NANOSECONDS_PER_MILLISECOND
+        write.at = row.at // NANOSECONDS_PER_MILLISECOND
         write.by = row.by
