@@ -340,6 +340,13 @@ bench-locust: $(VENV)/.loadtest
 	@$(call unpack,etcd,etcd-server)
 	@$(BIN)/python -m loadtest locust $(FLAGS)
 
+# The manual's Locust results are measured only if they are missing; see RELEASING.md.
+docs/benchmarks/locust.json:
+	@$(MAKE) --no-print-directory bench-locust FLAGS='--rounds 5 --duration 10 --sync-ms 2'
+	cp build/locust/locust-2ms.svg docs/images/locust.svg
+	cp build/locust/summary.md docs/benchmarks/locust.md
+	cp build/locust/locust.json $@
+
 GO_CLIENT = test -d /usr/share/gocode/src/go.etcd.io/etcd && command -v go >/dev/null \
     || $(call debian,golang-go golang-etcd-server-dev)
 

@@ -14,6 +14,7 @@ from typing import Final
 
 from loadtest.case import MAIN_SYNC_MS
 from loadtest.cases import GROUPS
+from loadtest.locust_bench.output import RESULTS_FILE as LOCUST_FILE
 from scripts.release.model import Part, Step
 from tests.e2e.kubernetes import __main__ as kubernetes
 from tests.e2e.kubernetes import loopback, programs
@@ -115,7 +116,8 @@ def _benchmark_parts() -> list[Part]:
         f"--rows {FAST_DISK_ROWS} --sync-ms 0 --rounds 1",
     ]
     measurements = [Part(_make("bench-compare", f"{flags} --resume")) for flags in selections]
-    return [Part(f"{count} && {discard}"), *measurements]
+    locust = Part(f"make docs/benchmarks/{LOCUST_FILE}")
+    return [Part(f"{count} && {discard}"), locust, *measurements]
 
 
 STEPS: Final = (

@@ -2,6 +2,7 @@
 
 import pytest
 
+from loadtest.locust_bench.output import RESULTS_FILE as LOCUST_FILE
 from loadtest.report import RESULTS_FILE
 from scripts.release.figures import Cost, discard_if_outdated
 
@@ -10,10 +11,10 @@ def cost(put=1000, version="1.0.0"):
     return Cost(version, {"get": 500, "put": put})
 
 
-@pytest.fixture
-def results(tmp_path):
+@pytest.fixture(params=[RESULTS_FILE, LOCUST_FILE])
+def results(request, tmp_path):
     discard_if_outdated(tmp_path, cost())
-    path = tmp_path / RESULTS_FILE
+    path = tmp_path / request.param
     path.touch()
     return path
 

@@ -25,7 +25,7 @@ PACKAGES = {
 
 def test_each_command_is_unique_and_names_a_target_or_a_script():
     assert len(set(COMMANDS)) == len(COMMANDS)
-    targets = re.findall(r"(?m)^([\w-]+):", (ROOT / "Makefile").read_text())
+    targets = re.findall(r"(?m)^(\w[\w./-]*):", (ROOT / "Makefile").read_text())
     for program, *arguments in map(str.split, COMMANDS):
         assert arguments[0] in targets if program == "make" else (ROOT / program).exists()
 
