@@ -160,6 +160,7 @@ async def test_a_keepalive_is_not_repeated_for_a_client_that_has_left(
         assert not [query for call in spy.call_args_list for query in call.args[1] if query.renew]
 
 
+@pytest.mark.ci
 @on_every_server
 @pytest.mark.parametrize("path", ["lock/lock", "election/campaign"])
 @pytest.mark.parametrize("moment", ["sent", "proposed", "waiting"])

@@ -11,6 +11,7 @@ from random import Random
 import pytest
 import uvloop
 
+from tests.harness.tiers import first_in_smoke
 from tests.harness.waiting import until
 from vard_http._member.net import acceptor, listeners
 from vard_http._member.net.acceptor import Acceptor
@@ -68,7 +69,7 @@ def iterations_to_serve(stack, count, *, is_secure, one_at_a_time=False):
 
 
 @pytest.mark.parametrize("is_secure", [False, True])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first_in_smoke(range(3)))
 def test_all_waiting_clients_are_served_together(stack, monkeypatch, is_secure, seed):
     monkeypatch.setattr(acceptor, "SLICE_SECONDS", float("inf"))
     assert iterations_to_serve(stack, Random(seed).randrange(10, 33), is_secure=is_secure) <= 2

@@ -13,6 +13,7 @@ import h2.settings
 import hpack
 import pytest
 
+from tests.harness.tiers import first_in_smoke
 from vard_http._base.config import load
 from vard_http._member.net import http2, http2_frames
 from vard_http._member.net.http2 import (
@@ -82,7 +83,7 @@ class Echo:
         return self.http2.output.take()
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_in_smoke(range(10)))
 def test_bodies_of_any_size_pass_through_windows_of_any_size(seed: int) -> None:
     rng = random.Random(seed)
     client = h2_client(rng.choice((100, 65_535, 1 << 20)))

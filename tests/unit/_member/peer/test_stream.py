@@ -8,6 +8,7 @@ import pytest
 
 from tests.harness.in_process.peer import Server
 from tests.harness.proxy import Proxy
+from tests.harness.tiers import first_in_smoke
 from tests.harness.waiting import until
 from vard_http._member.peer import outbound
 from vard_http._member.peer.incoming_streams import IncomingStreams
@@ -15,7 +16,7 @@ from vard_http._member.peer.stream import MIN_WINDOW_BYTES, OutgoingStream
 from vard_http.raft import NORMAL, Proposal, Propose
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", first_in_smoke(range(20)))
 def test_the_bytes_arrive_in_order_whatever_is_acknowledged_or_lost(seed):
     rng = Random(seed)
     stream = OutgoingStream("id", 0)

@@ -125,6 +125,7 @@ def test_a_flipped_bit_in_the_last_transaction_reads_as_a_torn_write(
         assert read_all(copy)[1].entries == content[1].entries[:-1]
 
 
+@pytest.mark.ci
 def test_a_truncated_wal_keeps_every_complete_transaction(
     tmp_path: Path, crashed: tuple[Path, bytes, Content]
 ) -> None:

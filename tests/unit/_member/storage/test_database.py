@@ -104,6 +104,7 @@ def test_the_wal_of_an_earlier_run_is_dropped_beside_a_complete_file(storage, tm
     assert recovered.entries == [entry(1), entry(2)]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("shrink", [vacuum, Storage.rewrite])
 def test_the_file_shrinks(storage, tmp_path, shrink):
     for index in range(1, 101):
@@ -120,6 +121,7 @@ def test_the_file_shrinks(storage, tmp_path, shrink):
     assert (len(recovered.entries), chunks) == (2, [b"all"])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("count", "size"), [(1, 10), (1, 150), (64, 150), (512, 150), (1, 10**6)])
 def test_a_checkpoint_is_due_before_the_wal_is_long(
     storage: Storage, count: int, size: int, monkeypatch: pytest.MonkeyPatch

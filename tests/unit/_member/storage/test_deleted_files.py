@@ -45,6 +45,7 @@ def replace(path):
     shutil.copy(path, path.with_name("copy")).rename(path)
 
 
+@pytest.mark.ci
 def test_no_sequence_of_its_own_operations_is_suspicious(database):
     def grow_and_shrink(database):
         write(database, WAL_LIMIT_BYTES + 1)

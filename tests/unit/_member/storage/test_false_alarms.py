@@ -41,6 +41,7 @@ def connected(data_dir):
     return closing(sqlite3.connect(data_dir / "vard.db", isolation_level=None))
 
 
+@pytest.mark.ci
 def test_no_routine_maintenance_makes_a_database_look_damaged(data_dir, tmp_path):
     expected = read_all(data_dir)
     for number, statements in enumerate(itertools.combinations(MAINTENANCE, 2)):

@@ -196,6 +196,7 @@ def test_any_earlier_wal_is_dropped_beside_a_stopped_members_file(moments, stopp
         assert started_keys(directory) == set(moments[stopped].keys)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("damage", first_in_smoke([cut, zeroed]))
 def test_a_wal_without_its_end_is_rejected_and_can_be_put_back(moments, damage, tmp_path, capsys):
     late = moments["late"]

@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import astuple
 
 from tests.harness.samples.storage import CACHE_BYTES, build_migrations, row, write
+from tests.harness.tiers import first_in_smoke
 from vard_http._member.storage import StorageError, codec, files, row_table, schema
 from vard_http._member.storage.database import Database
 from vard_http._member.storage.legacy import auto_vacuum, old_rows
@@ -86,7 +87,7 @@ def dump(path):
         return list(connection.iterdump())
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", first_in_smoke(range(12)))
 def test_any_database_can_be_converted_and_then_shrinks(tmp_path, seed):
     """Small pages give deep trees, many pointer maps and a schema of several pages."""
     rng = random.Random(seed)

@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from tests.harness.samples.storage import IDENTITY, entries, entry, meta, read_all, snapshot
+from tests.harness.tiers import first_in_smoke
 from vard_http._member.storage import Durable, SnapshotWriter, Storage, open_storage
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 
@@ -96,7 +97,7 @@ def test_an_aborted_snapshot_is_released(filled: Storage) -> None:
     assert rows(filled) == (0, 0)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_in_smoke(range(10)))
 def test_small_chunks_share_transactions_and_keep_their_order(filled: Storage, seed: int) -> None:
     rng = Random(seed)
     sizes = rng.choices((0, 10, 5000, len(LARGE_CHUNK)), k=rng.randrange(12))

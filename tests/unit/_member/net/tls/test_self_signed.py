@@ -70,6 +70,7 @@ def test_configured_certificates_override_auto_tls(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["cert.pem", "key.pem"])
 def test_a_pair_with_a_damaged_file_is_replaced(name, tmp_path):
     path = tmp_path / name

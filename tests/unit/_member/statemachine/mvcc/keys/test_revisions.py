@@ -215,7 +215,7 @@ def test_no_deleted_key_is_missing_without_a_gap_and_all_expire(seed):
     assert revisions.obsolete.retained_bytes == revisions.obsolete.unswept_memory_bytes == 0
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_in_smoke(range(10)))
 def test_the_sums_of_live_and_old_data_are_exact_also_after_a_load(seed):
     rng = random.Random(seed)
     revisions = Revisions(MemoryRows())
@@ -299,7 +299,7 @@ def test_the_hand_written_keyvalue_encoding_matches_the_codec(value: bytes, leas
     assert fields_of(kv)[:5] == (3, 1 << 33, 1, value, lease)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_in_smoke(range(10)))
 def test_all_stored_changes_of_a_key_are_returned_newest_first(seed: int) -> None:
     rng = random.Random(seed)
     revisions = Revisions(MemoryRows())

@@ -10,6 +10,7 @@ from tests.harness.in_process.v3_store import (
     batch_of,
     swap,
 )
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.random_requests import (
     KEYS,
     WatchedMember,
@@ -29,7 +30,7 @@ from vard_http._member.statemachine.mvcc.log.old_batches import KIND_PUTS, KIND_
 PUT = pb.PutRequest(b"k", b"v")
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", first_in_smoke(range(20)))
 def test_a_batch_has_the_responses_rows_and_events_of_separate_entries(seed):
     rng = random.Random(seed)
     batched, unbatched = WatchedMember(), WatchedMember()
@@ -40,7 +41,7 @@ def test_a_batch_has_the_responses_rows_and_events_of_separate_entries(seed):
     assert batched.state() == unbatched.state()
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_in_smoke(range(10)))
 @pytest.mark.parametrize("kind", [KIND_PUTS, KIND_SWAPS])
 def test_a_batch_of_an_earlier_version_has_the_effect_of_separate_entries(kind, seed):
     rng = random.Random(seed)

@@ -7,6 +7,7 @@ import pytest
 from tests.harness.in_process.v3_outcomes import finished, steps_of
 from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.in_process.v3_store import batch_of
+from tests.harness.tiers import first_in_smoke
 from tests.unit._member.statemachine.mvcc.random_requests import (
     WatchedMember,
     random_compare,
@@ -63,7 +64,7 @@ def test_the_limits_of_old_entries_are_fixed():
     assert (old_limits.MAX_KEYS, old_limits.MAX_VALUE_BYTES) == (100_000, 67_108_864)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_in_smoke(range(10)))
 def test_a_sliced_txn_has_the_responses_rows_and_events_of_a_batched_one(seed, monkeypatch):
     monkeypatch.setattr(store_module, "DELETE_SLICE_KEYS", 2)
     rng = random.Random(seed)
@@ -80,7 +81,7 @@ def test_a_sliced_txn_has_the_responses_rows_and_events_of_a_batched_one(seed, m
     assert sliced.state() == batched.state()
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first_in_smoke(range(10)))
 def test_writes_and_compactions_between_its_slices_do_not_change_a_read_only_txn(seed):
     rng = random.Random(seed)
     member = WatchedMember()

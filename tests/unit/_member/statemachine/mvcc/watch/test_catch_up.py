@@ -78,7 +78,7 @@ def test_only_a_watcher_that_lags_far_gets_revisions_together(member, monkeypatc
     assert all(event_counts(stream) == [50] + [1] * 20 for stream in streams)
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", first_in_smoke(range(30)))
 def test_a_watcher_that_is_up_to_date_cannot_tell_whether_it_was_postponed(
     member, seed, monkeypatch
 ):
@@ -143,6 +143,7 @@ def test_a_current_watcher_does_not_wait_for_replays(
     assert event_counts(current) == [1] * count
 
 
+@pytest.mark.ci
 def test_a_replay_catches_up_beside_writes_and_current_watchers(member, monkeypatch):
     monkeypatch.setattr(delivery, "MAX_BUFFERED_ROWS", 20)
     monkeypatch.setattr(catch_up, "MAX_LAG_REVISIONS", 20)
