@@ -1,10 +1,14 @@
+import socket
 from itertools import product
 
 import pytest
 
+from vard_http._base.dial.tls import Tls
 from vard_http._base.pb.messages import AlarmType
 from vard_http._features.standby.hand_back.decision import Endpoint, Release, Side, Undo, decide
 from vard_http._features.standby.hand_back.journal import Record, Step
+from vard_http._features.standby.hand_back.members import Members
+from vard_http._features.standby.source import Source
 from vard_http._member.statemachine.mvcc.standby.state import SourceMember
 
 FENCE = frozenset({(AlarmType.CORRUPT, 7)})
@@ -48,3 +52,21 @@ def test_a_fence_is_removed_only_if_the_other_side_cannot_accept_writes():
                 (etcd[0].cluster_id, FENCE)
             }
     assert len(outcomes) == 6
+
+
+async def test_polling_the_members_loads_the_certificates_once(monkeypatch):
+    loads = []
+    load = Tls.context
+
+    def count_and_load(tls):
+        loads.append(tls)
+        return load(tls)
+
+    monkeypatch.setattr(Tls, "context", count_and_load)
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        url = f"https://127.0.0.1:{refusing.getsockname()[1]}"
+        members = Members(Source([url], Tls(), "", ""))
+        found = [*await members.survey(), *await members.survey()]
+    assert [endpoint.side for endpoint in found] == [Side.NOBODY] * 2
+    assert len(loads) == 1

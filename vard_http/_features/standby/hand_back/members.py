@@ -1,10 +1,12 @@
 """Reads members of both sides, which may follow each other at the same addresses."""
 
 import asyncio
+import ssl
 import tempfile
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import cached_property
 from http import HTTPStatus
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -12,6 +14,8 @@ from typing import BinaryIO, Final
 from msgspec import structs
 
 from vard_http._base.dial.grpc import CallFailed
+from vard_http._base.dial.reloading_context import ReloadingContext
+from vard_http._base.dial.tls import Tls
 from vard_http._base.pb import administration as admin
 from vard_http._features.standby.errors import Interrupted
 from vard_http._features.standby.hand_back.decision import Endpoint, Side
@@ -35,13 +39,30 @@ _SIDE_BY_STATUS: Final[dict[int | None, Side]] = {
 _SAME_ID: Final = "it serves only gRPC; if it is etcd, restore with another --initial-cluster-token"
 
 
+class _TlsLoadedOnce(Tls):
+    """Loads the files for the first connection, and shares the result with the later ones.
+
+    The system's authorities take up to 0.1 s to load. Doing that for each URL of each poll would
+    block the event loop for so long that the hand-back would take itself for suspended.
+    """
+
+    @cached_property
+    def _loaded(self) -> ssl.SSLContext:
+        return super().context()
+
+    def context(self) -> ssl.SSLContext:
+        # The wrapper keeps gRPC's ALPN protocol from the HTTP requests.
+        return ReloadingContext(lambda: self._loaded)
+
+
 class Members:
     def __init__(self, source: Source, old_id: int = 0) -> None:
         """Takes the URLs to visit from `source`.
 
         Without `old_id`, any vard_http counts as the old cluster.
         """
-        self._source = source
+        tls = source.tls
+        self._source = replace(source, tls=_TlsLoadedOnce(tls.ca, tls.cert, tls.key, tls.verify))
         self._old_id = old_id
 
     async def survey(self) -> list[Endpoint]:
