@@ -54,19 +54,21 @@ def test_a_fence_is_removed_only_if_the_other_side_cannot_accept_writes():
     assert len(outcomes) == 6
 
 
-async def test_polling_the_members_loads_the_certificates_once(monkeypatch):
-    loads = []
+async def test_polling_the_members_loads_the_certificates_once_a_second(monkeypatch):
+    loaded_at = []
     load = Tls.context
 
-    def count_and_load(tls):
-        loads.append(tls)
+    def record_and_load(tls):
+        loaded_at.append(seconds)
         return load(tls)
 
-    monkeypatch.setattr(Tls, "context", count_and_load)
+    monkeypatch.setattr(Tls, "context", record_and_load)
+    monkeypatch.setattr("vard_http._features.standby.hand_back.members.now", lambda: seconds)
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))
         url = f"https://127.0.0.1:{refusing.getsockname()[1]}"
         members = Members(Source([url], Tls(), "", ""))
-        found = [*await members.survey(), *await members.survey()]
-    assert [endpoint.side for endpoint in found] == [Side.NOBODY] * 2
-    assert len(loads) == 1
+        for poll in range(8):
+            seconds = poll / 4
+            assert [endpoint.side for endpoint in await members.survey()] == [Side.NOBODY]
+    assert loaded_at == [0, 1]

@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from functools import cached_property
+from functools import lru_cache
 from http import HTTPStatus
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -24,7 +24,7 @@ from vard_http._features.standby.messages import PATH
 from vard_http._features.standby.probing import failed_probe
 from vard_http._features.standby.snapshot import Snapshot, receive_database
 from vard_http._features.standby.source import Source, SourceConnection, header_of
-from vard_http._features.standby.tasks import all_of
+from vard_http._features.standby.tasks import all_of, now
 
 CALL_ERRORS: Final = (CallFailed, Interrupted)
 
@@ -39,20 +39,24 @@ _SIDE_BY_STATUS: Final[dict[int | None, Side]] = {
 _SAME_ID: Final = "it serves only gRPC; if it is etcd, restore with another --initial-cluster-token"
 
 
-class _TlsLoadedOnce(Tls):
-    """Loads the files for the first connection, and shares the result with the later ones.
+class _CachedTls(Tls):
+    """Shares one context among the connections of a second.
 
     The system's authorities take up to 0.1 s to load. Doing that for each URL of each poll would
-    block the event loop for so long that the hand-back would take itself for suspended.
+    block the event loop for so long that the hand-back would take itself for suspended. A longer
+    cache would ignore a file that the operator corrects while the hand-back waits.
     """
 
-    @cached_property
-    def _loaded(self) -> ssl.SSLContext:
-        return super().context()
-
     def context(self) -> ssl.SSLContext:
+        shared = _load_context(self, second=int(now()))
         # The wrapper keeps gRPC's ALPN protocol from the HTTP requests.
-        return ReloadingContext(lambda: self._loaded)
+        return ReloadingContext(lambda: shared)
+
+
+@lru_cache(maxsize=1)
+def _load_context(tls: Tls, *, second: int) -> ssl.SSLContext:
+    """Loads the files of `tls`. `second` is only a part of the cache's key."""
+    return Tls.context(tls)
 
 
 class Members:
@@ -62,7 +66,7 @@ class Members:
         Without `old_id`, any vard_http counts as the old cluster.
         """
         tls = source.tls
-        self._source = replace(source, tls=_TlsLoadedOnce(tls.ca, tls.cert, tls.key, tls.verify))
+        self._source = replace(source, tls=_CachedTls(tls.ca, tls.cert, tls.key, tls.verify))
         self._old_id = old_id
 
     async def survey(self) -> list[Endpoint]:
