@@ -10,6 +10,7 @@ from tests.simulated.simulator.members.loaded_cluster import (
     follower_of,
     leader_of,
     load,
+    set_sync,
     simulate,
     start,
 )
@@ -98,6 +99,26 @@ def test_a_leader_that_was_replaced_during_a_pause_decides_nothing(seed, is_cut_
         network.blocked.clear()
         network.set_lag(links_between([old], others), 0)
         await writing  # It has waited for the new leader, and was not lost in the old one's log.
+
+    simulate(scenario, seed=seed)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_leader_that_wakes_during_an_election_does_not_delay_it(seed):
+    async def scenario(world):
+        old, rng = await start_with_random_heartbeat(world)
+        term = old.replica.term
+        followers = [host for host in world.hosts if host is not old]
+        for host in followers:
+            set_sync(host, 0.2)  # The leader wakes while the candidate stores its own vote.
+        states = [host.replica.raft.state for host in followers]
+        # Two candidates could split the votes, which would also take a second term.
+        states[0].election_deadline = states[0].now + 1300
+        states[1].election_deadline = states[1].now + 1690
+        pause([old], rng.uniform(1.31, 1.38))
+        await asyncio.sleep(1.9)
+        assert followers[0].replica.is_leader
+        assert [host.replica.term for host in world.hosts] == [term + 1] * 3
 
     simulate(scenario, seed=seed)
 

@@ -47,6 +47,7 @@ from vard_http.raft import (
     Propose,
     Ready,
 )
+from vard_http.raft.messages import RequestVote
 
 READ_RETRY_SECONDS: Final = 0.5
 """A ReadIndex request is repeated if it has had no reply for this long."""
@@ -150,7 +151,7 @@ class RaftLoop:
                 self._run_full_disk_cycle(now)
                 return
             pauses = self._pauses
-            if gap > pauses.max_gap_seconds:
+            if gap > pauses.max_gap_seconds and not self._is_being_replaced():
                 pauses.record(gap - pauses.counted_gap_seconds)
             self._raft.tick(int((now - pauses.total_seconds) * 1000))
             if pauses.needs_check:
@@ -167,6 +168,11 @@ class RaftLoop:
             self._end_cycle()
         except Exception as error:
             self._fail(error)
+
+    def _is_being_replaced(self) -> bool:
+        """Returns whether this member leads, and a request for its vote or pre-vote is waiting."""
+        messages = (message for _, message in self._inbox)
+        return self._raft.is_leader and any(type(message) is RequestVote for message in messages)
 
     def _step_inputs(self, now: float) -> None:
         """Steps the Raft core with all queued messages, proposals and reads."""

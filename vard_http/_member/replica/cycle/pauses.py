@@ -8,6 +8,10 @@ again still times out.
 The others may have elected a new leader during a pause, so it does count against a leader. One
 that would have stepped down by the real clock is *suspended*: it appends and decides nothing until
 a quorum has confirmed its term. Without a quorum, the core makes it step down as usual.
+
+A gap is no pause for a leader that finds a request for votes after it, because the others did run.
+By the real clock it steps down at once. Its heartbeats would otherwise make voters reject the
+candidate, whose new term would depose it anyway, and leave the cluster without a leader for longer.
 """
 
 from functools import partial
