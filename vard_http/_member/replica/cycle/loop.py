@@ -103,6 +103,8 @@ class RaftLoop:
         self._cycle_started = context.clock.monotonic()
         self._late_heartbeat_seconds = 2 * context.raft.state.settings.heartbeat_interval / 1000
         self._pauses = Pauses(context, requests)
+        self._has_yielded = False
+        """True while a leader's first cycle after a long gap waits for the sockets to be read."""
 
         context.scheduler.register_cycle(self._run_cycle)
         handler.register_written_callback(self._on_written)
@@ -138,10 +140,18 @@ class RaftLoop:
         """Runs a cycle. It begins with the last steps of `written`, which has become durable."""
         if self.stopped:
             return
-        self._scheduler.scheduled = False
-        self._scheduler.is_committing = False
         now = self._clock.monotonic()
         gap = now - self._cycle_started
+        pauses = self._pauses
+        is_long_gap = gap > pauses.max_gap_seconds
+        if is_long_gap and written is None and self._raft.is_leader and not self._has_yielded:
+            # uvloop runs overdue timers before it reads the messages that arrived during the gap.
+            self._has_yielded = True
+            self._scheduler.wake()
+            return
+        self._has_yielded = False
+        self._scheduler.scheduled = False
+        self._scheduler.is_committing = False
         self._cycle_started = now
         # A leader runs a cycle for each heartbeat, so a long gap means that one is late.
         if gap > self._late_heartbeat_seconds and self._raft.is_leader:
@@ -150,8 +160,7 @@ class RaftLoop:
             if self._full_disk.active:
                 self._run_full_disk_cycle(now)
                 return
-            pauses = self._pauses
-            if gap > pauses.max_gap_seconds and not self._is_being_replaced():
+            if is_long_gap and not self._is_being_replaced():
                 pauses.record(gap - pauses.counted_gap_seconds)
             self._raft.tick(int((now - pauses.total_seconds) * 1000))
             if pauses.needs_check:
