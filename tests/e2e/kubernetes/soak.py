@@ -9,6 +9,7 @@ quarter before. To reach the members from another terminal, take the process ID 
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import os
 import re
@@ -61,6 +62,7 @@ class Sample(NamedTuple):
 
     memory_bytes: int
     file_bytes: int
+    """The peak of that minute. The files keep growing and shrinking by a third."""
     term: int
 
 
@@ -148,13 +150,15 @@ def _observe(
     started = time.monotonic()
     history: list[list[Sample]] = []
     for minute in range(minutes + 1):
+        peaks = [_file_bytes(member) for member in plane.members]
         while time.monotonic() < started + 60 * minute:
             time.sleep(1)
+            peaks = list(map(max, peaks, map(_file_bytes, plane.members)))
             plane.check()
             for task in tasks:
                 if task.done():
                     task.result()  # This raises the task's exception.
-        samples = [_sample(member) for member in plane.members]
+        samples = list(map(_sample, plane.members, peaks))
         history.append(samples)
         columns = (
             f"{member.endpoint.name}: memory {sample.memory_bytes / MIB:3.0f} MiB,"
@@ -165,12 +169,19 @@ def _observe(
     return history
 
 
-def _sample(member: Server) -> Sample:
+def _file_bytes(member: Server) -> int:
+    total = 0
+    for path in (member.directory / "data").rglob("*"):
+        with contextlib.suppress(FileNotFoundError):  # The member has just removed it.
+            total += path.stat().st_size if path.is_file() else 0
+    return total
+
+
+def _sample(member: Server, file_bytes: int) -> Sample:
     status = Path(f"/proc/{member.pid}/status").read_text()
     (resident_kib,) = re.findall(r"^VmRSS:\s*(\d+) kB", status, re.MULTILINE)
-    files = (path for path in (member.directory / "data").rglob("*") if path.is_file())
     return Sample(
         memory_bytes=int(resident_kib) * 1024,
-        file_bytes=sum(path.stat().st_size for path in files),
+        file_bytes=file_bytes,
         term=int(post_v3(member, "maintenance/status")["raftTerm"]),
     )
