@@ -103,8 +103,9 @@ def test_a_leader_that_was_replaced_during_a_pause_decides_nothing(seed, is_cut_
     simulate(scenario, seed=seed)
 
 
+@pytest.mark.parametrize("timers_first", [False, True])
 @pytest.mark.parametrize("seed", range(8))
-def test_a_leader_that_wakes_during_an_election_does_not_delay_it(seed):
+def test_a_leader_that_wakes_during_an_election_does_not_delay_it(seed, timers_first):
     async def scenario(world):
         old, rng = await start_with_random_heartbeat(world)
         term = old.replica.term
@@ -115,7 +116,7 @@ def test_a_leader_that_wakes_during_an_election_does_not_delay_it(seed):
         # Two candidates could split the votes, which would also take a second term.
         states[0].election_deadline = states[0].now + 1300
         states[1].election_deadline = states[1].now + 1690
-        pause([old], rng.uniform(1.31, 1.38))
+        old.process.pause(int(rng.uniform(1.31, 1.38) * SECOND), timers_first=timers_first)
         await asyncio.sleep(1.9)
         assert followers[0].replica.is_leader
         assert [host.replica.term for host in world.hosts] == [term + 1] * 3

@@ -130,6 +130,7 @@ class Process(asyncio.AbstractEventLoop):
         self.rng = system.stream(f"process {len(system.processes)}")
         self.is_dead = False
         self.paused_until = 0
+        self._runs_timers_first = False
         self.threads = []
         self.files = []
         """Functions that close what the process has open."""
@@ -154,9 +155,14 @@ class Process(asyncio.AbstractEventLoop):
         self.is_dead = True
         self.system.network.close_all(self)
 
-    def pause(self, microseconds):
-        """Stops the event loop, but not the threads."""
+    def pause(self, microseconds, *, timers_first=False):
+        """Stops the event loop, but not the threads.
+
+        With `timers_first`, the loop resumes as uvloop does: it runs the overdue timers, and the
+        callbacks that they schedule, before it reads the sockets.
+        """
         self.paused_until = max(self.paused_until, self._scheduler.now + microseconds)
+        self._runs_timers_first = timers_first
 
     def time(self):
         return self.machine.clock.monotonic(self._scheduler.now)
@@ -201,15 +207,29 @@ class Process(asyncio.AbstractEventLoop):
         System.running = self
         asyncio._set_running_loop(self)
         try:
-            for _ in range(len(self._ready)):
-                handle = self._ready.popleft()
-                if not handle._cancelled:
-                    handle._run()
-                    self.after_callback()
+            if self._runs_timers_first:
+                self._runs_timers_first = False
+                self._run_overdue_timers()
+            self._run_ready()
             self.after_turn()
         finally:
             asyncio._set_running_loop(None)
             System.running = None
+
+    def _run_ready(self):
+        for _ in range(len(self._ready)):
+            handle = self._ready.popleft()
+            if not handle._cancelled:
+                handle._run()
+                self.after_callback()
+
+    def _run_overdue_timers(self):
+        ready = self._ready
+        others = [handle for handle in ready if not isinstance(handle, asyncio.TimerHandle)]
+        self._ready = deque(handle for handle in ready if isinstance(handle, asyncio.TimerHandle))
+        self._run_ready()
+        self._run_ready()  # These are the callbacks that the timers have scheduled.
+        self._ready.extendleft(reversed(others))
 
     def create_future(self):
         return asyncio.Future(loop=self)
