@@ -1,19 +1,19 @@
 """Lists the checks of a release, in the order in which they run.
 
 Steps that change files come before those that read these files, so that one pass is enough.
-The whole list should fit into four hours on two cores. The nightly workflow runs the random checks
-for longer.
+The whole list takes about six hours on two cores. The nightly workflow runs the random checks for
+longer.
 """
 
 import os
 import shutil
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from loadtest.case import MAIN_SYNC_MS
-from loadtest.cases import GROUPS
+from loadtest.cases import GROUPS, choose
 from loadtest.locust_bench.output import RESULTS_FILE as LOCUST_FILE
 from scripts.release.model import Part, Step
 from tests.e2e.kubernetes import __main__ as kubernetes
@@ -101,18 +101,30 @@ def _kubernetes_step(name: str, scenarios: Sequence[str]) -> Step:
     return Step(name, parts, unread, shares_machine=True)
 
 
+def _other_rows() -> Iterator[str]:
+    """Yields the rows of each group that are not in MAIN_ROWS, as a value of `--rows`.
+
+    A group that lacks a row is measured whole, so a short round would replace one of a main row.
+    """
+    main = {row for group in choose(MAIN_ROWS.split(",")) for row in group.rows}
+    for group in GROUPS:
+        if main.isdisjoint(group.rows):
+            yield group.name
+        elif others := [row.name for row in group.rows if row not in main]:
+            yield ",".join(others)
+
+
 def _benchmark_parts() -> list[Part]:
     """Returns a part that discards outdated results, and parts that measure the missing ones."""
     counts = "build/release/instructions.json"
     count = _make("bench-cost", f"--save {counts}")
     discard = f".venv/bin/python -m scripts.release.figures {counts} docs/benchmarks"
     selections = [
-        # These come first, so that none of their rounds is one of the short ones below.
         *(
             f"--rows {rows} --sync-ms {MAIN_SYNC_MS:g} --rounds 5 --seconds 10"
             for rows in MAIN_ROWS.split(",")
         ),
-        *(f"--rows {group.name} --sync-ms {MAIN_SYNC_MS:g} --rounds 1" for group in GROUPS),
+        *(f"--rows {rows} --sync-ms {MAIN_SYNC_MS:g} --rounds 1" for rows in _other_rows()),
         f"--rows {FAST_DISK_ROWS} --sync-ms 0 --rounds 1",
     ]
     measurements = [Part(_make("bench-compare", f"{flags} --resume")) for flags in selections]

@@ -5,6 +5,7 @@ from fnmatch import fnmatch
 
 import grimp
 
+from loadtest.case import MAIN_SYNC_MS
 from loadtest.cases import choose
 from loadtest.report import SUMMARY_ROWS
 from scripts.release.steps import FOLLOWED_PAGES, MAIN_ROWS, STEPS
@@ -30,9 +31,18 @@ def test_each_command_is_unique_and_names_a_target_or_a_script():
         assert arguments[0] in targets if program == "make" else (ROOT / program).exists()
 
 
+def row_names(selection):
+    return [row.name for group in choose(selection.split(",")) for row in group.rows]
+
+
 def test_each_row_of_the_manuals_table_gets_five_rounds():
-    repeated = {row.name for group in choose(MAIN_ROWS.split(",")) for row in group.rows}
-    assert {row for rows in SUMMARY_ROWS.values() for row in rows} <= repeated
+    assert {row for rows in SUMMARY_ROWS.values() for row in rows} <= set(row_names(MAIN_ROWS))
+
+
+def test_each_row_is_measured_by_exactly_one_part_on_the_main_disk():
+    selections = re.findall(rf"--rows (\S+) --sync-ms {MAIN_SYNC_MS:g} ", "\n".join(COMMANDS))
+    measured = [name for selection in selections for name in row_names(selection)]
+    assert sorted(measured) == sorted(row_names("all"))
 
 
 def is_ignored(module, step):
