@@ -84,6 +84,7 @@ nav:
       - Python classes: reference/python-classes.md
   - Benchmarks:
       - Main results: benchmarks.md
+      - Locust: benchmarks/locust.md
       - All results: benchmarks/report.md
       - Method: benchmarks/method.md
   - Internals:
