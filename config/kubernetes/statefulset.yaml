@@ -120,7 +120,7 @@ spec:
               app.kubernetes.io/name: vard-http
       containers:
         - name: vard-http
-          image: registry.example.com/vard-http:0.12.0
+          image: registry.example.com/vard-http:0.13.0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

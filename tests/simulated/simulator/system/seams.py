@@ -92,8 +92,7 @@ def _listen(listening, make_protocol, *, one_at_a_time):
 def _replace_connections(patch, release, network):
     listeners = release.module("_member.net.listeners")
     patch.setattr(listeners, "open_tcp", network.bind)
-    # Releases up to 0.11 have no such class, and call the event loop's `create_server`.
-    patch.setattr(listeners, "PlainServer", _listen, raising=False)
+    patch.setattr(listeners, "PlainServer", _listen)
     patch.setattr(release.module("_base.dial.dialing"), "open_tcp", network.connect)
 
 
