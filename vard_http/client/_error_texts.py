@@ -22,6 +22,8 @@ class ErrorText(Enum):
         "larger than max",  # gRPC's limit on a request or a response
     )
 
+    OVERLOADED = ("too many requests",)
+
     NO_USER = ("user name is empty",)
     PERMISSION_DENIED = ("permission denied",)
     STALE_TOKEN = (

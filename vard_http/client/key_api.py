@@ -13,7 +13,7 @@ from vard_http.client.model import Node
 from vard_http.client.requests import clean_key
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import Operation, exchange
-from vard_http.client.watching import BaseWatcher, Resync, Watcher
+from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS, BaseWatcher, Resync, Watcher
 
 
 class Lease:
@@ -30,7 +30,8 @@ class Lease:
 class KeyApi:
     """Reads, writes and watches keys as strings.
 
-    Every key that it writes has a single writer, so repeating a write is safe.
+    Every key that it writes has a single writer, so repeating a write is safe. But a write that got
+    no response can still be applied after later ones. Only `replace` prevents that.
     """
 
     endpoints: Endpoints
@@ -48,9 +49,35 @@ class KeyApi:
         try:
             call = keys.get(prefix, recursive=deep, quorum=True)
             result = yield from exchange(call, self.endpoints)
-        except errors.KeyNotFound as missing:
+        except (errors.KeyNotFound, errors.NotDirectory) as missing:
             return [], missing.index
         return [leaf for node in result.node.nodes for leaf in node.leaves()], result.etcd_index
+
+    def get(self, key: str, timeout: float | None = None) -> Operation[Node | None]:
+        """Returns a key by a linearizable read, or None if it does not exist."""
+        try:
+            return (yield from exchange(keys.get(key, quorum=True), self.endpoints, timeout)).node
+        except (errors.KeyNotFound, errors.NotDirectory):
+            return None
+
+    def is_denied(self, error: errors.ClientError) -> bool:
+        """Returns whether the error says that the user lacks a permission."""
+        return isinstance(error, errors.Unauthorized)
+
+    def replace(
+        self, key: str, value: str, lease: Lease, old: Node | None
+    ) -> Operation[int | None]:
+        """Works like `write` if the key is still as `get` has returned it, and else returns None.
+
+        Returns the index at which the key was created.
+        """
+        call = keys.set(key, value, ttl=lease.ttl, prev_exist=False)
+        if old is not None:
+            call = keys.set(key, value, ttl=lease.ttl, prev_index=old.modified_index or None)
+        try:
+            return (yield from exchange(call.repeatable(), self.endpoints)).node.created_index
+        except (errors.NodeExists, errors.CompareFailed, errors.KeyNotFound):
+            return None
 
     def write(self, key: str, value: str, lease: Lease) -> Operation[None]:
         """Sets a key that expires with `lease`."""
@@ -66,9 +93,10 @@ class KeyApi:
         """Returns the text that `post` stored in an entry's value."""
         return value.partition(" ")[2]
 
-    def refresh(self, key: str, lease: Lease, timeout: float) -> Operation[None]:
-        """Resets a key's TTL. Raises KeyNotFound if the key is gone."""
-        yield from exchange(keys.refresh(key, ttl=lease.ttl).repeatable(), self.endpoints, timeout)
+    def refresh(self, key: str, lease: Lease, timeout: float) -> Operation[int]:
+        """Resets a key's TTL, and returns the index at which it was created. Raises KeyNotFound."""
+        call = keys.refresh(key, ttl=lease.ttl).repeatable()
+        return (yield from exchange(call, self.endpoints, timeout)).node.created_index
 
     def remove(self, key: str, lease: Lease) -> Operation[None]:
         """Deletes a key that was written with `lease`."""
@@ -85,7 +113,14 @@ class KeyApi:
     def change(self, watch: BaseWatcher[Any]) -> Operation[Node | None]:
         """Returns the next changed key, whose value is None if it was deleted.
 
-        Returns None if many keys may have changed, so that the caller must read them all again.
+        Returns None if many keys may have changed, so that the caller must read them all again and
+        take a new watcher. That is also so after a failover, which may have led to a cluster that
+        only looks like the first.
         """
-        item = yield from watch.next()
+        item = None
+        while item is None and not watch.has_resumed:
+            item = yield from watch.poll(LEADER_CHECK_INTERVAL_SECONDS)
+        return None if watch.has_resumed else self._changed_node(item)
+
+    def _changed_node(self, item: Any) -> Node | None:
         return None if isinstance(item, Resync) or item.node.dir else item.node

@@ -122,6 +122,9 @@ class QueueServer:
             return make_response(201, {"action": "create", "node": made.node()}, self.index)
         if parts.path == "/v2/members/leader":
             return make_response(200, {})
+        if parts.path == "/v2/members":
+            member = {"id": "1", "name": "a", "peerURLs": [], "clientURLs": [attempt.endpoint]}
+            return make_response(200, {"members": [member]})
         if parts.path == DIRECTORY:
             nodes = [each.node() for each in reversed(self.keys.values())]
             listing = {"key": key, "dir": True, "nodes": nodes}
@@ -134,7 +137,7 @@ class QueueServer:
         node = self.keys[key]
         if request.method == "DELETE":
             self.delete(key)
-        else:
+        elif request.method == "PUT":
             self.index += 1
             node.expires = self.now + int(given["ttl"])
         return make_response(200, {"action": request.method, "node": node.node()}, self.index)

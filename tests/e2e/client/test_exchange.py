@@ -17,6 +17,7 @@ from tests.harness.in_process.client_steps import (
 from vard_http.client import (
     ClusterUnavailable,
     CompareFailed,
+    InvalidAnswer,
     KeyNotFound,
     OutcomeUnknown,
     RaftInternal,
@@ -52,6 +53,7 @@ FULL = error(300, 500, "etcdserver: mvcc: database space exceeded")
         (FULL, Decision.DONE, Decision.DONE),
         (error(300, 500, "etcdserver: too many requests"), Decision.DONE, Decision.DONE),
         (Response(502, {}, b"bad gateway"), Decision.NEXT, Decision.UNKNOWN),
+        (make_response(408, {"code": 1, "message": "canceled"}), Decision.NEXT, Decision.UNKNOWN),
         (Response(503, {}, b""), Decision.NEXT, Decision.UNKNOWN),
         (make_response(307, None, location=B), Decision.FOLLOW, Decision.FOLLOW),
         (make_response(301, None, location="/v2/keys/a"), Decision.FOLLOW, Decision.FOLLOW),
@@ -104,6 +106,12 @@ def test_a_write_that_may_have_happened_is_not_sent_again(
     with pytest.raises(OutcomeUnknown, match="may or may not have happened"):
         play(exchange(call, endpoints), outcome)
     assert endpoints.order()[0] == B
+
+
+def test_a_write_whose_result_cannot_be_read_has_an_unknown_outcome():
+    with pytest.raises(OutcomeUnknown) as unknown:
+        play(exchange(keys.set("k", "v"), Endpoints([A, B])), make_response(200))
+    assert isinstance(unknown.value, InvalidAnswer)
 
 
 def test_a_write_rejected_for_a_full_disk_raises_raft_internal() -> None:

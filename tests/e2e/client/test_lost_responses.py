@@ -7,6 +7,7 @@ import re
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -26,7 +27,8 @@ class CuttingProxy(Proxy):
 
     While `cutting` is set, it discards the response and closes the connection. While `closing` is
     set, it closes the connection after each response, without a `Connection: close` header, and
-    sets `closed`. `seen` lists the method of every request.
+    sets `closed`. `seen` lists the method of every request. The probe that precedes a first write
+    is exempt from all this.
     """
 
     def __init__(self, port):
@@ -35,13 +37,17 @@ class CuttingProxy(Proxy):
         self.seen = []
         self.closed = threading.Event()
         self._response = None
+        self._is_probe = False
         super().__init__(port)
 
     async def forward(self, connection, writer, data):
         if writer is connection.server:
             if request := re.match(rb"([A-Z]+) /", data):
-                self.seen.append(request[1].decode())
-                self._response = ResponseParser(self.seen[-1])
+                self._is_probe = data.startswith(b"GET /version ")
+                if not self._is_probe:
+                    self.seen.append(request[1].decode())
+                    self._response = ResponseParser(self.seen[-1])
+        if writer is connection.server or self._is_probe:
             await super().forward(connection, writer, data)
             return
         cutting, closing = self.cutting, self.closing  # The test changes them after a response.
@@ -169,6 +175,17 @@ def test_a_write_fails_over_if_it_cannot_connect(vard: Server, client_kind: Clie
         client.set("k", "1")
     assert not isinstance(failed.value, OutcomeUnknown)
     lease.release()
+
+
+def test_a_first_write_is_not_sent_to_an_endpoint_that_hangs(vard, client_kind):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        endpoints = [f"http://127.0.0.1:{silent.getsockname()[1]}", vard.endpoint.client_url]
+        with open_client(client_kind, endpoints) as client, ThreadPoolExecutor(1) as thread:
+            written = thread.submit(client.set, "k", "1")
+            connection, _ = silent.accept()
+            with connection:
+                assert connection.recv(1024).startswith(b"GET /version ")
+            assert written.result().node.value == "1"
 
 
 def test_after_a_timeout_a_write_is_unknown_and_a_read_fails_over(

@@ -21,7 +21,7 @@ from tests.harness.in_process.client_steps import (
 from vard_http.client import EventIndexCleared, Result, Resync, Unauthorized
 from vard_http.client.model import Response
 from vard_http.client.transport.endpoints import Endpoints
-from vard_http.client.transport.exchange import Attempt, Listen, Outcome, Step
+from vard_http.client.transport.exchange import Attempt, Listen, Outcome, Secondary, Step
 from vard_http.client.watching import Item, Watcher
 
 pytestmark = pytest.mark.ci
@@ -30,6 +30,16 @@ A, B = "http://a:1", "http://b:1"
 
 CLEARED = error(401, 400, "the requested history has been cleared [1005/11]", 2004)
 HEALTHY = make_response(200, {"id": "1"})
+SAME_HISTORY = error(100, 404, "/k", 50)
+"""The quorum read after a failover finds that the cluster has reached the watcher's index."""
+
+
+def member_list(*urls):
+    members = [{"id": "1", "name": "", "peerURLs": [], "clientURLs": [url]} for url in urls]
+    return make_response(200, {"members": members})
+
+
+DIRECT = member_list(A, B)
 
 
 def watch(**options: Any) -> Watcher:
@@ -103,17 +113,15 @@ def test_events_from_history_are_filtered_like_live_ones(
     [
         ([RESET], [A, B]),
         ([REFUSED], [A, B]),
-        ([REFUSED, RESET, REFUSED], [A, B, A, B]),
+        ([REFUSED, SAME_HISTORY, RESET, REFUSED], [A, B, B]),
         ([error(300, 500, "etcdserver: too many watchers")], [A, B]),
         ([Response(502, {}, b"")], [A, B]),
-        ([open_long_poll(50), RESET], [A, B]),
+        ([open_long_poll(50), HEALTHY, DIRECT, RESET], [A, B]),
     ],
     ids=["reset", "refused", "repeatedly", "too many watchers", "bad gateway", "reset later"],
 )
 def test_a_broken_poll_fails_over(broken: list[Outcome], members: list[str]) -> None:
-    healthy = [HEALTHY] if isinstance(broken[0], type(open_long_poll(0))) else []
-    outcomes = [*broken[:1], *healthy, *broken[1:], event(60)]
-    _, steps = follow(watch(), *outcomes)
+    _, steps = follow(watch(), *broken, SAME_HISTORY, event(60))
     polls = [step for step in steps if isinstance(step, Attempt) and "wait" in step.request.target]
     assert attempted_endpoints(list(polls)) == members
     assert {wait_index(step) for step in polls} == {11}
@@ -128,28 +136,28 @@ def test_a_redirect_is_followed() -> None:
 
 def test_a_complete_empty_response_advances_the_index() -> None:
     """The server has searched its history and found nothing up to X-Etcd-Index."""
-    _, steps = follow(watch(), make_response(200, None, 40), event(60))
-    assert [wait_index(step) for step in steps] == [11, 41]
+    _, steps = follow(watch(), make_response(200, None, 40), SAME_HISTORY, event(60))
+    assert [wait_index(step) for step in steps[::2]] == [11, 41]
 
 
 def test_an_empty_response_without_framing_does_not_advance_the_index() -> None:
     unframed = Response(200, {"x-etcd-index": "40"}, b"")
-    _, steps = follow(watch(), unframed, event(60))
-    assert [wait_index(step) for step in steps] == [11, 11]
+    _, steps = follow(watch(), unframed, SAME_HISTORY, event(60))
+    assert [wait_index(step) for step in steps[::2]] == [11, 11]
 
 
 def test_a_quiet_poll_stays_open_while_its_member_is_healthy() -> None:
     item, steps = follow(
-        watch(), open_long_poll(50), HEALTHY, open_long_poll(50), HEALTHY, event(60)
+        watch(), open_long_poll(50), HEALTHY, DIRECT, open_long_poll(50), HEALTHY, event(60)
     )
     assert isinstance(item, Result)
-    assert [type(step) for step in steps] == [Attempt, Attempt, Listen, Attempt, Listen]
+    assert [type(step) for step in steps] == [Attempt, Attempt, Attempt, Listen, Attempt, Listen]
     assert targets(steps)[1] == "/v2/members/leader"
 
 
 def test_the_poll_after_an_event_is_a_new_one() -> None:
     watcher = watch()
-    follow(watcher, open_long_poll(50), HEALTHY, event(60))
+    follow(watcher, open_long_poll(50), HEALTHY, DIRECT, event(60))
     _, steps = follow(watcher, event(61))
     assert wait_index(steps[0]) == 61
 
@@ -160,9 +168,9 @@ def test_the_poll_after_an_event_is_a_new_one() -> None:
 def test_a_watch_fails_over_from_a_member_that_hangs_or_has_no_leader(
     leader_check: Outcome,
 ) -> None:
-    _, steps = follow(watch(), open_long_poll(50), leader_check, event(60))
-    assert attempted_endpoints(steps) == [A, A, B]
-    assert wait_index(steps[2]) == 11
+    _, steps = follow(watch(), open_long_poll(50), leader_check, SAME_HISTORY, event(60))
+    assert attempted_endpoints(steps) == [A, A, B, B]
+    assert wait_index(steps[3]) == 11
 
 
 @pytest.mark.parametrize("code", [401, 400])
@@ -192,7 +200,7 @@ def test_a_gap_is_raised_if_that_was_chosen() -> None:
 
 def test_a_resync_is_retried_after_an_outage() -> None:
     state = error(100, 404, "/k", 2005)
-    item, _ = follow(watch(), CLEARED, REFUSED, REFUSED, CLEARED, state)
+    item, _ = follow(watch(), CLEARED, REFUSED, REFUSED, state)
     assert item == Resync(None, 2005, 11)
 
 
@@ -230,11 +238,29 @@ def test_a_cluster_that_lost_its_data_is_a_gap() -> None:
     assert item == Resync(None, 4, 11)
 
 
+def test_a_cluster_that_lost_its_data_is_noticed_before_it_reaches_the_index():
+    missing = error(100, 404, "/k", 4)
+    item, _ = follow(watch(), RESET, missing, missing)
+    assert item == Resync(None, 4, 11)
+
+
+@pytest.mark.parametrize(
+    ("urls", "has_probe_watch"),
+    [((A, B), False), (("http://c:1",), False), ((A, A), True), ((B, "http://c:1"), True)],
+)
+def test_only_an_endpoint_that_may_be_a_balancer_gets_a_probe_watch(urls, has_probe_watch):
+    watcher = watch()
+    play(watcher.poll(10), open_long_poll(50), HEALTHY, member_list(*urls))
+    probe = [SAME_HISTORY, open_long_poll(50)] if has_probe_watch else []
+    _, steps = play(watcher.poll(1), open_long_poll(50), *probe)
+    assert isinstance(steps[-1], Secondary) is has_probe_watch
+
+
 def test_a_member_that_lags_is_waited_for() -> None:
-    """The watcher checks only once per poll whether the cluster has reached its index."""
+    """The watcher checks only once whether the cluster has reached its index."""
     newer = error(100, 404, "/k", 12)
     item, steps = follow(
-        watch(), open_long_poll(4), newer, HEALTHY, open_long_poll(4), HEALTHY, event(13)
+        watch(), open_long_poll(4), newer, HEALTHY, DIRECT, open_long_poll(4), HEALTHY, event(13)
     )
     assert isinstance(item, Result)
     assert isinstance(steps[-1], Listen)

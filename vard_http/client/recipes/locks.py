@@ -18,7 +18,8 @@ from vard_http.client.recipes.queueing import (
     now,
     owner,
 )
-from vard_http.client.runtime.methods import operation_method
+from vard_http.client.runtime._tasks import BackgroundTasks
+from vard_http.client.runtime.methods import acquiring_method, operation_method
 from vard_http.client.runtime.streams import stream_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.transport.exchange import Operation
@@ -27,10 +28,11 @@ from vard_http.client.transport.exchange import Operation
 class BaseLock(ClientResource):
     """Provides a cluster-wide lock: `with client.lock("name", ttl=10) as lock:`, or `async with`.
 
-    While the lock is held, its key is refreshed in the background. If the key is deleted or cannot
-    be refreshed for `ttl` seconds, the event `lost` is set and `reason` says why. The holder should
-    check `lost` or `held`, and send `fencing_index` along with its writes to other systems. Threads
-    or tasks that want to exclude each other each need their own lock object.
+    While the lock is held, its key is refreshed and watched in the background. If the key is
+    deleted or cannot be refreshed for `ttl` seconds, the event `lost` is set and `reason` says why.
+    The holder should check `lost` or `held`, and send `fencing_index` along with its writes to
+    other systems. Threads or tasks that want to exclude each other each need their own lock object.
+    After a fork, only the parent holds the lock.
 
     `text` identifies the holder to others; the default is the host name and process ID. With
     `prefix`, the keys are below `prefix`/`name`. In v3 the lock is compatible with `etcdctl lock`.
@@ -59,7 +61,8 @@ class BaseLock(ClientResource):
         self._queue = Queue(key_api, key_api.prefix(name, kind), key_api.entry_prefix(name, kind))
         self._text = text or owner()
         self._entry = QueueEntry(self._queue, self._text, ttl, self._connections.timeout)
-        self._refresh_task: asyncio.Task[None] | None = None
+        self._tasks: BackgroundTasks | None = None
+        """They exist from when the lock is acquired until it is released."""
         self._busy = False
         self.lost = self._new_event()
         self.reason = ""
@@ -72,7 +75,9 @@ class BaseLock(ClientResource):
     @property
     def held(self) -> bool:
         """Returns whether this object holds the lock, judged without sending a request."""
-        return self._entry.held and not self.lost.is_set()
+        tasks = self._tasks  # read once, because another thread may release the lock
+        is_ours = tasks is not None and not tasks.are_inherited
+        return is_ours and self._entry.held and not self.lost.is_set()
 
     @property
     def fencing_index(self) -> int:
@@ -92,7 +97,7 @@ class BaseLock(ClientResource):
         """Returns the current holder with its `text`, or None. This does not acquire the lock."""
         return LeaderObserver(self._queue).next()
 
-    @operation_method
+    @acquiring_method
     def acquire(self, timeout: float | None = None) -> Operation[bool]:
         """Waits for the lock. Returns False if it was not acquired within `timeout` seconds.
 
@@ -103,7 +108,10 @@ class BaseLock(ClientResource):
 
     @operation_method
     def release(self) -> Operation[None]:
-        """Releases the lock. If no member is reachable, the lock expires with its TTL."""
+        """Releases the lock. If no member is reachable, the lock expires with its TTL.
+
+        Afterwards `lost` is set unless the cluster has confirmed that the lock was held until now.
+        """
         return self._release()
 
     async def _begin(self) -> None:
@@ -123,26 +131,42 @@ class BaseLock(ClientResource):
         deadline = None if timeout is None else now() + timeout
         try:
             if (yield from entry.enter(deadline)):
-                self._refresh_task = asyncio.create_task(self._execute(self._keep(entry)))
+                guards = (entry.keep(), entry.watch(), entry.expire())
+                self._tasks = BackgroundTasks(*map(self._report_loss, guards))
         finally:
-            if self._refresh_task is None:  # it timed out, failed or was interrupted
+            if self._tasks is None:  # it timed out, failed or was interrupted
                 self._busy = False
                 yield from entry.leave()
-        return self._busy
+        return self._tasks is not None
 
     def _release(self) -> Operation[None]:
-        if self._refresh_task is not None:
-            self._refresh_task.cancel()
-            self._refresh_task = None
+        tasks, self._tasks = self._tasks, None
+        if tasks is None:
+            return
+        tasks.cancel()
+        entry = self._entry
+        if tasks.are_inherited:
             self._busy = False
-            yield from self._entry.leave()
-
-    def _keep(self, entry: QueueEntry) -> Operation[None]:
-        """Refreshes the lock's key until the lock is lost, then sets `reason` and `lost`."""
+            return
         try:
-            self.reason = yield from entry.keep()
+            if not self.lost.is_set() and (reason := (yield from entry.confirm())):
+                self._set_lost(reason)
+        finally:
+            self._busy = False
+            yield from entry.leave()
+
+    async def _report_loss(self, guard: Operation[str]) -> None:
+        """Runs an operation that returns when the lock is lost, and then ends the others."""
+        try:
+            reason = await self._execute(guard)
         except Exception as error:
-            self.reason = str(error)
+            reason = str(error)
+        if self._tasks is not None:
+            self._tasks.cancel()
+            self._set_lost(reason)
+
+    def _set_lost(self, reason: str) -> None:
+        self.reason = reason
         self.lost.set()
 
 
@@ -154,7 +178,7 @@ class BaseElection(BaseLock):
 
     _kind = ELECTIONS
 
-    @operation_method
+    @acquiring_method
     def campaign(self, value: str, timeout: float | None = None) -> Operation[bool]:
         """Waits to be elected; observers then see `value`. Returns False after `timeout` seconds.
 

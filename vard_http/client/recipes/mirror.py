@@ -5,9 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 
+from vard_http._base.util import threads
+from vard_http.client.model import Node
 from vard_http.client.recipes.queueing import retry_while_unavailable
+from vard_http.client.runtime._tasks import BackgroundTasks
 from vard_http.client.runtime.methods import coroutine_method
-from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
+from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource, wait_for
 from vard_http.client.transport.exchange import Operation
 
 
@@ -15,34 +18,44 @@ class BaseMirror(ClientResource, Mapping[str, str]):
     """Presents the keys below a directory as a mapping: `with client.mirror("/config") as config:`.
 
     `config["colour"]` is the value of `/config/colour`, as a string. Reading it sends no request.
-    The mirror follows the cluster, also across lost connections and lost events; `wait` waits for
-    a change.
+    Each read sees one revision, so use `items()` for several keys that belong together. The mirror
+    follows the cluster, and loads everything again after a lost connection or lost events; `wait`
+    waits for a change. A blocking mirror also follows the cluster in the child of a fork.
     """
 
     def __init__(self, client: ClientResource, directory: str) -> None:
         super().__init__(client)
         self._prefix = self._key_api.prefix(directory)
         self._values: dict[str, str] = {}
+        self._values_lock = threads.Lock()
+        """Hides the changes of a revision from other threads until all are applied."""
         self._changed = asyncio.Event()
+        self._tasks: BackgroundTasks | None = None
+        self._is_open = False
         self.revision = 0
         """The mirror reflects all changes up to this revision (in v2, this etcd index)."""
 
     def __getitem__(self, key: str) -> str:
-        return self._values[key]
+        with self._reading():
+            return self._values[key]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(list(self._values))  # a copy, because the watch updates the dict concurrently
+        with self._reading():
+            return iter(list(self._values))
 
     def __len__(self) -> int:
-        return len(self._values)
+        with self._reading():
+            return len(self._values)
 
     def items(self) -> ItemsView[str, str]:
-        """Returns a snapshot of the keys and values, which later changes do not affect."""
-        return self._values.copy().items()
+        """Returns the keys and values of one revision, which later changes do not affect."""
+        with self._reading():
+            return self._values.copy().items()
 
     def values(self) -> ValuesView[str]:
-        """Returns a snapshot of the values, which later changes do not affect."""
-        return self._values.copy().values()
+        """Returns the values of one revision, which later changes do not affect."""
+        with self._reading():
+            return self._values.copy().values()
 
     @coroutine_method
     async def wait(self) -> None:
@@ -50,42 +63,98 @@ class BaseMirror(ClientResource, Mapping[str, str]):
 
         Raises the cluster's error if the watch has failed, as when read permission was revoked.
         """
+        await self._follow_in_this_process()
         await self._changed.wait()
-        if self._task.done():
-            self._task.result()  # raises the error that ended the task
+        assert self._tasks is not None
+        (task,) = self._tasks.tasks
+        if task.done():
+            task.result()  # raises the error that ended the task
         self._changed.clear()
 
     async def _begin(self) -> None:
-        await self._execute(self._load())
-        self._task = asyncio.create_task(self._execute(self._follow()))
-        self._task.add_done_callback(lambda task: self._changed.set())
+        self._set_all(*await self._execute(self._load()))
+        self._start_following()
 
     async def _end(self) -> None:
-        self._task.cancel()
+        self._is_open = False
+        if self._tasks is not None:
+            self._tasks.cancel()
 
-    def _load(self) -> Operation[None]:
-        nodes, revision = yield from self._key_api.read(self._prefix, deep=True)
-        self._values = {node.key[len(self._prefix) :]: node.value or "" for node in nodes}
-        self.revision = revision
+    @property
+    def _is_inherited(self) -> bool:
+        """Returns whether this is an open mirror that only the parent of a fork updates."""
+        return self._is_open and self._tasks is not None and self._tasks.are_inherited
+
+    def _reading(self) -> threads.Lock:
+        """Returns the lock to hold during a read, once the mirror follows in this process."""
+        if self._is_inherited:
+            self._resume_after_fork()
+        return self._values_lock
+
+    def _resume_after_fork(self) -> None:
+        raise RuntimeError("the mirror was opened before a fork; open another in this process")
+
+    async def _follow_in_this_process(self) -> None:
+        """Starts over in the child of a fork, and otherwise does nothing."""
+        if not self._is_inherited:
+            return
+        nodes, revision = await self._execute(self._load())
+        if self._is_inherited:  # Another thread may have been faster.
+            self._values_lock = threads.Lock()  # A thread of the parent may have held the old one.
+            self._changed = asyncio.Event()
+            self._update_all(nodes, revision)
+            self._start_following()
+
+    def _start_following(self) -> None:
+        self._tasks = BackgroundTasks(self._execute(self._follow()))
+        self._tasks.tasks[0].add_done_callback(lambda task: self._changed.set())
+        self._is_open = True
+
+    def _load(self) -> Operation[tuple[list[Node], int]]:
+        return self._key_api.read(self._prefix, deep=True)
 
     def _follow(self) -> Operation[None]:
-        """Applies events one by one, and reloads everything when one does not describe a key."""
+        """Applies one revision at a time, and reloads everything when events do not suffice."""
         while True:
             watch = self._key_api.watch(self._prefix, self.revision)
+            changes: list[Node] = []
             while (node := (yield from self._key_api.change(watch))) is not None:
+                changes.append(node)
+                if watch.after >= node.modified_index:  # the last event of its revision
+                    self._apply(changes, watch.after)
+                    changes = []
+            listing = yield from retry_while_unavailable(self._load)
+            assert listing is not None
+            self._update_all(*listing)
+
+    def _apply(self, changes: list[Node], revision: int) -> None:
+        with self._values_lock:
+            for node in changes:
                 name = node.key[len(self._prefix) :]
                 if node.value is None:
                     self._values.pop(name, None)
                 elif node.key.startswith(self._prefix):  # false if a file replaced the directory
                     self._values[name] = node.value
-                self.revision = watch.after
-                self._changed.set()
-            yield from retry_while_unavailable(self._load)
+            self.revision = revision
+        self._changed.set()
+
+    def _set_all(self, nodes: list[Node], revision: int) -> None:
+        self._values = {node.key[len(self._prefix) :]: node.value or "" for node in nodes}
+        self.revision = revision
+
+    def _update_all(self, nodes: list[Node], revision: int) -> None:
+        """Replaces the contents, and wakes `wait` unless they and the revision are as before."""
+        before = (self.revision, self._values)
+        self._set_all(nodes, revision)
+        if (self.revision, self._values) != before:
             self._changed.set()
 
 
 class Mirror(Blocking, BaseMirror):
     __doc__ = BaseMirror.__doc__
+
+    def _resume_after_fork(self) -> None:
+        wait_for(self._follow_in_this_process())
 
 
 class AsyncMirror(Asynchronous, BaseMirror):

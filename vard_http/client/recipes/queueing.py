@@ -18,6 +18,7 @@ from typing import TypeVar
 
 from vard_http._base.util import system
 from vard_http.client import errors
+from vard_http.client._error_texts import ErrorText
 from vard_http.client.compat import renamed_keywords
 from vard_http.client.key_api import KeyApi, Lease
 from vard_http.client.model import Node
@@ -35,6 +36,14 @@ REFRESHES_PER_TTL = 3
 """A key is refreshed after a third of its TTL, which leaves two thirds for retries."""
 
 _MIN_REFRESH_TIMEOUT_SECONDS = 0.05
+
+_WATCH_DELAY_SECONDS = 0.1
+"""A holder watches its key only after this long, so that a brief hold needs no new connection."""
+
+_CLOCK_CHECK_INTERVAL_SECONDS = 1.0
+"""Timers stand still during a suspend, so a holder reads the clock at least this often."""
+
+_KEY_IS_GONE = "its key was deleted, or has expired"
 
 
 def now() -> float:
@@ -78,24 +87,34 @@ def retry_while_unavailable(
     deadline: float | None = None,
     clock: Callable[[], float] = now,
 ) -> Operation[T | None]:
-    """Repeats an operation while no member responds. Returns None if `deadline` passes first.
+    """Repeats an operation while no member responds, or the cluster is overloaded.
 
-    Raises OutcomeUnknown and the operation's other errors.
+    Returns None if `deadline` passes first. Raises OutcomeUnknown and the operation's other errors.
     """
     while True:
         try:
             return (yield from attempt())
         except errors.OutcomeUnknown:  # a ClusterUnavailable, but not safe to repeat
             raise
-        except errors.ClusterUnavailable:
+        except errors.ClientError as error:
+            if not _is_temporary(error):
+                raise
             if deadline is not None and clock() >= deadline:
                 return None
             yield Pause(RETRY_SECONDS)
 
 
+def _is_temporary(error: errors.ClientError) -> bool:
+    return isinstance(error, errors.ClusterUnavailable) or ErrorText.OVERLOADED.matches(error)
+
+
 @dataclass
 class QueueEntry:
-    """A QueueEntry is this client's key in a queue. It is used once: `enter`, `keep`, `leave`.
+    """A QueueEntry is this client's key in a queue. It is used once: `enter`, then `leave`.
+
+    In between, `keep`, `watch` and `expire` run concurrently, and each returns when it finds the
+    key lost. The key's identity is the index of its creation, because a delayed write can create
+    it again, at the end of the queue.
 
     `ttl` is in whole seconds. `timeout` is the client's timeout for one request.
     """
@@ -112,6 +131,8 @@ class QueueEntry:
         self._posted = False
         self._lost = False
         self._refreshed_at = 0.0
+        self._created_index = 0
+        self._listed_index = 0
         self._first: Node | None = None
 
     @property
@@ -132,22 +153,20 @@ class QueueEntry:
         Raises EtcdError, and ClusterUnavailable if no member responds to the first request.
         """
         suffix = f"/{self._lease.id:x}"
+        # Only a refresh moves this on. Posting again may find a key or a lease that is older.
+        self._refreshed_at = self.clock()
         yield from self._post()
         while True:
             listing = yield from retry_while_unavailable(self.queue.read, deadline, self.clock)
             if listing is None:
                 return False
-            entries, index = listing
+            entries, self._listed_index = listing
             ours = (at for at, entry in enumerate(entries) if entry.key.endswith(suffix))
             position = next(ours, None)
             if position is None:
                 # The write was lost, or the key has expired or been deleted: queue up again.
                 yield from retry_while_unavailable(self._post, deadline, self.clock)
-            elif position > 0:
-                yield from self._wait_for(entries[position - 1], index, deadline)
-            elif self.clock() < self._refresh_due or (yield from self._refresh()):
-                # An overdue key is refreshed first, so that the lock does not start out expiring.
-                self._first = entries[0]
+            elif (yield from self._take_turn(entries, position, deadline)):
                 return True
             if deadline is not None and self.clock() >= deadline:
                 return False
@@ -162,11 +181,49 @@ class QueueEntry:
                 self._lost = True
                 return str(error)
             if self._lost:
-                return "its key was deleted, or has expired"
+                return _KEY_IS_GONE
             if not refreshed:
                 if self.clock() >= self._valid_until:
-                    return f"no refresh succeeded for {self.ttl} s"
+                    return self._expiry_reason
                 yield Pause(RETRY_SECONDS)
+
+    def watch(self) -> Operation[str]:
+        """Waits until a watch shows that the key is lost, and returns the reason."""
+        key_api = self.queue.space
+        index = self._listed_index
+        yield Pause(_WATCH_DELAY_SECONDS)
+        while True:
+            try:
+                changed = yield from key_api.change(key_api.watch(self._key, index))
+                if changed is not None and changed.value is None:
+                    return _KEY_IS_GONE
+                entries, index = yield from self.queue.read()
+                if not any(map(self._is_ours, entries)):
+                    return _KEY_IS_GONE
+            except errors.ClientError:  # This proves no loss, and `keep` checks the key too.
+                yield Pause(self.ttl / REFRESHES_PER_TTL)
+
+    def expire(self) -> Operation[str]:
+        """Waits until the key may have expired, and returns the reason.
+
+        `keep` can notice that too late, while it waits for a response.
+        """
+        while (seconds := self._valid_until - self.clock()) > 0:
+            yield Pause(min(seconds, _CLOCK_CHECK_INTERVAL_SECONDS))
+        return self._expiry_reason
+
+    def confirm(self) -> Operation[str]:
+        """Returns "" if the key has been first until now, and otherwise why that is not certain."""
+        deadline = min(self._valid_until, self.clock() + self.timeout)
+        while True:
+            try:
+                node = yield from self.queue.space.get(self._key, self._request_timeout())
+            except errors.ClientError as error:
+                if not _is_temporary(error) or self.clock() >= deadline:
+                    return f"no member could confirm that it was held to the end: {error}"
+                yield Pause(RETRY_SECONDS)
+            else:
+                return "" if node is not None and self._is_ours(node) else _KEY_IS_GONE
 
     def leave(self) -> Operation[None]:
         """Deletes the key. If that fails, the key expires with its TTL.
@@ -188,16 +245,30 @@ class QueueEntry:
     def _post(self) -> Operation[None]:
         """Creates the key. If the response is lost, the next listing shows whether it exists."""
         self._posted = True
-        self._lost = False
-        self._refreshed_at = self.clock()
         try:
             yield from self.queue.space.post(self._key, self.text, self._lease)
         except errors.OutcomeUnknown:
             yield Pause(RETRY_SECONDS)
 
-    def _wait_for(self, predecessor: Node, index: int, deadline: float | None) -> Operation[None]:
+    def _take_turn(
+        self, entries: list[Node], position: int, deadline: float | None
+    ) -> Operation[bool]:
+        """Returns True if our entry is first, and otherwise False when the queue has changed."""
+        self._created_index = entries[position].created_index
+        self._lost = False
+        if position > 0:
+            yield from self._wait_for(entries[position - 1], deadline)
+        elif self.clock() < self._refresh_due or (yield from self._refresh()):
+            # An overdue key is refreshed first, so that the lock does not start out expiring.
+            self._first = entries[0]
+        return self._first is not None
+
+    def _is_ours(self, node: Node) -> bool:
+        return node.key == self._key and node.created_index == self._created_index
+
+    def _wait_for(self, predecessor: Node, deadline: float | None) -> Operation[None]:
         """Waits until the preceding entry changes or ours is lost, and keeps refreshing ours."""
-        watch = self.queue.space.watch(predecessor.key, index)
+        watch = self.queue.space.watch(predecessor.key, self._listed_index)
         end = math.inf if deadline is None else deadline
         while not self._lost and (current := self.clock()) < end:
             if current < self._refresh_due:
@@ -221,22 +292,30 @@ class QueueEntry:
     def _refresh_due(self) -> float:
         return self._refreshed_at + self.ttl / REFRESHES_PER_TTL
 
-    def _refresh(self, within: float = math.inf) -> Operation[bool]:
-        """Resets the key's TTL. Returns False if no member could do so, or if the key is gone."""
-        # Every endpoint must get its try within half the TTL, and within `within` seconds.
+    @property
+    def _expiry_reason(self) -> str:
+        return f"no refresh succeeded for {self.ttl} s"
+
+    def _request_timeout(self, within: float = math.inf) -> float:
+        """Returns a timeout that gives every endpoint its try within half the TTL, and `within`."""
         count = len(self.queue.space.endpoints.urls)
         timeout = min(self.timeout, self.ttl / 2 / count, within / count)
-        timeout = max(timeout, _MIN_REFRESH_TIMEOUT_SECONDS)
+        return max(timeout, _MIN_REFRESH_TIMEOUT_SECONDS)
+
+    def _refresh(self, within: float = math.inf) -> Operation[bool]:
+        """Resets the key's TTL. Returns False if no member could do so, or if the key is gone."""
+        timeout = self._request_timeout(within)
         sent_at = self.clock()
         try:
-            yield from self.queue.space.refresh(self._key, self._lease, timeout)
+            created_index = yield from self.queue.space.refresh(self._key, self._lease, timeout)
         except errors.KeyNotFound:
             self._lost = True
             return False
         except (errors.ClusterUnavailable, errors.RaftInternal):
             return False
         self._refreshed_at = sent_at
-        return True
+        self._lost = created_index != self._created_index
+        return not self._lost
 
 
 @dataclass

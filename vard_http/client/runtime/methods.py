@@ -97,6 +97,17 @@ def operation_method(
     return DualMethod(method, function)
 
 
+def acquiring_method(
+    function: Callable[Concatenate[Any, P], Operation[T]],
+) -> AwaitableMethod[P, T]:
+    """Returns an `operation_method` whose resource is released if the caller is interrupted."""
+
+    def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
+        return self._run_or_end(self._execute(function(self, *args, **kwargs)))
+
+    return DualMethod(method, function)
+
+
 @renamed_keywords(other="asynchronous")
 def factory_method(
     blocking: Callable[Concatenate[Any, P], T], asynchronous: type[A]

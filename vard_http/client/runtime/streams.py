@@ -31,27 +31,112 @@ class EventSource(Protocol[Item_co]):
         """Returns the next item, however long that takes."""
 
 
+class _Reader(Generic[Item]):
+    """Runs a source in a task, and keeps each item until it is taken.
+
+    The task does not refer to the stream, so that a stream which is dropped can end it.
+    """
+
+    def __init__(self, source: EventSource[Item], connections: Connections) -> None:
+        self._source = source
+        self._connections = connections
+        self._executor = Executor(connections)
+        self.loop: asyncio.AbstractEventLoop | None = None
+        """The loop to which the executor's connections and the task belong."""
+        self._is_started = False
+        self._fetching: asyncio.Future[Item] | None = None
+        self._index_before_item = -1
+
+    @property
+    def index(self) -> int:
+        """Returns the position of a watcher, without the item that has yet to be taken."""
+        index = cast(BaseWatcher[Item], self._source).after
+        fetching = self._fetching  # read once, because another thread may replace it
+        return self._index_before_item if fetching and fetching.done() else index
+
+    async def start(self) -> None:
+        """Starts the source, unless that was done before."""
+        self._adopt_running_loop()
+        if not self._is_started:
+            await run_operation(self._source.start(), self._executor)
+            self._is_started = True
+
+    async def fetch(self) -> None:
+        """Waits until `take` has an item or an error, or until `close`."""
+        self._adopt_running_loop()
+        if self._fetching is None:
+            self._fetching = asyncio.create_task(self._read())
+            # Without this, asyncio would log an error that nobody takes.
+            self._fetching.add_done_callback(lambda task: task.cancelled() or task.exception())
+        if not self._fetching.done():
+            await asyncio.wait([self._fetching])
+
+    def take(self) -> Item:
+        """Returns the fetched item, or raises the source's error."""
+        assert self._fetching is not None, "only one task or thread at a time may iterate"
+        fetched, self._fetching = self._fetching, None
+        return fetched.result()
+
+    async def put_back(self, item: Item) -> None:
+        """Makes the item that was just taken the next one again."""
+        self._fetching = asyncio.get_running_loop().create_future()
+        self._fetching.set_result(item)
+
+    def close(self) -> None:
+        """Ends the task, and closes the connection."""
+        self._adopt_running_loop()
+        if self._fetching is not None:
+            self._fetching.cancel()
+        self._executor.close()
+
+    async def _read(self) -> Item:
+        executor = self._executor
+        try:
+            await self.start()
+            if isinstance(self._source, BaseWatcher):
+                self._index_before_item = self._source.after
+            return await run_operation(self._source.next(), executor)
+        except BaseException:
+            executor.close()
+            raise
+
+    def _adopt_running_loop(self) -> None:
+        """Forgets what belongs to another loop, which may be that of a fork's parent.
+
+        A watcher then finds that nothing is open, and resumes as after a broken connection.
+        """
+        loop = asyncio.get_running_loop()
+        if self.loop is loop:
+            return
+        self.loop = loop
+        self._executor = Executor(self._connections)
+        if self._fetching and (not self._fetching.done() or self._fetching.cancelled()):
+            self._fetching = None
+
+
 class Stream(ClientResource, Generic[Item]):
-    """Yields items until it is closed. Only one task or thread at a time may iterate."""
+    """Yields items until it is closed. Only one task or thread at a time may iterate.
+
+    A task of its own fetches each item. So a caller that stops waiting, as after a timeout, loses
+    neither the item nor the connection, and a failover goes on without it.
+    """
 
     @renamed_keywords(told="source")
     def __init__(self, source: EventSource[Item], connections: Connections) -> None:
-        self._source = source
-        self._executor = Executor(connections)
-        self._loop: asyncio.AbstractEventLoop | None = None
-        """The loop on which the source was started, or None before that."""
+        self._connections = connections
+        self._reader = _Reader(source, connections)
         self._closed = False
-        self._waiter: asyncio.Task[Any] | None = None
 
     def __del__(self) -> None:
         # The garbage collector can run in any thread, but the connection belongs to the loop.
-        if self._loop is not None and not (self._closed or self._loop.is_closed()):
-            self._loop.call_soon_threadsafe(self._executor.close)
+        loop = self._reader.loop
+        if loop is not None and not (self._closed or loop.is_closed()):
+            loop.call_soon_threadsafe(self._reader.close)
 
     @property
     def index(self) -> int:
         """Returns the etcd index or revision up to which a watch of keys has yielded all events."""
-        return cast(BaseWatcher[Item], self._source).after
+        return self._reader.index
 
     @coroutine_method
     async def close(self) -> None:
@@ -59,33 +144,18 @@ class Stream(ClientResource, Generic[Item]):
         await self._end()
 
     async def _begin(self) -> None:
-        if self._loop is None:
-            await run_operation(self._source.start(), self._executor)
-            self._loop = asyncio.get_running_loop()
+        await self._reader.start()
 
     async def _next(self) -> Item:
+        if not self._closed:
+            await self._reader.fetch()
         if self._closed:
             raise StopAsyncIteration
-        self._waiter = asyncio.current_task()
-        try:
-            await self._begin()
-            return await run_operation(self._source.next(), self._executor)
-        except BaseException as error:
-            self._executor.close()
-            if not (self._closed and isinstance(error, asyncio.CancelledError)):
-                raise
-            # `close` cancelled this task only to wake it, so the task itself must carry on.
-            assert self._waiter is not None
-            self._waiter.uncancel()
-            raise StopAsyncIteration from None
-        finally:
-            self._waiter = None
+        return self._reader.take()
 
     async def _end(self) -> None:
         self._closed = True
-        if self._waiter is not None:
-            self._waiter.cancel()
-        self._executor.close()
+        self._reader.close()
 
 
 class Watch(Blocking, Stream[Item], Iterator[Item]):
@@ -98,7 +168,7 @@ class Watch(Blocking, Stream[Item], Iterator[Item]):
 
     def __next__(self) -> Item:
         try:
-            return wait_for(self._next())
+            return wait_for(self._next(), undo=self._reader.put_back)
         except StopAsyncIteration:
             raise StopIteration from None
 

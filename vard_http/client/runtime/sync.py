@@ -11,8 +11,7 @@ import asyncio
 import contextlib
 import os
 import queue
-import threading
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import CancelledError
 from typing import Any, Self, TypeVar
 
@@ -27,27 +26,40 @@ SIGNAL_CHECK_INTERVAL_SECONDS = 0.2
 """A blocking wait wakes up this often. Otherwise it would miss a signal that arrived just before
 the wait began, or that was delivered to another thread."""
 
-_loops_lock = threading.Lock()
 _loops: dict[int, asyncio.AbstractEventLoop] = {}
 """Maps process IDs to background loops. After a fork the parent's loop stays in here, because
 closing it would also unregister the sockets that the parent is polling."""
 
 
 def _background_loop() -> asyncio.AbstractEventLoop:
-    """Returns this process's background event loop, starting its thread on first use."""
-    with _loops_lock:
-        loop = _loops.get(os.getpid())
-        if loop is None:
-            loop = asyncio.new_event_loop()
-            threads.Thread(target=loop.run_forever, name="vard_http.client", daemon=True).start()
-            _loops[os.getpid()] = loop
+    """Returns this process's background event loop, starting its thread on first use.
+
+    It takes no lock, since a fork could leave that held by a thread which the child lacks.
+    """
+    if (loop := _loops.get(os.getpid())) is not None:
         return loop
+    loop = asyncio.new_event_loop()
+    threads.Thread(
+        target=_run_and_close, args=(loop,), name="vard_http.client", daemon=True
+    ).start()
+    shared = _loops.setdefault(os.getpid(), loop)
+    if shared is not loop:  # another thread was faster
+        loop.call_soon_threadsafe(loop.stop)
+    return shared
 
 
-def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
+def _run_and_close(loop: asyncio.AbstractEventLoop) -> None:
+    loop.run_forever()
+    loop.close()
+
+
+def wait_for(
+    coroutine: Coroutine[Any, Any, T], undo: Callable[[T], Awaitable[None]] | None = None
+) -> T:
     """Runs a coroutine on the background loop and returns its result.
 
-    If the calling thread is interrupted, the coroutine is cancelled and its cleanup is awaited.
+    If the calling thread is interrupted, the coroutine is cancelled and its cleanup is awaited. If
+    it has succeeded by then, `undo` is run with the result, which the caller will never get.
     """
     tasks: list[asyncio.Task[T]] = []  # holds the one task, once the loop has created it
     # This is a queue because Ctrl-C can leave the lock of a concurrent.futures.Future held.
@@ -58,17 +70,21 @@ def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
         tasks[0].add_done_callback(finished.put)
 
     async def cancel() -> None:
-        if tasks:
-            tasks[0].cancel()
-            await asyncio.gather(tasks[0], return_exceptions=True)
-        else:
+        if not tasks:
             coroutine.close()
+            return
+        tasks[0].cancel()
+        await asyncio.wait(tasks)
+        if _has_succeeded(tasks[0]) and undo is not None:
+            await undo(tasks[0].result())
 
     try:
         _background_loop().call_soon_threadsafe(start)
         while not (tasks and tasks[0].done()):
             with contextlib.suppress(queue.Empty):
                 finished.get(timeout=SIGNAL_CHECK_INTERVAL_SECONDS)
+        if _has_succeeded(tasks[0]):
+            return tasks[0].result()  # Python runs signal handlers after any call, so also here.
     except BaseException:
         # Only the loop, which runs callbacks in order, knows whether the task has started.
         asyncio.run_coroutine_threadsafe(cancel(), _background_loop()).result()
@@ -77,6 +93,10 @@ def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
         # asyncio.CancelledError is not an Exception, so blocking callers would not catch it.
         raise CancelledError
     return tasks[0].result()
+
+
+def _has_succeeded(task: asyncio.Task[Any]) -> bool:
+    return not task.cancelled() and task.exception() is None
 
 
 class ClientResource:
@@ -109,6 +129,8 @@ class Asynchronous(ClientResource):
     def _run(self, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
         return coroutine
 
+    _run_or_end = _run  # A coroutine is interrupted only where it waits.
+
     async def __aenter__(self) -> Self:
         await self._begin()
         return self
@@ -125,9 +147,17 @@ class Blocking(ClientResource):
     def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         return wait_for(coroutine)
 
+    def _run_or_end(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Runs a coroutine that acquires the resource, and releases it if Ctrl-C comes too late."""
+        return wait_for(coroutine, undo=lambda _: self._end())
+
     def __enter__(self) -> Self:
-        wait_for(self._begin())
+        self._run_or_end(self._begin())
         return self
 
     def __exit__(self, error: object, *_: object) -> None:
-        wait_for(self._exit_block(error is not None))
+        try:
+            wait_for(self._exit_block(error is not None))
+        except BaseException:
+            wait_for(self._end())  # Ctrl-C may have come before the coroutine began.
+            raise

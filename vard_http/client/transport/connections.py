@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final, TypeVar
 from urllib.parse import urlsplit
@@ -15,15 +15,19 @@ from vard_http._base.dial.errors import describe_error
 from vard_http._base.dial.http.connection import Connection
 from vard_http._base.dial.reloading_context import ReloadingContext
 from vard_http._base.dial.tls import SYSTEM_TLS
-from vard_http.client.model import Response
+from vard_http.client.model import Response, error_from_response
+from vard_http.client.requests import Request
 from vard_http.client.transport.exchange import (
+    Abandon,
     Attempt,
     Failure,
     Listen,
     Open,
     Operation,
     Outcome,
+    Secondary,
     Step,
+    is_member_failure,
 )
 
 if TYPE_CHECKING:
@@ -33,6 +37,9 @@ T = TypeVar("T")
 
 COMMON_NAME_REJECTION: Final = b"CommonName of client sending a request against gateway"
 """While auth is enabled, the JSON gateway responds so to a certificate with a common name."""
+
+_PROBE: Final = Request("GET", "/version", repeatable=True, token="")
+"""Every member responds to this at once, and without credentials."""
 
 
 class IncomingResponse:
@@ -99,6 +106,8 @@ class Connections:
 
     def __post_init__(self) -> None:
         self._reachable: dict[str, bool] = {}
+        self._responsive: set[str] = set()
+        """The endpoints at which the last request that has ended got a response."""
         self._grpc_endpoints: set[str] = set()
         self._transcoder: Transcoder | None = None
         self._http = http.HttpClient(
@@ -113,11 +122,19 @@ class Connections:
 
     async def send(self, attempt: Attempt) -> IncomingResponse | Failure:
         """Sends the request and returns the response as soon as its headers have arrived."""
+        needs_probe = attempt.probe_first and attempt.endpoint not in self._responsive
+        if needs_probe and (reason := await self._probe(attempt)) is not None:
+            return Failure(reason, sent=False)
         try:
             response = await self._send(attempt)
         except http.RequestFailed as error:
+            self._responsive.discard(attempt.endpoint)
             self._record_reachability(attempt.endpoint, False)
             return Failure(str(error), error.sent)
+        except asyncio.CancelledError:
+            self._responsive.discard(attempt.endpoint)
+            raise
+        self._responsive.add(attempt.endpoint)
         try:
             self._record_reachability(attempt.endpoint, True)
         except BaseException:  # from the user's `on_connection`
@@ -131,6 +148,15 @@ class Connections:
         transcoder, self._transcoder = self._transcoder, None
         if transcoder is not None and transcoder.loop is asyncio.get_running_loop():
             await transcoder.aclose()
+
+    async def _probe(self, attempt: Attempt) -> str | None:
+        """Returns why the attempt's endpoint does not respond, or None if it does."""
+        probe = replace(attempt, request=_PROBE, probe_first=False)
+        outcome = await Executor(self).perform(probe)
+        if isinstance(outcome, Failure):
+            return outcome.reason
+        assert isinstance(outcome, Response)
+        return str(error_from_response(outcome)) if is_member_failure(outcome) else None
 
     async def _send(self, attempt: Attempt) -> IncomingResponse:
         """Uses gRPC for v3 once the endpoint's JSON gateway has rejected the certificate."""
@@ -185,6 +211,7 @@ class Executor:
         self._connections = connections
         self._long_poll: IncomingResponse | None = None
         self._streamed = False
+        self._secondary: Executor | None = None
 
     async def perform(self, step: Step) -> Outcome:
         """Sends a request, waits on the open long poll, or sleeps, and returns the outcome."""
@@ -192,11 +219,22 @@ class Executor:
             return await self._attempt(step)
         if isinstance(step, Listen):
             return await self._listen(step.seconds)
-        await asyncio.sleep(step.seconds)
+        if isinstance(step, Secondary):
+            self._secondary = self._secondary or Executor(self._connections)
+            return await self._secondary.perform(step.step)
+        if isinstance(step, Abandon):
+            self._abandon_long_poll()
+        else:
+            await asyncio.sleep(step.seconds)
         return None
 
     def close(self) -> None:
-        """Abandons the open long poll, if there is one."""
+        """Abandons the open long polls, if there are any."""
+        self._abandon_long_poll()
+        if self._secondary is not None:
+            self._secondary.close()
+
+    def _abandon_long_poll(self) -> None:
         if self._long_poll is not None:
             self._long_poll.close()
             self._long_poll = None
@@ -207,7 +245,7 @@ class Executor:
             return incoming
         hold = attempt.request.hold
         if hold is not None and incoming.status == HTTPStatus.OK:
-            self.close()  # this long poll replaces the previous one
+            self._abandon_long_poll()  # this long poll replaces the previous one
             self._long_poll = incoming
             self._streamed = attempt.request.streamed
             return await self._listen(hold)
@@ -220,9 +258,12 @@ class Executor:
     async def _listen(self, seconds: float) -> Response | Failure | Open:
         if self._long_poll is None:
             return Failure("nothing is open", sent=True)
+        now = asyncio.get_running_loop().time
+        started = now()
         outcome = await self._long_poll.read_for(seconds, some=self._streamed)
         if outcome is None:
-            return Open(self._long_poll.response())
+            head = self._long_poll.response()
+            return Open(head, now() - started if self._streamed and head.body else seconds)
         self._long_poll = None
         return outcome
 

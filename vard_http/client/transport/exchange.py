@@ -5,6 +5,8 @@ sent the outcome of each, and returns its result. The `Executor` in connections.
 steps for both the blocking and the async client, and tests supply outcomes directly.
 """
 
+import math
+from asyncio import CancelledError
 from collections.abc import Generator
 from dataclasses import dataclass, replace
 from enum import Enum, auto
@@ -14,7 +16,7 @@ from urllib.parse import urljoin, urlsplit
 
 from vard_http.client._error_texts import REJECTED_BEFORE_PROPOSAL
 from vard_http.client.compat import renamed_keywords
-from vard_http.client.errors import ClusterUnavailable, EtcdError, OutcomeUnknown
+from vard_http.client.errors import ClusterUnavailable, EtcdError, InvalidAnswer, OutcomeUnknown
 from vard_http.client.model import Response, error_from_response
 from vard_http.client.requests import Call, Request
 from vard_http.client.transport.endpoints import Endpoints
@@ -27,13 +29,16 @@ class Attempt:
     """The step that sends `request` to `endpoint`.
 
     `timeout` limits the wait for the response headers, in seconds; None means the client's timeout.
-    Credentials are sent only if the endpoint is `trusted`.
+    Credentials are sent only if the endpoint is `trusted`. With `probe_first`, the request is sent
+    only after the endpoint has responded to another one, because a process that hangs still accepts
+    connections, and a write that was sent to it could not fail over.
     """
 
     endpoint: str
     request: Request
     timeout: float | None = None
     trusted: bool = True
+    probe_first: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +66,11 @@ class Open:
 
     The body of `head` is what has arrived since the previous outcome. The executor keeps one such
     response open until it ends, a `Listen` finds it broken, or another long poll replaces it.
+    `waited` is in seconds, and can be less than the step asked for if the response is `streamed`.
     """
 
     head: Response
+    waited: float = math.inf
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,9 +80,21 @@ class Listen:
     seconds: float
 
 
-Step: TypeAlias = Attempt | Listen | Pause
+@dataclass(frozen=True, slots=True)
+class Abandon:
+    """The step that closes the open long poll."""
+
+
+@dataclass(frozen=True, slots=True)
+class Secondary:
+    """The step that performs `step` with a long poll of its own, so that the first stays open."""
+
+    step: "Step"
+
+
+Step: TypeAlias = Attempt | Listen | Pause | Abandon | Secondary
 Outcome: TypeAlias = Response | Failure | Open | None
-"""An Outcome is the result of a step. That of a Pause is None."""
+"""An Outcome is the result of a step. That of a Pause or an Abandon is None."""
 
 Operation: TypeAlias = Generator[Step, Outcome, T]
 
@@ -93,10 +112,23 @@ class Decision(Enum):
     """The request may have been applied, or may be yet, and must not be sent again."""
 
 
+class _UnreadableOutcome(OutcomeUnknown, InvalidAnswer):
+    """A write got a status of success, but its result cannot be read."""
+
+
 _MAX_REDIRECTS = 5
 """Allows one redirect to a cleaned path, one to another member, and a margin."""
 
 _REDIRECT_STATUSES = (301, 302, 307, 308)
+
+
+def is_member_failure(response: Response) -> bool:
+    """Returns whether the status reports a failure of the member, and not of the request.
+
+    The JSON gateway of etcd 3.4 responds with 408 to the calls that it cancels when it stops.
+    """
+    status = response.status
+    return status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.REQUEST_TIMEOUT
 
 
 def decide(outcome: Response | Failure, *, repeatable: bool, final: bool = False) -> Decision:
@@ -109,7 +141,7 @@ def decide(outcome: Response | Failure, *, repeatable: bool, final: bool = False
         return Decision.NEXT if repeatable or not outcome.sent else Decision.UNKNOWN
     if outcome.status in _REDIRECT_STATUSES and "location" in outcome.headers:
         return Decision.FOLLOW
-    if outcome.status < HTTPStatus.INTERNAL_SERVER_ERROR or final:
+    if final or not is_member_failure(outcome):
         return Decision.DONE
     error = error_from_response(outcome)
     if isinstance(error, EtcdError) and error.cause in REJECTED_BEFORE_PROPOSAL:
@@ -121,20 +153,27 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
     """Tries each endpoint once, until one gives a final response. Returns the call's result.
 
     Raises the errors of `call.read`, OutcomeUnknown, and ClusterUnavailable if all endpoints fail.
+    If the call is cancelled while it waits, the next call begins with another endpoint. Otherwise a
+    caller with a shorter timeout than the client's would never leave a member that hangs.
     """
     errors: dict[str, str] = {}
     timeout = call.timeout if timeout is None else timeout
     order = endpoints.order() if call.endpoint is None else (endpoints.normalize(call.endpoint),)
     for endpoint in order:
-        attempt = Attempt(endpoint, call.request, timeout)
-        outcome = yield from send_with_redirects(attempt, endpoints)
+        probe_first = not call.request.repeatable and endpoint != order[-1]
+        attempt = Attempt(endpoint, call.request, timeout, probe_first=probe_first)
+        try:
+            outcome = yield from send_with_redirects(attempt, endpoints)
+        except CancelledError:
+            endpoints.avoid(endpoint)
+            raise
         assert not isinstance(outcome, Open)
         decision = decide(outcome, repeatable=call.request.repeatable, final=call.final)
         if decision is Decision.DONE:
             assert isinstance(outcome, Response)
             if call.endpoint is None:
                 endpoints.prefer(endpoint)
-            return call.read(outcome)
+            return _read_result(call, outcome, endpoint)
         if isinstance(outcome, Failure):
             errors[endpoint] = outcome.reason
         else:
@@ -143,6 +182,15 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
         if decision is Decision.UNKNOWN:
             raise OutcomeUnknown(errors)
     raise ClusterUnavailable(errors)
+
+
+def _read_result(call: Call[T], response: Response, endpoint: str) -> T:
+    try:
+        return call.read(response)
+    except InvalidAnswer as error:
+        if call.request.repeatable or response.status >= HTTPStatus.MULTIPLE_CHOICES:
+            raise
+        raise _UnreadableOutcome({endpoint: str(error)}) from error
 
 
 def send_with_redirects(

@@ -6,7 +6,7 @@ standard library. docs/guides/python-client.md is the user guide.
 The package may import the rest of `client`, and `_base`. Start with clients.py.
 """
 
-from vard_http.client.v3.clients import AsyncClient, Client
+from vard_http.client.v3.clients import AsyncClient, AsyncTxn, Client, Txn
 from vard_http.client.v3.keys import Conflict, Range
 from vard_http.client.v3.leases import LeaseStatus
 from vard_http.client.v3.maintenance import Alarm
@@ -16,6 +16,7 @@ from vard_http.client.v3.watching import Compacted, Event
 __all__ = [
     "Alarm",
     "AsyncClient",
+    "AsyncTxn",
     "Client",
     "Compacted",
     "Conflict",
@@ -24,5 +25,6 @@ __all__ = [
     "LeaseStatus",
     "Range",
     "Refused",
+    "Txn",
     "V3Missing",
 ]

@@ -108,7 +108,7 @@ def grant(ttl: int, *, lease: int = 0) -> Call[int]:
 
 def revoke(lease: int) -> Call[Mapping[str, Any]]:
     """Revokes a lease, which deletes its keys."""
-    return rpc_call("lease/revoke", {"ID": lease})
+    return rpc_call("lease/revoke", {"ID": lease}, repeatable=False)
 
 
 class Page(NamedTuple):

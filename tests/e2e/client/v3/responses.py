@@ -11,7 +11,7 @@ from vard_http.client.v3.messages import to_base64
 
 
 def watch_response(**result: object) -> Open:
-    return Open(Response(200, {}, json.dumps({"result": result}).encode() + b"\n"))
+    return Open(Response(200, {}, json.dumps({"result": result}).encode() + b"\n"), waited=0)
 
 
 def event(revision: int) -> Open:

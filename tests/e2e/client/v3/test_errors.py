@@ -83,7 +83,7 @@ def test_a_watch_resumes_after_a_transient_error_and_raises_a_final_one(form):
     stopping = Open(Response(200, {}, json.dumps(form(14, "stopping")).encode() + b"\n"))
     watcher = Watcher(Api(Endpoints([URL]), None), "k", prefix=False, revision=11)
     with pytest.raises(Refused, match="denied"):
-        play(watcher.next(), stopping, make_response(403, form(7, "denied")))
+        play(watcher.next(), stopping, revision_response(12), make_response(403, form(7, "denied")))
 
 
 @each_form

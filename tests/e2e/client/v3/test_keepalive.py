@@ -33,6 +33,8 @@ def test_a_failed_rewrite_is_retried_at_the_next_refresh() -> None:
         if methods[-1] == "lease/grant":
             granted.append(message["ID"])
             return make_response(200, {"ID": str(message["ID"])})
+        if methods[-1] == "kv/range":
+            return make_response(200, {"header": {"revision": "4"}})
         if methods[-1] == "kv/txn":
             return puts.pop(0)
         if not puts:
@@ -42,5 +44,5 @@ def test_a_failed_rewrite_is_retried_at_the_next_refresh() -> None:
 
     with contextlib.suppress(StopRefreshing):
         drive(keepalive._refresh_forever(), respond)
-    write = ["lease/grant", "kv/txn"]
+    write = ["kv/range", "lease/grant", "kv/txn"]
     assert methods == ["lease/keepalive", *write, "lease/keepalive", *write, "lease/keepalive"]

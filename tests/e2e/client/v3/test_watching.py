@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -26,6 +27,17 @@ pytestmark = pytest.mark.ci
 A, B = "http://a:1", "http://b:1"
 SILENCE = Open(Response(200, {}, b""))
 """A watch stream that stays open and delivers nothing."""
+REACHED = revision_response(40)
+"""The read after a failover finds that the cluster has reached the watcher's revision."""
+
+
+def range_response(*revisions, cluster_id=None):
+    """Returns the response of a cluster at revision 40, with `k` at each of `revisions`."""
+    kvs = [{"key": to_base64(b"k"), "mod_revision": str(revision)} for revision in revisions]
+    return make_response(200, {"header": {"revision": "40", "cluster_id": cluster_id}, "kvs": kvs})
+
+
+COMPACTED = make_response(400, {"code": 11, "message": "required revision has been compacted"})
 
 
 def watch() -> Watcher:
@@ -43,11 +55,15 @@ def start_revisions(steps: list[Step]) -> list[int]:
     ("outcomes", "endpoints", "revisions"),
     [
         ([watch_response(created=True), event(12)], [A], [11]),
-        ([REFUSED, event(12)], [A, B], [11, 11]),
-        ([watch_response(created=True), RESET, event(12)], [A, B], [11, 11]),
-        ([watch_response(header={"revision": "40"}), RESET, event(50)], [A, B], [11, 41]),
+        ([REFUSED, REACHED, event(12)], [A, B, B], [11, 11]),
+        ([watch_response(created=True), RESET, REACHED, event(12)], [A, B, B], [11, 11]),
+        (
+            [watch_response(header={"revision": "40"}), RESET, REACHED, event(50)],
+            [A, B, B],
+            [11, 41],
+        ),
         ([SILENCE, revision_response(12), event(12)], [A, A], [11]),
-        ([SILENCE, REFUSED, event(12)], [A, A, B], [11, 11]),
+        ([SILENCE, REFUSED, REACHED, event(12)], [A, A, B, B], [11, 11]),
     ],
     ids=["event", "refused", "reset", "progress", "silent", "silent and cut off"],
 )
@@ -62,8 +78,48 @@ def test_the_endpoint_and_revision_at_which_a_watch_resumes(
 def test_a_watch_resumes_after_its_last_event() -> None:
     watcher = watch()
     play(watcher.next(), event(12))
-    _, steps = play(watcher.next(), RESET, event(13))
+    _, steps = play(watcher.next(), RESET, REACHED, range_response(12), event(13))
     assert start_revisions(steps) == [13]
+
+
+@pytest.mark.parametrize(
+    ("cluster_id", "last_put", "resumes"),
+    [
+        pytest.param("1", range_response(12), True, id="the same cluster"),
+        pytest.param("2", range_response(12), True, id="a standby has taken over"),
+        pytest.param("1", range_response(7), False, id="founded again with the same flags"),
+        pytest.param("2", range_response(), False, id="another cluster"),
+        pytest.param("1", COMPACTED, True, id="the same ID, and nothing to compare"),
+        pytest.param("2", COMPACTED, False, id="another ID, and nothing to compare"),
+    ],
+)
+def test_a_watch_resumes_only_on_the_same_history(cluster_id, last_put, resumes):
+    watcher = watch()
+    play(watcher.next(), watch_response(created=True, header={"cluster_id": "1"}), event(12))
+    failover = (RESET, range_response(cluster_id=cluster_id), last_put)
+    if resumes:
+        assert play(watcher.next(), *failover, event(13))[0].kv.revision == 13
+        return
+    with pytest.raises(Compacted):
+        play(watcher.next(), *failover)
+    with pytest.raises(Compacted):
+        play(watcher.next())
+
+
+def test_progress_notifications_of_a_member_that_is_cut_off_count_as_silence():
+    stuck = replace(watch_response(header={"revision": "10"}), waited=5)
+    _, steps = play(watch().next(), stuck, stuck, REFUSED, REACHED, event(12))
+    assert attempted_endpoints(steps) == [A, A, B, B]
+
+
+def test_the_events_before_a_gap_are_delivered_first():
+    gap = watch_response(canceled=True, compact_revision="20")
+    watcher = watch()
+    both = Open(Response(200, {}, event(12).head.body + gap.head.body))
+    assert play(watcher.next(), both)[0].kv.revision == 12
+    with pytest.raises(Compacted) as compacted:
+        play(watcher.next())
+    assert compacted.value.wanted == 13
 
 
 @pytest.mark.parametrize(

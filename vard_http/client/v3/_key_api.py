@@ -1,0 +1,118 @@
+"""Implements the key operations of locks, keepalives and mirrors with the v3 API."""
+
+from typing import Any
+
+from vard_http.client._error_texts import ErrorText
+from vard_http.client.errors import ClientError, ClusterUnavailable, InvalidAnswer, KeyNotFound
+from vard_http.client.key_api import KeyApi, Lease
+from vard_http.client.model import Node
+from vard_http.client.transport.exchange import Operation
+from vard_http.client.v3 import keys, leases
+from vard_http.client.v3.messages import NOT_FOUND, Api, KeyValue, Refused
+from vard_http.client.v3.watching import Compacted, Event, Watcher
+from vard_http.client.watching import BaseWatcher
+
+
+class V3KeyApi(KeyApi):
+    """Gives locks, keepalives and mirrors their key operations by the v3 API.
+
+    Queues have the layout of `etcdctl lock` and `elect`: each key ends with the ID of its lease.
+    """
+
+    def __init__(self, api: Api) -> None:
+        super().__init__(api.endpoints)
+        self._api = api
+
+    def prefix(self, name: str, kind: str = "") -> str:
+        return name.rstrip("/") + "/"
+
+    def entry_prefix(self, name: str, kind: str) -> str:
+        # etcd's clients append a slash even to a name that ends with one, and see only such keys.
+        return name + "/"
+
+    def read(self, prefix: str, *, deep: bool = False) -> Operation[tuple[list[Node], int]]:
+        kvs = yield from keys.read_range(self._api, prefix, None, 0)
+        return [_node(kv) for kv in kvs], kvs.revision
+
+    def get(self, key: str, timeout: float | None = None) -> Operation[Node | None]:
+        kv = yield from self._api.exchange(keys.get(key), timeout)
+        return None if kv is None else _node(kv)
+
+    def is_denied(self, error: ClientError) -> bool:
+        return ErrorText.PERMISSION_DENIED.matches(error)
+
+    def replace(
+        self, key: str, value: str, lease: Lease, old: Node | None
+    ) -> Operation[int | None]:
+        try:
+            revision = yield from self._put(key, value, lease, old.modified_index if old else 0)
+        except keys.Conflict:
+            return None
+        return old.created_index if old else revision
+
+    def write(self, key: str, value: str, lease: Lease) -> Operation[None]:
+        yield from self._put(key, value, lease, None)
+
+    def _put(self, key: str, value: str, lease: Lease, if_revision: int | None) -> Operation[int]:
+        """Grants the lease unless it exists, writes the key, and returns the revision."""
+        put = keys.put(key, value, lease=lease.id, if_revision=if_revision).repeatable()
+        while True:
+            try:
+                yield from self._api.rpc("lease/grant", {"ID": lease.id, "TTL": lease.ttl})
+            except Refused as error:
+                if not error.lease_exists:
+                    raise
+            try:
+                return (yield from self._api.exchange(put))
+            except Refused as error:
+                if error.code != NOT_FOUND:  # Otherwise the lease has expired in between.
+                    raise
+
+    def post(self, key: str, text: str, lease: Lease) -> Operation[None]:
+        return self.write(key, text, lease)
+
+    def posted(self, value: str) -> str:
+        return value
+
+    def refresh(self, key: str, lease: Lease, timeout: float) -> Operation[int]:
+        try:
+            yield from self._api.exchange(leases.keep_alive(lease.id), timeout)
+            node = yield from self.get(key, timeout)
+        except (Refused, InvalidAnswer) as error:
+            # A member that is stopping may also end the stream without any message.
+            if isinstance(error, InvalidAnswer) or error.is_transient:
+                endpoint = self.endpoints.order()[0]
+                self.endpoints.avoid(endpoint)
+                raise ClusterUnavailable({endpoint: str(error)}) from error
+            if error.code != NOT_FOUND:
+                raise
+            node = None
+        if node is None:
+            raise KeyNotFound(100, "Key not found", key)
+        return node.created_index
+
+    def remove(self, key: str, lease: Lease) -> Operation[None]:
+        yield from self._api.exchange(keys.revoke(lease.id).repeatable())
+
+    def watch(self, key: str, index: int) -> Watcher:
+        return Watcher(self._api, key, prefix=key.endswith("/"), revision=index + 1)
+
+    def has_changed(self, watch: BaseWatcher[Event], seconds: float) -> Operation[bool]:
+        try:
+            return (yield from super().has_changed(watch, seconds))
+        except Compacted:
+            return True
+
+    def change(self, watch: BaseWatcher[Event]) -> Operation[Node | None]:
+        try:
+            return (yield from super().change(watch))
+        except Compacted:
+            return None
+
+    def _changed_node(self, item: Any) -> Node:
+        kv, deleted = item
+        return Node(kv.name, modified_index=kv.revision) if deleted else _node(kv)
+
+
+def _node(kv: KeyValue) -> Node:
+    return Node(kv.name, kv.text, created_index=kv.created, modified_index=kv.revision)
