@@ -112,7 +112,6 @@ def test_yaml_uses_block_scalars_for_multiline_values() -> None:
     text = write_document(Document(b"/", tree, 9, "now"), "yaml").decode()
 
     assert text == (
-        "format: vardctl-dump\n"
         "version: 1\n"
         "key: /\n"
         "index: 9\n"
@@ -125,6 +124,7 @@ def test_yaml_uses_block_scalars_for_multiline_values() -> None:
         "    second\n"
         "- key: /port\n"
         "  value: '8080'\n"
+        "format: vardctl-dump\n"
     )
 
 

@@ -32,6 +32,8 @@ V3_API: Final = 3
 
 _MAX_TTL_SECONDS: Final = (1 << 63) - 1
 
+_OR_CUT: Final = "or one that was cut short"
+
 _UNSET: Final = msgspec.UNSET
 _OptionalText = str | msgspec.UnsetType
 _OptionalBase64 = bytes | msgspec.UnsetType
@@ -71,11 +73,14 @@ def write_document(document: Document, file_format: FileFormat) -> bytes:
 def encode_file(
     header: dict[str, Any], nodes: list[dict[str, Any]], file_format: FileFormat
 ) -> bytes:
-    """Returns a file with the name and version of the format, the header's fields and the nodes."""
-    header = {"format": FORMAT, "version": VERSION, **header}
+    """Returns a file with the name and version of the format, the header's fields and the nodes.
+
+    The beginning of a YAML document is often a valid document too. So there the required field
+    `format` comes last, and every release rejects a file that was cut short.
+    """
     if file_format == "yaml":
         return yaml.dump(
-            {**header, "nodes": nodes},
+            {"version": VERSION, **header, "nodes": nodes, "format": FORMAT},
             Dumper=_Dumper,
             sort_keys=False,
             allow_unicode=True,
@@ -85,6 +90,7 @@ def encode_file(
     # Each node gets its own line, so that diff and grep work on the file.
     lines = b",\n".join(map(msgspec.json.encode, nodes))
     newline = b"\n" if lines else b""
+    header = {"format": FORMAT, "version": VERSION, **header}
     open_header = msgspec.json.encode(header).removesuffix(b"}")
     return open_header + b',"nodes":[' + newline + lines + newline + b"]}\n"
 
@@ -165,15 +171,31 @@ def parse_file(text: bytes, file_format: FileFormat | None = None) -> DumpFile:
         if file_format == "json":
             file = msgspec.json.decode(text, type=DumpFile, strict=False)
         else:
-            file = msgspec.convert(yaml.load(text, Loader=_BaseLoader), DumpFile, strict=False)
+            file = _parse_yaml(text)
     except (msgspec.MsgspecError, yaml.YAMLError, UnicodeDecodeError, RecursionError) as error:
-        raise DocumentError(f"not a dump in {file_format.upper()}: {error}") from error
+        raise DocumentError(f"not a dump in {file_format.upper()}, {_OR_CUT}: {error}") from error
     if file.format != FORMAT:
-        raise DocumentError(f"not a dump: its format is {file.format!r}, not {FORMAT!r}")
+        raise DocumentError(f"not a dump, {_OR_CUT}: its format is {file.format!r}, not {FORMAT!r}")
     if file.version != VERSION:
         raise DocumentError(f"unsupported version {file.version}; expected {VERSION}")
     if file.api not in (V2_API, V3_API):
         raise DocumentError(f"unsupported API {file.api}; expected {V2_API} or {V3_API}")
+    return file
+
+
+def _parse_yaml(text: bytes) -> DumpFile:
+    """Parses YAML. Raises the errors of both libraries, and DocumentError.
+
+    Up to 0.12, `format` came first. That such a dump was cut short shows only if the cut is before
+    the nodes or within a line. A file without `taken` was written by hand, and may end anyhow.
+    """
+    fields = yaml.load(text, Loader=_BaseLoader)
+    file = msgspec.convert(fields, DumpFile, strict=False)
+    if list(fields)[-1] != "format":
+        if "nodes" not in fields:
+            raise DocumentError("the dump was cut short: it has no `nodes`")
+        if file.taken and not text.endswith(b"\n"):
+            raise DocumentError("the dump was cut short: its last line has no line break")
     return file
 
 

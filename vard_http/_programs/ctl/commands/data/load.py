@@ -86,7 +86,8 @@ def load(
         with spinner("comparing the file with the cluster"):
             planned = transfer.plan_load(dumped, to, mode)
     except DocumentError as error:
-        raise command_error(ExitCode.BAD_ARGUMENTS, f"{file.name}: {error}") from error
+        name = getattr(file, "name", "<stdin>")
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"{name}: {error}") from error
     plan = planned.plan
     _print_plan(plan, dry_run=dry_run)
     for warning in planned.warnings:
