@@ -82,6 +82,14 @@ def test_ttls_are_computed_with_the_server_clock(
     assert 98 <= (tree[b"/a/k"].ttl or 0) <= 101
 
 
+def test_a_node_that_comes_due_during_the_transfer_is_kept() -> None:
+    sent_at = int(time.time())
+    store = Store()
+    store.set(b"/1/a/k", b"v", expires=sent_at * SECOND + 1, now=sent_at * SECOND)
+
+    assert read_subtree(_client(_backup(store, sent_at), _LISTED), b"/a").tree[b"/a/k"].ttl == 1
+
+
 def test_expired_nodes_and_their_children_are_omitted() -> None:
     now = time.time()
     past = int((now - 1) * SECOND)

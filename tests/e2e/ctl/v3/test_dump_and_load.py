@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 
 import pytest
 
+from loadtest.releases import source_of
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._features.backup.plan import Step
 from vard_http._features.backup.tree import TreeEntry
 from vard_http._programs.ctl.apis.dump_format import DocumentError, parse_file
 from vard_http._programs.ctl.apis.v3.dump_format import DumpedKey, v3_document_of
+from vard_http._programs.ctl.apis.v3.leases import LeaseTtls
 from vard_http._programs.ctl.apis.v3.loader import Loader
 
 
@@ -42,6 +47,48 @@ def test_binary_keys_and_shared_leases_round_trip(vardctl, client, file_format, 
     assert 0 < client.time_to_live(shared).ttl <= 600 < client.time_to_live(other).ttl
     assert vardctl(f"load {file}").err == "0 to create, 0 to change, 0 to remove, 4 unchanged\n"
     assert "load it with --v3" in vardctl(f"load --v2 {file}").err
+
+
+@pytest.mark.ci
+def test_a_dump_has_the_keys_of_leases_that_end_meanwhile(vardctl, client, monkeypatch):
+    replaced, ended, new = client.grant(600), client.grant(600), client.grant(6000)
+    client.put("moved", "old", lease=replaced)
+    client.put("deleted", "old", lease=ended)
+    before = contents(client)
+    ttl_of = LeaseTtls.of
+
+    def end_leases_first(self, lease):
+        monkeypatch.undo()
+        client.put("moved", "new", lease=new)
+        client.revoke(replaced)
+        client.revoke(ended)
+        return ttl_of(self, lease)
+
+    monkeypatch.setattr(LeaseTtls, "of", end_leases_first)
+    result = vardctl("dump --v3")
+
+    keys = v3_document_of(parse_file(result.out.encode())).keys
+    assert {key: (entry.value, entry.lease.id) for key, entry in keys.items()} == before
+    assert keys[b"deleted"].lease.ttl == 1
+    assert keys[b"moved"].lease.ttl > 600
+    assert result.err.startswith("2 leases ended during the dump")
+
+
+@pytest.mark.parametrize("file_format", ["json", "yaml"])
+def test_the_release_before_and_this_one_load_each_others_dumps(
+    vardctl, server, client, file_format
+):
+    def old_vardctl(*arguments, stdin=b""):
+        command = [sys.executable, "-m", "vard_http.ctl", "-C", server.endpoint.client_url]
+        options = {"cwd": source_of("0.12.0"), "input": stdin, "timeout": TIMEOUT_SECONDS}
+        return subprocess.check_output([*command, *arguments], **options)
+
+    client.put("a/k", "text\n\n", lease=client.grant(600))
+    old_vardctl("load", "--to", "b", stdin=vardctl(f"dump --v3 -f {file_format} a").out.encode())
+    old_dump = old_vardctl("dump", "--v3", "-f", file_format, "b")
+    assert old_dump.startswith((b"format", b'{"format'))
+    assert vardctl("load --to c", stdin=old_dump).status == 0
+    assert contents(client)[b"c/k"] == contents(client)[b"a/k"]
 
 
 def test_more_keys_than_a_page_or_a_transaction_holds_are_copied(vardctl, client):

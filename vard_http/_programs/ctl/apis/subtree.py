@@ -99,25 +99,30 @@ def _read_backup(client: Client, key: bytes, response: Response) -> Subtree:
         raise InvalidAnswer(str(error)) from error
     if not nodes and key != b"/":
         client.get(text_of(key), quorum=True)  # raises the server's own error for the missing key
-    now = _server_time_ns(response)
-    expired = {path for path, node in nodes if node.expires and node.expires <= now}
+    sent_at, now = _server_times_ns(response)
+    # A node that has come due during the transfer may have been refreshed meanwhile.
+    expired = {path for path, node in nodes if node.expires and node.expires <= sent_at}
     tree: Tree = {}
     for path, node in nodes:
         if expired and not expired.isdisjoint((path, *parents(path))):
             continue  # the node or one of its parents is about to be deleted
         ttl = None
         if node.expires:
-            ttl = -((now - node.expires) // NANOSECONDS_PER_SECOND)  # rounds up
+            ttl = max(1, -((now - node.expires) // NANOSECONDS_PER_SECOND))  # rounds up
         tree[path] = TreeEntry(node.value, ttl, node.modified)
     return Subtree(tree, header.etcd_index)
 
 
-def _server_time_ns(response: Response) -> int:
-    """Estimates the server's Unix time. The local clock is more precise unless it is skewed."""
+def _server_times_ns(response: Response) -> tuple[int, int]:
+    """Returns the server's Unix time when it began to respond, and an estimate of its time now.
+
+    For the estimate, the local clock is more precise unless it is skewed.
+    """
     local_time = time.time()
     try:
         server_time = parsedate_to_datetime(response.headers.get("date", "")).timestamp()
     except ValueError:
         server_time = local_time
     is_skewed = abs(server_time - local_time) >= _MIN_CLOCK_SKEW_SECONDS
-    return int((server_time if is_skewed else local_time) * NANOSECONDS_PER_SECOND)
+    now = server_time if is_skewed else local_time
+    return int(server_time * NANOSECONDS_PER_SECOND), int(now * NANOSECONDS_PER_SECOND)

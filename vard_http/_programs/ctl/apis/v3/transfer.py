@@ -36,13 +36,7 @@ class V3Transfer(Transfer):
             raise needs_api(V2, "--hidden" if hidden else "--source")
         root = raw(key)
         snapshot = Snapshot(self._session.v3)
-        ttls = LeaseTtls(self._session.v3)
-        keys = {}
-        for kv in snapshot.subtree(root):
-            if not kv.lease:
-                keys[kv.key] = DumpedKey(kv.value)
-            elif ttl := ttls.of(kv.lease):  # otherwise the key has just expired
-                keys[kv.key] = DumpedKey(kv.value, DumpedLease(kv.lease, ttl))
+        keys, ended_leases = _read_keys(self._session.v3, snapshot, root)
         if not keys and root not in (b"", b"/"):
             error = KeyNotFound(100, "Key not found", printable_path(root), snapshot.revision)
             raise command_error(ExitCode.SERVER_ERROR, f"{error}{v2_key_hint(self._session, key)}")
@@ -51,9 +45,17 @@ class V3Transfer(Transfer):
         summary = pluralize(len(keys), "key", "keys")
         if root:
             summary += f" of {printable_path(root)}"
-        # In v2 the root has all keys, so a user may take this for a complete dump.
-        warning = "This dump has only the keys that begin with /; omit KEY to dump all v3 keys"
-        return Dump(content, summary, [warning] if root == b"/" else [])
+        warnings = []
+        if root == b"/":  # In v2 the root has all keys, so a user may take this for all of them.
+            warnings.append(
+                "This dump has only the keys that begin with /; omit KEY to dump all v3 keys"
+            )
+        if ended_leases:
+            warnings.append(
+                f"{pluralize(ended_leases, 'lease', 'leases')} ended during the dump: all keys are"
+                " included, but those may expire soon after a load"
+            )
+        return Dump(content, summary, warnings)
 
     def plan_load(self, file: DumpFile, to: str | None, mode: Mode) -> Load:
         document = v3_document_of(file)
@@ -61,6 +63,31 @@ class V3Transfer(Transfer):
         wanted = _relocate(document, root)
         plan = make_plan(wanted, Snapshot(self._session.v3).subtree(root), mode)
         return Load(plan, [], lambda: Loader(self._session.v3, wanted).execute(list(plan.steps)))
+
+
+def _read_keys(
+    client: v3.Client, snapshot: Snapshot, root: bytes
+) -> tuple[dict[bytes, DumpedKey], int]:
+    """Returns every key of the snapshot's subtree, and how many of their leases have ended since.
+
+    Leases have no history, so the time that an ended one had left is unknown. It gets that of the
+    lease to which its keys have moved, so that a load does not drop them at once, or else 1 s.
+    """
+    current_ttls = LeaseTtls(client)
+    found = {}
+    ttls = {}
+    for kv in snapshot.subtree(root):
+        found[kv.key] = kv
+        if kv.lease:
+            ttls[kv.lease] = current_ttls.of(kv.lease) or 1
+    ended = {lease for lease in ttls if current_ttls.of(lease) is None}
+    if ended:
+        for kv in Snapshot(client).subtree(root, values=False):
+            old = found.get(kv.key)
+            if old is not None and old.lease in ended:
+                ttls[old.lease] = max(ttls[old.lease], current_ttls.of(kv.lease) or 1)
+    leases = {lease: DumpedLease(lease, ttl) for lease, ttl in ttls.items()}
+    return {key: DumpedKey(kv.value, leases.get(kv.lease)) for key, kv in found.items()}, len(ended)
 
 
 def _relocate(document: V3Document, root: bytes) -> dict[bytes, DumpedKey]:
