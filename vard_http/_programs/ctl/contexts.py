@@ -8,6 +8,7 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
+from vard_http._base.util.files import atomic_write
 from vard_http._programs.ctl.api import api_flags, flagged_api
 from vard_http._programs.ctl.goflags import GoGroup
 from vard_http._programs.ctl.output.console import ExitCode, command_error, echo
@@ -66,9 +67,11 @@ class Contexts:
                     )
 
     def write(self) -> None:
-        """Writes the file, and creates its directory if necessary."""
-        self.path().parent.mkdir(parents=True, exist_ok=True)
-        self.path().write_text(json.dumps(vars(self), indent=2) + "\n")
+        """Replaces the file at once, and creates its directory if necessary. Raises OSError."""
+        path = self.path().resolve()  # It may be a link into the user's repository of settings.
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with atomic_write(path) as file:
+            file.write(json.dumps(vars(self), indent=2).encode() + b"\n")
 
     def find(self, name: str) -> dict[str, Any]:
         """Returns the options of a context. Raises CommandError if there is no such context."""

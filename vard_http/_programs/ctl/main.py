@@ -10,6 +10,7 @@ import importlib
 import os
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -32,6 +33,7 @@ from vard_http._programs.ctl.output.console import (
     from_client_error,
     ignore_unstarted_requests,
 )
+from vard_http._programs.ctl.output.streams import prepare_standard_streams
 from vard_http._programs.ctl.session import DEFAULT_ENDPOINTS, V2, V3, Options, Session
 from vard_http.client import ClientError
 
@@ -318,6 +320,7 @@ def vardctl(ctx: click.Context, /, **_: Any) -> None:
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line, given without the program name, and returns the exit status."""
     os.environ.update(clean_variables(os.environ, ("VARDCTL_", "ETCDCTL_", "VARD_CLUSTER")))
+    prepare_standard_streams()
     try:
         return run_reporting_errors(partial(_run, argv), "Error:  ")
     except (click.Abort, KeyboardInterrupt):
@@ -347,6 +350,7 @@ def _run(argv: Sequence[str] | None) -> int:
     except (ClientError, CommandError) as error:
         failure = error if isinstance(error, CommandError) else from_client_error(error)
         if failure.message is not None:
-            echo_error(failure.message)
+            with suppress(OSError):  # The status must tell of the failure even if no message can.
+                echo_error(failure.message)
         return failure.status
     return status if isinstance(status, int) else ExitCode.SUCCESS

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Final
 
 import click
 
@@ -25,6 +26,8 @@ from vard_http._programs.ctl.output.console import (
 )
 from vard_http._programs.ctl.session import Session, pass_session
 from vard_http.client.requests import raw
+
+_DEVICE_DIRECTORIES: Final = (Path("/dev"), Path("/dev/fd"))
 
 
 @click.command()
@@ -84,10 +87,17 @@ def dump(
         echo(text_of(result.content), end="")
     else:
         try:
-            with atomic_write(output) as file:
-                file.write(result.content)
+            _write_file(output, result.content)
         except OSError as error:
             raise command_error(ExitCode.BAD_ARGUMENTS, f"{output}: {error.strerror}") from error
         echo_error(f"{output}: {result.summary}")
     for warning in result.warnings:
         echo_error(warning)
+
+
+def _write_file(path: Path, content: bytes) -> None:
+    """Replaces a file at once, or writes to a pipe or a device. Raises OSError."""
+    # /dev/stdout is a link that may lead to a regular file, and must not be replaced either.
+    is_stream = path.exists() and (not path.is_file() or path.parent in _DEVICE_DIRECTORIES)
+    with path.open("wb") if is_stream else atomic_write(path) as file:
+        file.write(content)
