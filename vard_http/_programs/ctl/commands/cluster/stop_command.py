@@ -94,7 +94,6 @@ def _supervise(vardctl: socket.socket, command: str) -> None:
         if vardctl.recv(1) == _RELEASE:
             return
     child.terminate(_GRACE_SECONDS)
-    child.terminate(0)  # A process may have forked while the others were listed.
 
 
 if __name__ == "__main__":

@@ -4,9 +4,9 @@ import contextlib
 import os
 import shutil
 import sys
-import threading
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from enum import IntEnum
+from typing import Final
 
 import click
 
@@ -18,7 +18,11 @@ from vard_http._programs.ctl.commands.coordination.processes import SignalForwar
 from vard_http._programs.ctl.options import optional_value_option, yes_option
 from vard_http._programs.ctl.output.console import ExitCode, command_error, echo, echo_error
 from vard_http.client import ClientError, Leader, Lock
-from vard_http.client.runtime.sync import SIGNAL_CHECK_INTERVAL_SECONDS
+
+_CHECK_INTERVAL_SECONDS: Final = 0.05
+"""The lock is checked this often. `held` also goes by the clock, so no event would suffice."""
+
+_EXPIRED: Final = "it was not refreshed within its TTL"
 
 
 class LockExitCode(IntEnum):
@@ -58,8 +62,8 @@ _timeout_option = optional_value_option(
     metavar="SECONDS",
     default=3.0,
     show_default=True,
-    help="Delay between SIGTERM and SIGKILL when the lock is lost. Also how long to wait for"
-    " COMMAND's children when it exits after a signal.",
+    help="Delay between SIGTERM and SIGKILL when the lock is lost. Also how long COMMAND's"
+    " children may run on when it exits after a signal.",
 )
 @click.option(
     "--who",
@@ -85,7 +89,8 @@ def lock(
     Put -- before COMMAND. It receives the fencing index, which increases with every holder, in
     VARD_LOCK_INDEX, and the lock's key in VARD_LOCK_KEY. Any system that it changes should reject
     an index lower than one it has seen. Signals are forwarded to COMMAND. If the lock is lost,
-    COMMAND is terminated and the exit status is 75.
+    COMMAND and all its descendants are terminated, and the exit status is 75. So status 0 means
+    that the lock was held to the end.
 
     Without COMMAND, the fencing index and the key are printed, and the lock is held until SIGINT or
     SIGTERM. On a terminal, a waiter prints the host and process ID of the holder.
@@ -108,19 +113,16 @@ def lock(
     named_lock = locks.lock(name, ttl)
     if sys.stderr.isatty() and (holder := named_lock.holder()):
         echo_error(f"waiting: {_describe(holder)} holds the lock {name}")
-    with SignalForwarder() as signals:
-        try:
-            if not named_lock.acquire(timeout):
-                reason = f"the lock {name} was not acquired within {timeout:g} s"
-                with contextlib.suppress(ClientError):  # the cluster may be unreachable
-                    if holder := named_lock.holder():
-                        reason += f": {_describe(holder)} holds it"
-                raise command_error(LockExitCode.TIMED_OUT, reason)
-            if command:
-                return _run_command(named_lock, command, signals, grace)
-            return _hold(named_lock, named_lock.key, "the lock")
-        finally:
-            named_lock.release()
+    with _releasing(named_lock) as signals:
+        if not named_lock.acquire(timeout):
+            reason = f"the lock {name} was not acquired within {timeout:g} s"
+            with contextlib.suppress(ClientError):  # the cluster may be unreachable
+                if holder := named_lock.holder():
+                    reason += f": {_describe(holder)} holds it"
+            raise command_error(LockExitCode.TIMED_OUT, reason)
+        if command:
+            return _run_command(named_lock, command, signals, grace)
+        return _hold(named_lock, named_lock.key, "the lock", signals)
 
 
 @click.command()
@@ -148,35 +150,54 @@ def elect(
         for leader in election.observe():
             echo("-" if leader is None else f"{leader.fencing_index} {leader.value}")
         return ExitCode.SUCCESS
-    with SignalForwarder(), election:
+    with _releasing(election) as signals:
         if not election.campaign(value, timeout):
             raise command_error(LockExitCode.TIMED_OUT, f"not elected in {timeout:g} s")
-        return _hold(election, value, "the leadership")
+        return _hold(election, value, "the leadership", signals)
 
 
 def _describe(holder: Leader) -> str:
     return holder.value or "another client"  # etcdctl's locks have no value
 
 
-def _hold(held: Lock, label: str, description: str) -> int:
+@contextlib.contextmanager
+def _releasing(named_lock: Lock) -> Iterator[SignalForwarder]:
+    """Handles signals during a `with` block, and then releases the lock, uninterrupted by them."""
+    with SignalForwarder() as signals:
+        try:
+            try:
+                yield signals
+            finally:
+                signals.stop_raising()  # The one signal that raises may still do so before this.
+        finally:
+            named_lock.release()
+
+
+def _hold(held: Lock, label: str, description: str, signals: SignalForwarder) -> int:
     """Prints the fencing index and `label`, and holds the lock until a signal arrives.
 
     Raises CommandError if the lock is lost first.
     """
     try:
         echo(f"{held.fencing_index} {label}")
-        # Short waits let Python run the handler of a signal that another thread received.
-        while not held.lost.wait(SIGNAL_CHECK_INTERVAL_SECONDS):
-            pass
+        while held.held:
+            held.lost.wait(_CHECK_INTERVAL_SECONDS)
+        signals.stop_raising()
+        loss = _release(held) or _EXPIRED
     except Signalled:
-        return ExitCode.SUCCESS
-    raise command_error(LockExitCode.LOST, f"{description} is lost: {held.reason}")
+        if not (loss := _release(held)):
+            return ExitCode.SUCCESS
+    raise command_error(LockExitCode.LOST, f"{description} is lost: {loss}")
 
 
 def _run_command(
     held: Lock, arguments: Sequence[str], signals: SignalForwarder, grace: float
 ) -> int:
-    """Runs the command, terminates it if the lock is lost, and returns the exit status."""
+    """Runs the command, releases the lock, and returns the command's exit status.
+
+    If the lock is lost, it raises CommandError after all of the command's processes have ended.
+    Nothing is printed before that, because a write can fail or block.
+    """
     environment = {
         **os.environ,
         "VARD_LOCK_INDEX": str(held.fencing_index),
@@ -187,13 +208,25 @@ def _run_command(
     except OSError as error:
         reason = f"{arguments[0]}: {error.strerror}"
         raise command_error(LockExitCode.NOT_EXECUTABLE, reason) from error
-    lost = held.lost
-
-    def terminate_when_lost() -> None:
-        lost.wait()
-        echo_error(f"Error:  the lock is lost: {held.reason}")
+    while held.held and not child.exits_within(_CHECK_INTERVAL_SECONDS):
+        pass
+    if child.exits_within(0) and held.held:
+        status = child.wait(grace)
+        if not (loss := _release(held)):
+            return status
+        child.terminate(grace)  # The command may have left processes in the background.
+    else:
         child.terminate(grace)
+        loss = _release(held) or _EXPIRED
+    if survivors := child.processes():
+        loss += f"; these processes could not be killed: {' '.join(map(str, sorted(survivors)))}"
+    raise command_error(LockExitCode.LOST, f"the lock is lost: {loss}")
 
-    threading.Thread(target=terminate_when_lost, daemon=True).start()
-    status = child.wait(grace)
-    return LockExitCode.LOST if lost.is_set() else status
+
+def _release(held: Lock) -> str:
+    """Releases the lock. Returns why it was lost, or an empty string if it was held to the end."""
+    was_held = held.held
+    held.release()
+    if was_held and not held.lost.is_set():
+        return ""
+    return held.reason or _EXPIRED

@@ -9,7 +9,7 @@ import select
 import signal
 import subprocess
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from pathlib import Path
 from types import FrameType
 from typing import Final, Self
@@ -17,7 +17,7 @@ from typing import Final, Self
 import click
 
 from vard_http._base.util import system
-from vard_http._programs.ctl.commands.coordination.pidfd import pidfd_open, pidfd_send_signal
+from vard_http._programs.ctl.commands.coordination.pidfd import pidfd_open
 from vard_http.client.runtime.sync import SIGNAL_CHECK_INTERVAL_SECONDS
 
 TERMINATING_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
@@ -32,108 +32,136 @@ _SIGNAL_EXIT_BASE: Final = 128
 
 _EXIT_POLL_SECONDS: Final = 0.02
 
-
-class _Process:
-    """Refers to a process by a pidfd, which is safe from the reuse of IDs, or else by its ID."""
-
-    def __init__(self, pid: int) -> None:
-        """Opens a pidfd for the process, if the system has those. Raises ProcessLookupError."""
-        self._pid = pid
-        self._pidfd = pidfd_open(pid) if system.has_pidfds() else None
-
-    def send_signal(self, number: int) -> bool:
-        """Sends a signal, and returns whether the process still existed."""
-        try:
-            if self._pidfd is None:
-                os.kill(self._pid, number)
-            else:
-                pidfd_send_signal(self._pidfd, number)
-        except ProcessLookupError:
-            return False
-        return True
-
-    def exits_by(self, deadline: float) -> bool:
-        if self._pidfd is not None:
-            poll = select.poll()
-            poll.register(self._pidfd, select.POLLIN)
-            return bool(poll.poll(max(0.0, deadline - time.monotonic()) * 1000))
-        with contextlib.suppress(PermissionError):  # it now belongs to another user
-            while self.send_signal(0):
-                if time.monotonic() >= deadline:
-                    return False
-                time.sleep(_EXIT_POLL_SECONDS)
-        return True
+_KILL_TIMEOUT_SECONDS: Final = 10.0
+"""A process that outlasts SIGKILL for this long belongs to another user, or hangs in the kernel."""
 
 
 class ChildProcess:
     """Runs a command that Linux kills when this process dies, for whatever reason.
 
     There this process becomes a subreaper, so orphaned descendants of the command can still be
-    found. It must have no other children, because it reaps all that exit.
+    found. It must start no other children, because it reaps all that exit.
     """
 
     def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
         """Starts the command. Raises OSError."""
+        self._inherited = set(descendants(os.getpid()))
+        """Are not the command's: with `2> >(logger)`, a shell makes the logger our child."""
+        self._seen: set[int] = set()
+        """Are the command's processes at the last look, on a system without subreapers."""
+        self._was_told_to_end = False
         system.adopt_orphans()
         self._process = subprocess.Popen(
             command, env=environment, preexec_fn=system.killed_with(os.getpid())
         )
-        self._command = _Process(self._process.pid)
-        self._signalled: list[_Process] = []
+        self._pidfd = pidfd_open(self._process.pid) if system.has_pidfds() else None
+
+    def exits_within(self, seconds: float) -> bool:
+        """Returns whether the command itself has exited, after waiting up to `seconds` for that."""
+        if self._pidfd is None:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self._process.wait(seconds)
+        else:
+            poll = select.poll()
+            poll.register(self._pidfd, select.POLLIN)
+            poll.poll(seconds * 1000)
+        self._reap()
+        return self._process.returncode is not None
 
     def wait(self, grace: float) -> int:
-        """Waits for the command to exit, then up to `grace` seconds for signalled descendants.
+        """Waits for the command to exit, and returns its status as a shell would report it.
 
-        Returns the exit status as a shell would report it.
+        After a terminating signal, its descendants get `grace` more seconds and are then killed.
         """
         # Short waits let Python run the handler of a signal that another thread received.
-        while (status := self._process.poll()) is None:
-            _wait_for_exit([self._command], SIGNAL_CHECK_INTERVAL_SECONDS)
-            system.reap_orphans(self._process.pid)  # as zombies, they would seem to be running
-        _wait_for_exit(self._signalled, grace)
+        while not self.exits_within(SIGNAL_CHECK_INTERVAL_SECONDS):
+            pass
+        if self._was_told_to_end:
+            self._kill_after(grace)
+        status = self._process.returncode
         # Popen reports death by a signal as the negated signal number.
         return status if status >= 0 else _SIGNAL_EXIT_BASE - status
 
-    def forward_signal(self, number: int) -> None:
-        """Sends the command a signal that this process has received."""
-        if number in _KEYBOARD_SIGNALS and _is_foreground():
-            return  # the terminal has already sent it to the whole process group
-        if number in TERMINATING_SIGNALS:
-            self._signal_descendants(number)
-        else:
+    def forward_signal(self, number: int, *, is_early: bool = False) -> None:
+        """Sends the command a signal that this process has received.
+
+        A signal that `is_early` may have arrived before the command existed.
+        """
+        if number not in TERMINATING_SIGNALS:
             self._process.send_signal(number)
+            return
+        self._was_told_to_end = True
+        # The terminal sends a key's signal to the whole process group.
+        if is_early or not (number in _KEYBOARD_SIGNALS and _is_foreground()):
+            _send_signal(self.processes(), number)
 
     def terminate(self, grace: float) -> None:
-        """Sends SIGTERM to the command and its descendants, and SIGKILL after `grace` seconds."""
-        self._signal_descendants(signal.SIGTERM)
-        if not _wait_for_exit(self._signalled, grace):
-            self._signal_descendants(signal.SIGKILL)
-            for process in list(self._signalled):  # on macOS, orphans are descendants no longer
-                process.send_signal(signal.SIGKILL)
+        """Sends SIGTERM to the command and its descendants, and SIGKILL after `grace` seconds.
 
-    def _signal_descendants(self, number: int) -> None:
-        pids = descendants(os.getpid())
-        if not pids and self._process.returncode is None:  # the system does not list processes
-            pids = [self._process.pid]
-        for pid in pids:
-            with contextlib.suppress(ProcessLookupError):  # it has already exited
-                process = _Process(pid)
-                self._signalled.append(process)
-                process.send_signal(number)
+        Returns when none is left, or when the remaining `processes` cannot be killed.
+        """
+        _send_signal(self.processes(), signal.SIGTERM)
+        self._kill_after(grace)
+
+    def processes(self) -> set[int]:
+        """Returns the IDs of the command and its descendants, including those not yet reaped."""
+        pids = set(descendants(os.getpid(), without=self._inherited)) | self._seen
+        if self._process.returncode is None:  # the system may not list processes
+            pids.add(self._process.pid)
+        pids = set(filter(_exists, pids))
+        if not system.has_pidfds():  # on macOS, orphans are descendants no longer
+            self._seen = pids
+        return pids
+
+    def _kill_after(self, grace: float) -> None:
+        """Waits up to `grace` seconds for all processes to exit, and then kills until none is left.
+
+        A listing can miss a process that is forked meanwhile. But it then has one of its ancestors,
+        if only as a zombie, because we reap before listing. So an empty listing is proof.
+        """
+        kill_at = time.monotonic() + grace
+        while time.monotonic() < kill_at and self._reap_and_list():
+            time.sleep(_EXIT_POLL_SECONDS)
+        # Attempts are counted instead of seconds, since this process may be paused among them.
+        for _ in range(round(_KILL_TIMEOUT_SECONDS / _EXIT_POLL_SECONDS)):
+            if not (pids := self._reap_and_list()):
+                return
+            _send_signal(pids, signal.SIGKILL)
+            time.sleep(_EXIT_POLL_SECONDS)
+
+    def _reap_and_list(self) -> set[int]:
+        self._reap()
+        return self.processes()
+
+    def _reap(self) -> None:
+        """Reaps the command and the adopted processes. As zombies, they would seem to run."""
+        self._process.poll()
+        with contextlib.suppress(ChildProcessError):  # there are no children left
+            system.reap_orphans(self._process.pid)
 
 
-def _wait_for_exit(processes: Sequence[_Process], timeout: float) -> bool:
-    """Returns whether all these processes exit within `timeout` seconds."""
-    deadline = time.monotonic() + timeout
-    # A signal handler may append to the original.
-    return all(process.exits_by(deadline) for process in list(processes))
+def _send_signal(pids: set[int], number: int) -> None:
+    for pid in sorted(pids):  # Parents mostly come first, and so cannot replace their children.
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, number)
 
 
-def descendants(pid: int, proc: Path = Path("/proc")) -> list[int]:
-    """Returns the IDs of all running descendants of a process."""
+def _exists(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    except PermissionError:
+        pass  # it belongs to another user
+    return True
+
+
+def descendants(pid: int, proc: Path = Path("/proc"), without: Container[int] = ()) -> list[int]:
+    """Returns the IDs of all descendants of a process, except the subtrees of `without`."""
     children: dict[int, list[int]] = {}
     for child, parent in system.parent_pids(proc).items():
-        children.setdefault(parent, []).append(child)
+        if child not in without:
+            children.setdefault(parent, []).append(child)
     queue = [pid]
     for current in queue:  # a breadth-first search, which extends the list as it iterates
         queue += children.get(current, [])
@@ -145,12 +173,16 @@ class Signalled(click.exceptions.Exit):
 
 
 class SignalForwarder:
-    """Forwards signals to the child during a `with` block, or raises Signalled if there is none."""
+    """Forwards signals to the child during a `with` block, or raises Signalled if there is none.
+
+    It raises at most once, so that a second signal cannot interrupt the cleanup after the first.
+    """
 
     def __init__(self) -> None:
         self._child: ChildProcess | None = None
         self._deferred: list[int] | None = None
         """Collects the signals that arrive while the child is being started."""
+        self._may_raise = True
 
     def __enter__(self) -> Self:
         # A signal that was ignored at start-up, as under nohup, stays ignored.
@@ -174,16 +206,21 @@ class SignalForwarder:
             self._child = ChildProcess(arguments, environment)
         finally:
             self._deferred = None
-            for number in deferred:
-                self._handle(number)
+        for number in deferred:
+            self._child.forward_signal(number, is_early=True)
         return self._child
+
+    def stop_raising(self) -> None:
+        """Ignores the signals that would raise Signalled from now on."""
+        self._may_raise = False
 
     def _handle(self, number: int, _: FrameType | None = None) -> None:
         if self._deferred is not None:
             self._deferred.append(number)
         elif self._child is not None:
             self._child.forward_signal(number)
-        elif number in TERMINATING_SIGNALS:
+        elif number in TERMINATING_SIGNALS and self._may_raise:
+            self._may_raise = False
             raise Signalled(_SIGNAL_EXIT_BASE + number)
 
 
