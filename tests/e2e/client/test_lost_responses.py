@@ -41,12 +41,11 @@ class CuttingProxy(Proxy):
         super().__init__(port)
 
     async def forward(self, connection, writer, data):
-        if writer is connection.server:
-            if request := re.match(rb"([A-Z]+) /", data):
-                self._is_probe = data.startswith(b"GET /version ")
-                if not self._is_probe:
-                    self.seen.append(request[1].decode())
-                    self._response = ResponseParser(self.seen[-1])
+        if writer is connection.server and (request := re.match(rb"([A-Z]+) /", data)):
+            self._is_probe = data.startswith(b"GET /version ")
+            if not self._is_probe:
+                self.seen.append(request[1].decode())
+                self._response = ResponseParser(self.seen[-1])
         if writer is connection.server or self._is_probe:
             await super().forward(connection, writer, data)
             return
@@ -177,7 +176,7 @@ def test_a_write_fails_over_if_it_cannot_connect(vard: Server, client_kind: Clie
     lease.release()
 
 
-def test_a_first_write_is_not_sent_to_an_endpoint_that_hangs(vard, client_kind):
+def test_a_first_write_is_not_sent_to_an_endpoint_that_does_not_respond(vard, client_kind):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoints = [f"http://127.0.0.1:{silent.getsockname()[1]}", vard.endpoint.client_url]
         with open_client(client_kind, endpoints) as client, ThreadPoolExecutor(1) as thread:
