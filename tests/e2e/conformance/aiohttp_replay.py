@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator, Coroutine, Mapping, Sequence
+from http import HTTPStatus
 from typing import Any
 
 from aiohttp import ClientResponse
@@ -44,10 +45,14 @@ def _wait_until_ready(port: int) -> None:
 
 
 class BlockingClient:
-    """Lets another thread use a TestClient. Create it within the client's event loop."""
+    """Lets another thread use a TestClient. Create it within the client's event loop.
 
-    def __init__(self, client: TestClient) -> None:
+    `prefix` is the path at which the API is mounted.
+    """
+
+    def __init__(self, client: TestClient, prefix: str = "") -> None:
         self._client = client
+        self.prefix = prefix
         self.loop = asyncio.get_running_loop()
 
     def wait(self, work: Coroutine[Any, Any, Any]) -> Any:
@@ -57,7 +62,7 @@ class BlockingClient:
         self, method: str, target: str, headers: Mapping[str, str], body: bytes | str | None
     ) -> ClientResponse:
         """Sends `target` as it is, and returns once the response's head has arrived."""
-        path, _, query = target.partition("?")
+        path, _, query = (self.prefix + target).partition("?")
         root = self._client.make_url("/")
         url = URL.build(
             scheme="http", authority=root.authority, path=path, query_string=query, encoded=True
@@ -82,6 +87,15 @@ class BlockingClient:
 def _head_of(response: ClientResponse) -> Head:
     headers = tuple((name.decode(), value.decode()) for name, value in response.raw_headers)
     return Head("HTTP/1.1", response.status, response.reason or "", headers)
+
+
+def _without_prefix(prefix: str, head: Head, body: bytes) -> tuple[Head, bytes]:
+    """Returns a redirect as etcd, which is not mounted, would send it."""
+    headers = dict(head.headers)
+    assert headers["Location"].startswith(prefix)
+    headers["Location"] = headers["Location"].removeprefix(prefix)
+    link = body.replace(f'href="{prefix}'.encode(), b'href="')
+    return Head("HTTP/1.1", head.status, head.reason, tuple(headers.items())), link
 
 
 class _Watch:
@@ -127,7 +141,10 @@ class V2Replay(golden.Replay):
         for _ in range(step.request.repeat):
             response = self._request(step.request)
             body = self._client.wait(response.read())
-        return self._compare(step, Response(_head_of(response), Framing.LENGTH, body))
+        head = _head_of(response)
+        if head.status == HTTPStatus.MOVED_PERMANENTLY:
+            head, body = _without_prefix(self._client.prefix, head, body)
+        return self._compare(step, Response(head, Framing.LENGTH, body))
 
     def _open(self, step: golden.Step) -> str | None:
         response = self._request(step.request)

@@ -1,21 +1,22 @@
-"""Replays the exchanges recorded from etcd against the aiohttp application."""
+"""Replays the exchanges recorded from etcd against the aiohttp application, alone and mounted."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 
 import pytest
 from pytest_aiohttp import AiohttpClient
 
-from tests.e2e.conformance import golden
+from tests.e2e.conformance import golden, middlewares
 from tests.e2e.conformance.aiohttp_replay import BlockingClient, V2Replay, V3Replay, running_member
 from tests.e2e.conformance.clock import driven_clock
 from tests.e2e.conformance.departures import SKIPPED_SCENARIOS, TODAY_DEPARTURES, V3_DEPARTURES
 from tests.harness.clients import v3_golden
+from vard_http._server.member import Member
 from vard_http.httpapi import create_app
 
-pytestmark = pytest.mark.ci
+Connect = Callable[[Member], Awaitable[BlockingClient]]
 
 V2_DIFFERENCES: Mapping[str, Mapping[int, str]] = {
     "methods-keys": {
@@ -26,14 +27,38 @@ V2_DIFFERENCES: Mapping[str, Mapping[int, str]] = {
 """Lists the steps that differ because of aiohttp, with the reason."""
 
 SMOKE = {"keys-basic", "path-cleaning", "watch-live", "kv-basic", "watch-gateway", "gw-paths"}
-"""`make test` replays these scenarios, and CI the others too."""
+"""`make test` replays these on the application alone, and CI behind all middlewares at once."""
+
+ALONE = "alone"
 
 V3 = v3_golden.load()
 TODAY = v3_golden.load(v3_golden.TODAY_GOLDEN_FILE)
 
 
-def with_smoke_marks(names: Iterable[str]) -> list[object]:
-    return [pytest.param(name, marks=[pytest.mark.smoke] * (name in SMOKE)) for name in names]
+def tier_of(name: str, host: str) -> pytest.MarkDecorator:
+    if host == ALONE:
+        return pytest.mark.smoke if name in SMOKE else pytest.mark.ci
+    return pytest.mark.ci if host == "all" and name in SMOKE else pytest.mark.slow
+
+
+def on_each_host(names: Iterable[str]) -> pytest.MarkDecorator:
+    """Replays each scenario on the application alone, and mounted behind usual middlewares."""
+    hosts = [ALONE, *middlewares.USUAL]
+    cases = [
+        pytest.param(name, host, marks=tier_of(name, host)) for name in names for host in hosts
+    ]
+    return pytest.mark.parametrize(("name", "host"), cases)
+
+
+@pytest.fixture
+def connect(host: str, aiohttp_client: AiohttpClient) -> Connect:
+    async def serve(member: Member) -> BlockingClient:
+        if host == ALONE:
+            return BlockingClient(await aiohttp_client(create_app(member)))
+        app = middlewares.mounting(member, middlewares.USUAL[host])
+        return BlockingClient(await aiohttp_client(app), middlewares.PREFIX)
+
+    return serve
 
 
 def with_http(scenarios: Mapping[str, Sequence[v3_golden.Step]]) -> list[str]:
@@ -46,13 +71,13 @@ def with_http(scenarios: Mapping[str, Sequence[v3_golden.Step]]) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize("name", with_smoke_marks(golden.load()))
-async def test_v2_responds_as_recorded(name: str, aiohttp_client: AiohttpClient) -> None:
+@on_each_host(golden.load())
+async def test_v2_responds_as_recorded(name: str, connect: Connect) -> None:
     scenario = golden.load()[name]
     expected = set(V2_DIFFERENCES.get(name, ()))
     with driven_clock(scenario) as sleep:
         async with running_member(scenario.flags) as (member, server):
-            client = BlockingClient(await aiohttp_client(create_app(member)))
+            client = await connect(member)
             mismatches = await asyncio.to_thread(
                 V2Replay(scenario, server, client).mismatches, sleep
             )
@@ -60,24 +85,24 @@ async def test_v2_responds_as_recorded(name: str, aiohttp_client: AiohttpClient)
     assert differing == expected, "\n".join(map(str, mismatches))
 
 
-@pytest.mark.parametrize("name", with_smoke_marks(with_http(V3)))
-async def test_v3_responds_as_recorded(name: str, aiohttp_client: AiohttpClient) -> None:
+@on_each_host(with_http(V3))
+async def test_v3_responds_as_recorded(name: str, connect: Connect) -> None:
     departures = V3_DEPARTURES.get(name, {})
-    assert await replay_v3(aiohttp_client, V3[name], [], departures) == []
+    assert await replay_v3(connect, V3[name], [], departures) == []
 
 
-@pytest.mark.parametrize("name", with_http(TODAY))
-async def test_v3_responds_like_etcd_3_7(name: str, aiohttp_client: AiohttpClient) -> None:
+@on_each_host(with_http(TODAY))
+async def test_v3_responds_like_etcd_3_7(name: str, connect: Connect) -> None:
     departures = TODAY_DEPARTURES.get(name, {})
-    assert await replay_v3(aiohttp_client, TODAY[name], ["--claim-version=3.7.1"], departures) == []
+    assert await replay_v3(connect, TODAY[name], ["--claim-version=3.7.1"], departures) == []
 
 
 async def replay_v3(
-    aiohttp_client: AiohttpClient,
+    connect: Connect,
     steps: tuple[v3_golden.Step, ...],
     flags: Sequence[str],
     without: Container[int],
 ) -> list[str]:
     async with running_member([*flags, *steps[0]["flags"]]) as (member, server):
-        client = BlockingClient(await aiohttp_client(create_app(member)))
+        client = await connect(member)
         return await asyncio.to_thread(V3Replay(server, steps, client).run, without)

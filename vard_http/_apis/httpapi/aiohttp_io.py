@@ -5,8 +5,8 @@ application.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator
-from contextlib import aclosing, suppress
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing, contextmanager, suppress
 from functools import lru_cache, partial
 from typing import Final, Literal, Self, cast
 
@@ -14,6 +14,7 @@ from aiohttp import HttpVersion11, StreamReader, WSCloseCode, WSMsgType, web
 from aiohttp.http import HttpProcessingError, StreamWriter
 from multidict import CIMultiDict
 
+from vard_http._apis.httpapi.aiohttp_bodies import take_arrived
 from vard_http._apis.httpapi.routing import subprotocol_of
 from vard_http._apis.httpapi.service import Service
 from vard_http._apis.httpapi.streaming import (
@@ -27,7 +28,7 @@ from vard_http._apis.web.request import TEXT, Request
 from vard_http._apis.web.route_table import WebSocketHandler
 from vard_http._base.util.logger import Logger
 from vard_http._member.net.addresses import unmapped
-from vard_http._member.net.body import BrokenBodyError
+from vard_http._member.net.body import BrokenBodyError, ReadPart
 from vard_http._member.net.fairness.queues import Ticket
 from vard_http._member.net.handler import BODY_TIMEOUT_SECONDS, LARGE_WRITE_BYTES, WRITE_SLICE_BYTES
 from vard_http._member.net.http1 import FIELD_OVERHEAD_BYTES
@@ -60,6 +61,8 @@ BAD_REQUEST: Final = Response(
 """Go's server responds like this to a request that it cannot parse."""
 
 _REASONS: Final = {status: phrase.decode() for status, phrase in REASON_PHRASES.items()}
+
+_FRAMING_ERRORS: Final = (web.RequestPayloadError, HttpProcessingError)
 
 CLOSE_TIMEOUT_SECONDS: Final = 1.0
 """A WebSocket client has this long to acknowledge a close frame."""
@@ -128,6 +131,20 @@ def _abort(request: web.Request) -> None:
         request.transport.abort()
 
 
+@contextmanager
+def _aborting_if_interrupted(request: web.Request) -> Iterator[None]:
+    """Closes the connection if the block, which sends a response itself, does not complete.
+
+    The client then cannot mistake the response for a complete one. And a middleware that has
+    cancelled the handler cannot write its own response, such as a 504, into the body.
+    """
+    try:
+        yield
+    except BaseException:
+        _abort(request)
+        raise
+
+
 def head_size(request: web.Request) -> int:
     """Estimates the memory of a head, which aiohttp keeps as bytes and as text."""
     sizes = (len(name) + len(value) + FIELD_OVERHEAD_BYTES for name, value in request.raw_headers)
@@ -137,26 +154,42 @@ def head_size(request: web.Request) -> int:
 async def read_body(request: web.Request, limit: int, head_bytes: int = 0) -> bytes | None:
     """Returns the first `limit` bytes of the body, or None if its framing is invalid.
 
-    Raises ConnectionError if the client leaves, or is disconnected for sending too slowly.
+    Raises UnusableBodyError, or ConnectionError if the client leaves or is disconnected for sending
+    too slowly.
     """
     content = request.content
-    body = bytearray()
-    with RequestReservation(request) as reservation:
-        while len(body) < limit and not content.at_eof():
-            if not content.is_eof():
-                reservation.update(head_bytes + len(body), BODY_TIMEOUT_SECONDS)
-            try:
+    try:
+        body = bytearray((await take_arrived(request))[:limit])
+        with RequestReservation(request) as reservation:
+            while len(body) < limit and not content.at_eof():
+                if not content.is_eof():
+                    reservation.update(head_bytes + len(body), BODY_TIMEOUT_SECONDS)
                 body += await content.read(limit - len(body))
-            except (web.RequestPayloadError, HttpProcessingError):
-                return None
+    except _FRAMING_ERRORS:
+        return None
     return bytes(body)
 
 
+async def open_duplex_body(request: web.Request) -> ReadPart:
+    """Returns the reader for the body of a duplex request. Raises UnusableBodyError."""
+    arrived = b""
+    with suppress(*_FRAMING_ERRORS, ConnectionError):  # The first read raises it again.
+        arrived = await take_arrived(request)
+    content = request.content
+
+    async def read_next() -> bytes:
+        nonlocal arrived
+        part, arrived = arrived, b""
+        return part or await read_part(content)
+
+    return read_next
+
+
 async def read_part(content: StreamReader) -> bytes:
-    """Implements `net.body.ReadPart` for the body of a duplex request."""
+    """Returns the next part of a duplex request's body. Raises BrokenBodyError."""
     try:
         return await content.readany()
-    except (web.RequestPayloadError, HttpProcessingError, ConnectionError):
+    except (*_FRAMING_ERRORS, ConnectionError):
         # aiohttp's own message may quote the input.
         raise BrokenBodyError("malformed chunked encoding") from None
 
@@ -241,18 +274,26 @@ async def _stream(
     chunks: AsyncGenerator[bytes, None],
     timeout: float | None,
 ) -> None:
-    """Sends the headers and `chunks`. The client may take `timeout` seconds to read each chunk.
-
-    If the body fails, the status has already been sent. The connection is then aborted, so that the
-    client cannot mistake the body for a complete one.
-    """
+    """Sends a whole response. The client may take `timeout` seconds to read each of `chunks`."""
     if (ticket := request.get(TICKET)) is not None:
         ticket.release()
-    # A generator cleans up only once it has started, so it runs even if the client has left.
-    with suppress(ConnectionError):
-        await response.prepare(request)
+    try:
+        with _aborting_if_interrupted(request):
+            # A generator cleans up only once it has started, so it runs even if the client is gone.
+            with suppress(ConnectionError):
+                await response.prepare(request)
+            await _write_chunks(cast(StreamWriter, request.writer), chunks, timeout)
+            # aiohttp would end the body only after the middlewares, which may respond differently.
+            await response.write_eof()
+    except Exception as error:
+        if not isinstance(error, ConnectionError):
+            log.warning("aborted a streamed response", error=repr(error))
+
+
+async def _write_chunks(
+    writer: StreamWriter, chunks: AsyncGenerator[bytes, None], timeout: float | None
+) -> None:
     # aiohttp would make a chunk of each write, so the framing is done here until the last chunk.
-    writer = cast(StreamWriter, request.writer)
     is_chunked = writer.chunked
     writer.chunked = False
     missing_bytes = 0
@@ -265,10 +306,6 @@ async def _stream(
                 del chunk  # A stream that waits must not keep its last chunk.
                 async with asyncio.timeout(timeout):
                     await writer.drain()
-    except Exception as error:
-        if not isinstance(error, ConnectionError):
-            log.warning("aborted a streamed response", error=repr(error))
-        _abort(request)
     finally:
         writer.chunked = is_chunked
 
@@ -288,7 +325,8 @@ async def serve_websocket(
     )
     await response.prepare(request if subprotocol else _without_subprotocols(request))
     try:
-        await response.close(code=await _run_websocket(request, call, handle, response))
+        with _aborting_if_interrupted(request):
+            await response.close(code=await _run_websocket(request, call, handle, response))
     finally:
         if (error := response.exception()) is not None:
             error.__traceback__ = None  # It makes a cycle with the response.

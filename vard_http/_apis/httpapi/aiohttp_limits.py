@@ -4,13 +4,13 @@ On the member's own ports, the listener does this before aiohttp gets a request.
 """
 
 import asyncio
-from functools import partial
 
 import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from vard_http._apis.httpapi import routing
+from vard_http._apis.httpapi.aiohttp_bodies import UnusableBodyError
 from vard_http._apis.httpapi.aiohttp_io import (
     BAD_REQUEST,
     REQUEST,
@@ -18,8 +18,8 @@ from vard_http._apis.httpapi.aiohttp_io import (
     TICKET,
     RequestReservation,
     head_size,
+    open_duplex_body,
     read_body,
-    read_part,
     respond,
 )
 from vard_http._apis.web.request import Request
@@ -37,17 +37,12 @@ async def admit(
 
     `call` is the request without its body.
     """
-    limit = routing.body_limit(route, call.method, call.headers.get(b"content-type", b""))
     head_bytes = head_size(request)
-    if route.is_duplex and call.method == b"POST" and b"transfer-encoding" in call.headers:
-        call = msgspec.structs.replace(call, read_part=partial(read_part, request.content))
-        limit = 0
-    # One byte beyond the limit shows that the body is too long.
-    body = await read_body(request, limit + 1, head_bytes) if limit else b""
-    if body is None:
-        return await respond(request, BAD_REQUEST)
-    call = msgspec.structs.replace(call, body=body)
-    size = head_bytes + len(body)
+    try:
+        call = await with_body(route, call, request, head_bytes)
+    except UnusableBodyError as error:
+        return await respond(request, error.response)
+    size = head_bytes + len(call.body)
     if size <= LARGE_CALL_BYTES:
         return await _call_in_turn(route, call, handler, request)
     memory = request.app[SERVICE].memory
@@ -56,6 +51,18 @@ async def admit(
     with RequestReservation(request) as reservation:
         reservation.hold(size)
         return await _call_in_turn(route, call, handler, request)
+
+
+async def with_body(route: Route, call: Request, request: web.Request, head_bytes: int) -> Request:
+    """Returns `call` with as much of the body as its route takes. Raises UnusableBodyError."""
+    if route.is_duplex and call.method == b"POST" and b"transfer-encoding" in call.headers:
+        return msgspec.structs.replace(call, read_part=await open_duplex_body(request))
+    limit = routing.body_limit(route, call.method, call.headers.get(b"content-type", b""))
+    # One byte beyond the limit shows that the body is too long.
+    body = await read_body(request, limit + 1, head_bytes) if limit else b""
+    if body is None:
+        raise UnusableBodyError(BAD_REQUEST)
+    return msgspec.structs.replace(call, body=body)
 
 
 async def _call_in_turn(

@@ -4,7 +4,6 @@ A program may still chain them, in the order in which they are defined here.
 """
 
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 import msgspec
@@ -12,6 +11,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from vard_http._apis.httpapi import routing
+from vard_http._apis.httpapi.aiohttp_bodies import UnusableBodyError
 from vard_http._apis.httpapi.aiohttp_io import (
     BAD_REQUEST,
     CORS_HEADERS,
@@ -20,10 +20,9 @@ from vard_http._apis.httpapi.aiohttp_io import (
     RequestReservation,
     encode,
     head_size,
-    read_body,
-    read_part,
     respond,
 )
+from vard_http._apis.httpapi.aiohttp_limits import with_body
 from vard_http._apis.httpapi.app import PEER_NAMES, ROUTES, log, mount_prefix
 from vard_http._apis.web.request import Request, not_found
 from vard_http._member.net.addresses import unmapped
@@ -91,19 +90,15 @@ async def check_route(request: web.Request, handler: Handler) -> web.StreamRespo
     if request.match_info.http_exception is not None:
         return await respond(request, not_found())
     route = request.app[ROUTES][request.match_info.route]
-    limit = routing.body_limit(route, call.method, call.headers.get(b"content-type", b""))
     head_bytes = head_size(request)
-    if route.is_duplex and call.method == b"POST" and b"transfer-encoding" in call.headers:
-        call = msgspec.structs.replace(call, read_part=partial(read_part, request.content))
-        limit = 0
-    # One byte beyond the limit shows that the body is too long.
-    body = await read_body(request, limit + 1, head_bytes) if limit else b""
-    if body is None:
-        return await respond(request, BAD_REQUEST)
-    if rejection := routing.check_body(route, call.method, body):
+    try:
+        whole = await with_body(route, call, request, head_bytes)
+    except UnusableBodyError as error:
+        return await respond(request, error.response)
+    if rejection := routing.check_body(route, call.method, whole.body):
         return await respond(request, rejection)
-    request[REQUEST] = msgspec.structs.replace(call, body=body)
-    size = head_bytes + len(body)
+    request[REQUEST] = whole
+    size = head_bytes + len(whole.body)
     if size <= LARGE_CALL_BYTES:
         return await handler(request)
     try:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 import aiohttp
 from aiohttp import web
+from aiohttp.typedefs import Middleware
 from pytest_aiohttp import AiohttpClient
 from yarl import URL
 
@@ -70,9 +71,9 @@ async def serving(kind: str, aiohttp_client: AiohttpClient, **settings) -> Async
 
 
 @contextlib.asynccontextmanager
-async def mounted(member: Member) -> AsyncIterator[URL]:
+async def mounted(member: Member, *middlewares: Middleware) -> AsyncIterator[URL]:
     """Serves an application that has the member's API below PREFIX, and yields its origin."""
-    host = web.Application()
+    host = web.Application(middlewares=middlewares)
     host.add_subapp(PREFIX, create_app(member))
     runner = web.AppRunner(host)
     await runner.setup()
