@@ -7,6 +7,7 @@ import ipaddress
 import re
 from collections.abc import Callable, Iterable, Sequence
 from urllib.parse import quote as percent_encode
+from urllib.parse import unquote_to_bytes
 
 from vard_http._base.gocompat.govalues import quote
 from vard_http._base.util.sizes import MAX_PEER_URLS_BYTES
@@ -22,6 +23,10 @@ _PORT = re.compile(r"(:[0-9]*)?")
 # Go leaves these characters unescaped when it prints a host.
 _UNESCAPED_IN_HOST = "!$&'()*+,;=:[]<>\"~"
 _HOST_CHARACTER = re.compile(r"[A-Za-z0-9\-_.~!$&'()*+,;=:\[\]<>\"]|[^\x00-\x7f]")
+_ESCAPE_OR_CHARACTER = re.compile(r"%.{0,2}|.")
+_ESCAPE = re.compile(r"%[0-9A-Fa-f]{2}")
+_ZONE_START = "%25"
+"""An escaped percent sign separates an IPv6 address from its zone (RFC 6874)."""
 
 
 def parse_urls(texts: Iterable[str], schemes: Sequence[str] = _DEFAULT_SCHEMES) -> tuple[str, ...]:
@@ -155,7 +160,8 @@ def _parse_url(text: str, schemes: Sequence[str]) -> str:
         raise ValueError(f'URL address does not have the form "host:port": {text}') from None
     if tail.startswith("/"):
         raise ValueError(f"URL must not contain a path: {text}")
-    return f"{scheme}://{credentials}{at}{percent_encode(address, safe=_UNESCAPED_IN_HOST)}{tail}"
+    address = percent_encode(unquote_to_bytes(address), safe=_UNESCAPED_IN_HOST)
+    return f"{scheme}://{credentials}{at}{address}{tail}"
 
 
 def _split_authority(rest: str) -> tuple[str, str]:
@@ -173,9 +179,27 @@ def _check_host(text: str, address: str) -> None:
         port = address[address.rindex(":") :] if ":" in address else ""
     if not _PORT.fullmatch(port):
         raise _parse_error(text, f"invalid port {quote(port)} after host")
-    for character in address:
-        if not _HOST_CHARACTER.fullmatch(character):
-            raise _parse_error(text, f"invalid character {quote(character)} in host name")
+    is_in_zone = False
+    for piece in _ESCAPE_OR_CHARACTER.findall(address):
+        if piece == _ZONE_START:
+            is_in_zone = address.startswith("[")
+        elif piece.startswith("%"):
+            if not _may_escape(piece, is_in_zone):
+                raise _parse_error(text, f"invalid URL escape {quote(piece)}")
+        elif not _HOST_CHARACTER.fullmatch(piece):
+            raise _parse_error(text, f"invalid character {quote(piece)} in host name")
+    if address.startswith("[") and address.rpartition("]")[0].endswith(_ZONE_START):
+        raise _parse_error(text, "invalid host: zone must be a non-empty string")
+
+
+def _may_escape(escape: str, is_in_zone: bool) -> bool:
+    """Applies Go's rule: a host escapes only bytes beyond ASCII, and a zone only those within."""
+    if not _ESCAPE.fullmatch(escape):
+        return False
+    character = chr(int(escape[1:], 16))
+    if not character.isascii():
+        return not is_in_zone
+    return is_in_zone and (character == " " or bool(_HOST_CHARACTER.fullmatch(character)))
 
 
 def _parse_error(text: str, reason: str) -> ValueError:

@@ -7,6 +7,7 @@ address that drops packets, such as an IPv6 address without a route back.
 import asyncio
 import contextlib
 import errno
+import ipaddress
 import itertools
 import os
 import socket
@@ -14,7 +15,7 @@ import ssl
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias, TypeVar
-from urllib.parse import SplitResult, urlsplit
+from urllib.parse import SplitResult, unquote, urlsplit
 
 FALLBACK_DELAY_SECONDS: Final = 0.3
 """The next address is tried after this long, or as soon as an attempt has failed."""
@@ -46,7 +47,7 @@ async def create_connection(
         make_protocol,
         sock=connection,
         ssl=tls,
-        server_hostname=None if tls is None else host,
+        server_hostname=None if tls is None else without_zone(host),
     )
 
 
@@ -61,6 +62,16 @@ def split_url(url: str) -> SplitResult:
     except ValueError as error:
         raise OSError(errno.EINVAL, f"invalid URL: {error}") from None
     return parts
+
+
+def host_of(url: SplitResult) -> str:
+    """Returns the host of a URL as a resolver takes it: `[fe80::1%25eth0]` is `fe80::1%eth0`."""
+    return unquote(url.hostname or "")
+
+
+def without_zone(host: str) -> str:
+    """Removes the zone of an IPv6 address. It names an interface, and means nothing elsewhere."""
+    return host.partition("%")[0] if ":" in host else host
 
 
 def port_of(url: SplitResult) -> int:
@@ -85,6 +96,10 @@ async def _resolve(host: str, port: int) -> Iterable[_AddressInfo]:
         host.encode("idna")  # The resolver does the same, but its error is not an OSError.
     except UnicodeError:
         raise socket.gaierror(socket.EAI_NONAME, "invalid host name") from None
+    with contextlib.suppress(ValueError):
+        # Only a link-local address needs its zone. Go ignores any other, and glibc rejects it.
+        if not ipaddress.IPv6Address(host).is_link_local:
+            host = without_zone(host)
     with contextlib.suppress(socket.gaierror):  # An IP address needs no resolver thread.
         return resolve_blocking(host, port, socket.AI_NUMERICHOST)
     return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
@@ -126,6 +141,10 @@ def _alternate_families(addresses: Iterable[_AddressInfo]) -> list[_AddressInfo]
 async def open_tcp(address: _AddressInfo) -> socket.socket:
     """Opens every outgoing TCP connection, so the simulator replaces this."""
     family, kind, protocol, _, destination = address
+    match destination:
+        case (host, port, flow, scope_id) if scope_id:
+            # uvloop resolves the host and the port again, and would lose an IPv6 address's zone.
+            destination = (f"{host}%{scope_id}", port, flow, scope_id)
     connection = socket.socket(family, kind, protocol)
     try:
         connection.setblocking(False)

@@ -7,7 +7,7 @@ from collections.abc import Container, Iterable, Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from vard_http._base.dial.dialing import create_connection, port_of, split_url
+from vard_http._base.dial.dialing import create_connection, host_of, port_of, split_url
 from vard_http._base.dial.grpc import CallFailed, Code
 from vard_http._features.standby.source import Source, header_of, is_denial
 from vard_http._features.standby.tasks import all_of
@@ -132,7 +132,7 @@ async def probe_port(url: str) -> Port:
         parts = split_url(url)
         async with asyncio.timeout(_PEER_TIMEOUT_SECONDS):
             transport, _ = await create_connection(
-                asyncio.Protocol, parts.hostname or "", port_of(parts), None
+                asyncio.Protocol, host_of(parts), port_of(parts), None
             )
     except OSError as error:
         return Port.REFUSES if isinstance(error, ConnectionRefusedError) else Port.SILENT

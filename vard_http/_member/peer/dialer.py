@@ -9,7 +9,8 @@ from typing import Final, NamedTuple
 
 from msgspec import structs
 
-from vard_http._base.dial.dialing import create_connection, split_url
+from vard_http._base.dial.dialing import create_connection, host_of, split_url
+from vard_http._base.dial.http.request import authority
 from vard_http._member.peer import handshake as hs
 from vard_http._member.peer.connection import Connection
 from vard_http._member.peer.reverse import ReverseConnections
@@ -54,14 +55,14 @@ class Dialer:
         handshake = structs.replace(
             self.make_handshake(route.member), stream=stream, is_offer=is_offer
         )
-        connection = Connection(hs.encode_request(handshake, url.netloc), on_data)
+        connection = Connection(hs.encode_request(handshake, authority(url)), on_data)
         async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS) as timeout:
             if route.is_reverse:
                 await self.reverse.take(route.member, connection)
             else:
                 await create_connection(
                     lambda: connection,
-                    url.hostname or "",
+                    host_of(url),
                     url.port or 0,
                     self.make_context() if url.scheme == "https" else None,
                     TCP_CONNECT_TIMEOUT_SECONDS,

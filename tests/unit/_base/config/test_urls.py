@@ -24,8 +24,44 @@ def test_unusual_urls_are_accepted_as_in_etcd(url: str) -> None:
 
 
 @pytest.mark.parametrize(
+    ("host", "normalized"),
+    [
+        ("[::1%25lo]", "[::1%25lo]"),
+        ("[fe80::1%25a%20b]", "[fe80::1%25a%20b]"),
+        ("[::1%25%41]", "[::1%25A]"),
+        ("a%25b", "a%25b"),
+        ("a%c3%a9", "a%C3%A9"),
+        ("aé", "a%C3%A9"),
+    ],
+)
+def test_a_host_is_escaped_as_in_etcd_and_parses_again(host: str, normalized: str) -> None:
+    urls = parse_urls([f"http://{host}:1"])
+    assert urls == parse_urls(urls) == (f"http://{normalized}:1",)
+
+
+@pytest.mark.parametrize(
+    ("address", "escape"),
+    [
+        ("[::1%lo]:1", "%lo"),
+        ("[::1%25a%2Fb]:1", "%2F"),
+        ("[::1%25a%c3%a9]:1", "%c3"),
+        ("a%41:1", "%41"),
+        ("a%25%41:1", "%41"),
+        ("a%:1", "%:1"),
+    ],
+)
+def test_an_invalid_escape_is_rejected_with_etcds_message(address: str, escape: str) -> None:
+    with pytest.raises(ValueError, match=f': invalid URL escape "{escape}"$'):
+        parse_urls([f"http://{address}"])
+
+
+@pytest.mark.parametrize(
     ("text", "reason"),
     [
+        (
+            "http://[::1%25]:1",
+            'parse "http://[::1%25]:1": invalid host: zone must be a non-empty string',
+        ),
         ("foo", "URL scheme must be http, https, unix, or unixs: foo"),
         ("", "URL scheme must be http, https, unix, or unixs: "),
         ("ftp://a:1", "URL scheme must be http, https, unix, or unixs: ftp://a:1"),

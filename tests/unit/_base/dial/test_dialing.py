@@ -4,6 +4,7 @@ import asyncio
 import socket
 
 import pytest
+import uvloop
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._base.dial import dialing
@@ -81,3 +82,25 @@ async def test_a_blocking_connection_can_be_made_within_an_event_loop(resolve_to
     resolve_to(closed, listener)
     with dialing.connect_blocking("member.test", 1, TIMEOUT_SECONDS) as connection:
         assert (connection.getpeername(), connection.gettimeout()) == (listener, TIMEOUT_SECONDS)
+
+
+def test_uvloop_connects_to_a_link_local_address_within_its_zone(monkeypatch):
+    destinations = []
+
+    class Recording(socket.socket):
+        def __init__(self, *_):
+            super().__init__()  # This needs no IPv6.
+
+        family = socket.AF_INET6
+
+        def connect(self, address):
+            destinations.append(address)
+
+    async def dial(url):
+        monkeypatch.setattr(socket, "socket", Recording)
+        parts = dialing.split_url(url)
+        (await dialing.connect(dialing.host_of(parts), dialing.port_of(parts))).close()
+
+    index, name = socket.if_nameindex()[0]
+    uvloop.run(dial(f"http://[fe80::1%25{name}]:2380"))
+    assert [address[1:] for address in destinations] == [(2380, 0, index)]

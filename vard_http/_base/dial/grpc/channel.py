@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final, Generic, Self, TypeVar
 
 from vard_http import __version__
-from vard_http._base.dial.dialing import create_connection, port_of, split_url
+from vard_http._base.dial.dialing import create_connection, host_of, port_of, split_url
 from vard_http._base.dial.errors import describe_error
 from vard_http._base.dial.grpc.connection import Connection
 from vard_http._base.dial.grpc.settings import ChannelSettings
@@ -272,7 +272,7 @@ async def _connect(url: str, settings: ChannelSettings) -> tuple[Connection, str
         parts = split_url(url)
         address = authority(parts)
         _, connection = await create_connection(
-            make_protocol, parts.hostname or "", port_of(parts), tls, options=_SOCKET_OPTIONS
+            make_protocol, host_of(parts), port_of(parts), tls, options=_SOCKET_OPTIONS
         )
     else:
         raise OSError(f"unsupported protocol scheme in {url!r}")

@@ -9,7 +9,13 @@ from http import HTTPStatus
 from typing import Final, NamedTuple
 from urllib.parse import SplitResult
 
-from vard_http._base.dial.dialing import create_connection, port_of, split_url
+from vard_http._base.dial.dialing import (
+    create_connection,
+    host_of,
+    port_of,
+    split_url,
+    without_zone,
+)
 from vard_http._base.dial.errors import describe_error
 from vard_http._base.dial.http.connection import Connection
 from vard_http._base.dial.http.request import Request, authority, credentials, encode_head
@@ -164,7 +170,7 @@ class HttpClient:
             raise OSError(f"unsupported protocol scheme {url.scheme!r}")
         tls = self._make_context() if url.scheme == "https" else None
         _, connection = await create_connection(
-            make_protocol, url.hostname or "", port_of(url), tls, options=KEEPALIVE
+            make_protocol, host_of(url), port_of(url), tls, options=KEEPALIVE
         )
         return connection
 
@@ -181,7 +187,10 @@ class HttpClient:
             if status != HTTPStatus.OK:
                 raise ConnectionError(f"the proxy refused to connect, with status {status}")
             transport = await asyncio.get_running_loop().start_tls(
-                outer.transport, inner, self._make_context(), server_hostname=server.hostname
+                outer.transport,
+                inner,
+                self._make_context(),
+                server_hostname=without_zone(host_of(server)),
             )
             if transport is None:
                 raise ConnectionResetError

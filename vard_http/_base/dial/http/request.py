@@ -1,10 +1,13 @@
 """Requests, and their encoding."""
 
 import base64
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Final, TypeAlias
 from urllib.parse import SplitResult, unquote_to_bytes
+
+_ZONE: Final = re.compile(r"%.*(?=\])")
 
 Headers: TypeAlias = Sequence[tuple[str, str]]
 """Names and values. Each character stands for one byte, as in Latin-1."""
@@ -50,8 +53,8 @@ def encode_head(method: str, target: str, headers: Headers) -> bytes:
 
 
 def authority(url: SplitResult) -> str:
-    """Returns the host and port in ASCII, without the credentials."""
-    address = url.netloc.rpartition("@")[2]
+    """Returns the host and port in ASCII, without the credentials and an IPv6 address's zone."""
+    address = _ZONE.sub("", url.netloc.rpartition("@")[2])
     if address.isascii():
         return address
     host, colon, port = address.partition(":")
