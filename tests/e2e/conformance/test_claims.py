@@ -9,12 +9,15 @@ import json
 from collections.abc import Iterator
 from contextlib import closing
 
+import h2.connection
+import h2.events
 import pytest
 
 from tests.harness.clients.v2 import get, metric_samples
 from tests.harness.clients.v3 import enable_auth, log_in, post_v3, put
 from tests.harness.clients.v3_messages import Client
 from tests.harness.servers.processes import Server, start_server
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.ci
 
@@ -49,6 +52,35 @@ def test_responses_gain_their_fields(server: Server, minor: int) -> None:
     assert ("hash_revision" in post_v3(server, "maintenance/hashkv")) == (minor >= 6)
     quota = post_v3(server, "maintenance/status").get("dbSizeQuota")
     assert quota == ("2147483648" if minor >= 6 else None)
+
+
+@pytest.mark.parametrize("method", ["Watch/Watch", "Lease/LeaseKeepAlive"])
+def test_the_code_of_a_deadline_changes(server: Server, minor: int, method: str) -> None:
+    """A gRPC library would report its own deadline, so this client has none."""
+    http2 = h2.connection.H2Connection()
+    http2.initiate_connection()
+    target = {":method": "POST", ":scheme": "http", ":path": f"/etcdserverpb.{method}"}
+    fields = {":authority": "a", "content-type": "application/grpc", "grpc-timeout": "1m"}
+    http2.send_headers(1, list((target | fields).items()))
+    received = {}
+    with server.connect() as connection:
+        while b"grpc-status" not in received:
+            connection.send(http2.data_to_send())
+            for event in http2.receive_data(connection.receive(TIMEOUT_SECONDS)):
+                if isinstance(event, h2.events.ResponseReceived | h2.events.TrailersReceived):
+                    received |= dict(event.headers)
+    assert received[b"grpc-status"] == (b"4" if minor >= 5 else b"2")
+
+
+def test_the_deadline_of_a_json_watch_has_code_4_under_every_claim(
+    server: Server, minor: int
+) -> None:
+    create = b'{"create_request":{"key":"YQ=="}}'
+    with server.connect() as connection:
+        response = connection.request("POST", "/v3/watch", {"Grpc-Timeout": "50m"}, create)
+    error = json.loads(response.body.splitlines()[-1])["error"]
+    assert error["code" if minor >= 6 else "grpc_code"] == 4
+    assert error["message"] == "context deadline exceeded"
 
 
 def test_validation_changes(server: Server, minor: int) -> None:

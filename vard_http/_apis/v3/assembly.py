@@ -54,6 +54,7 @@ from vard_http._apis.web.passwords import PasswordChecker
 from vard_http._apis.web.request import JSON, Request, Response, not_found, plain_error
 from vard_http._apis.web.route_table import Shortcut
 from vard_http._base.config import Config
+from vard_http._base.config.claim import claim_of
 from vard_http._base.config.setting import Nanoseconds
 from vard_http._base.pb.messages import TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
@@ -378,6 +379,7 @@ def _grpc_limits(config: Config, by_certificate: bool) -> GrpcLimits:
         ping_after=config.grpc_keepalive_interval / NANOSECONDS_PER_SECOND,
         ping_timeout=config.grpc_keepalive_timeout / NANOSECONDS_PER_SECOND,
         by_certificate=by_certificate,
+        deadline_code=claim_of(config.claim_version).deadline_code,
     )
 
 

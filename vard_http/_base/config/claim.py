@@ -58,6 +58,8 @@ class Claim:
         """RoleGet of `root` lists one permission for all keys instead of the granted ones."""
 
         # Error codes.
+        self.deadline_code: Final = int(Code.DEADLINE_EXCEEDED if since_3_5 else Code.UNKNOWN)
+        """A gRPC call whose `grpc-timeout` runs out ends with this code."""
         self.maintenance_has_auth_codes: Final = since_3_6
         """Maintenance rejects a caller with the same statuses as KV, instead of with Unknown."""
         self.unsupported_code: Final = int(

@@ -46,6 +46,8 @@ class GrpcLimits(NamedTuple):
     ping_timeout: float = 20.0
     by_certificate: bool = False
     """True if client certificates authenticate users."""
+    deadline_code: int = DEADLINE.code
+    """A call whose deadline has passed ends with this code."""
 
 
 class _Connection(Protocol):
@@ -133,7 +135,7 @@ class GrpcServer:
         now = self._loop.time()
         expired = [call for call, deadline in self.deadlines.items() if deadline <= now]
         for call in expired:
-            call.end(DEADLINE.error())
+            call.end(StatusError(self.limits.deadline_code, DEADLINE.text))
         awaiting_pong = self._awaiting_pong
         self._awaiting_pong = set()
         for connection in awaiting_pong:

@@ -63,6 +63,8 @@ MAX_COMMAS_PER_REQUEST: Final = 50_000
 _OFFLOADED_VALUES: Final = 8192
 """A Txn has no such limit. With more commas and braces than this, it is parsed in a thread."""
 
+_DEADLINE_EXCEEDED: Final = errors.Status(errors.DEADLINE_EXCEEDED, errors.DEADLINE.text)
+
 _MAX_UNREAD_BYTES: Final = 256 << 10
 """A stream is busy while this many response bytes wait for the client."""
 
@@ -118,6 +120,8 @@ async def handle_request(
             stream.trace.departure = departure
             if read_part is not None:
                 stream.receive_from(read_part, max_request_bytes)
+            if timeout is not None:
+                stream.end_after(timeout)
             return await stream.begin(text)
         request, _ = parse_request(claim, method.request_type, text)
     except GoJsonError as error:
@@ -172,7 +176,7 @@ async def handle_request(
         trace.response_bytes = len(response_body)
     except TimeoutError:
         code = errors.DEADLINE_EXCEEDED
-        return gateway_error(claim, StatusError(code, "context deadline exceeded"))
+        return gateway_error(claim, _DEADLINE_EXCEEDED.error())
     except StatusError as error:
         code = error.code
         error.__traceback__ = None  # It refers to this frame, whose call refers to the error.
@@ -346,6 +350,7 @@ class JsonStream:
         """The handler has not received these yet. It is None once it has received all."""
         self._receiving: asyncio.Task[None] | None = None
         """Feeds the requests of a body that is still arriving."""
+        self._deadline: asyncio.TimerHandle | None = None
         self._has_invalid_request = False
         self._paused = False
         self._waits_for_memory = False
@@ -407,6 +412,14 @@ class JsonStream:
         # The original's traceback may refer to this call, which would make a cycle.
         self._error = None if error is None else error.status.error()
         self._changed.set()
+
+    def end_after(self, seconds: float) -> None:
+        """Sets the call's deadline."""
+        self._deadline = asyncio.get_running_loop().call_later(seconds, self._time_out)
+
+    def _time_out(self) -> None:
+        if not self.closed:
+            self.end(_DEADLINE_EXCEEDED.error())
 
     def abort(self) -> None:
         """Drops the unread responses and ends the call. The memory budget calls this."""
@@ -562,6 +575,8 @@ class JsonStream:
         self._counters.record_end(self, code)
         self.closed = True
         self._requests = None
+        if self._deadline is not None:
+            self._deadline.cancel()
         if self._receiving is not None:
             self._receiving.cancel()
             self._receiving = None  # A cancelled task keeps its frames, which refer to this call.
