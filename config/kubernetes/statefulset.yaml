@@ -72,7 +72,8 @@ spec:
     app.kubernetes.io/name: vard-http
   ports:
     - {name: client, port: 2379}
-    - {name: peer, port: 2380}
+    # A service mesh would otherwise take this port for HTTP, and refuse the members' upgrade.
+    - {name: peer, port: 2380, appProtocol: tcp}
     - {name: metrics, port: 2381}
 ---
 apiVersion: apps/v1

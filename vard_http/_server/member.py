@@ -40,6 +40,7 @@ from vard_http._member.net.limits import memory_budget, stream_limit
 from vard_http._member.net.listeners import bound_urls
 from vard_http._member.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
 from vard_http._member.peer import HandshakeGuard, PeerListener
+from vard_http._member.peer.reverse import ReverseConnections
 from vard_http._member.replica import ServerReplica, StartError
 from vard_http._member.replica.errors import DataLost
 from vard_http._member.replica.maintenance.history_erasure import HistoryEraser
@@ -60,6 +61,7 @@ from vard_http._server.first_start import (
     restore_as_only_member,
 )
 from vard_http._server.http_service import make_service
+from vard_http._server.peer_port import PeerHttpConnection
 from vard_http._server.ports import VARD_CONNECTION_DIVISOR as VARD_CONNECTION_DIVISOR
 from vard_http._server.ports import (
     divide_connections,
@@ -439,17 +441,19 @@ class Member:
         replica = self.replica
         limiter = self._auxiliary_limiter()
         guard = HandshakeGuard()
-        make_protocol = partial(
-            PeerListener,
-            replica.receive,
-            self._loss_detector.accept_peer,
-            partial(Http1Connection, self.peers, limiter),
-            guard,
-            replica.transport.count_received,
-        )
-        reverse = replica.transport.reverse
-        reverse.register_listener(make_protocol)
-        make_protocol = partial(make_protocol, reverse)
+
+        def make_listener(reverse: ReverseConnections | None = None) -> PeerListener:
+            return PeerListener(
+                replica.receive,
+                self._loss_detector.accept_peer,
+                partial(PeerHttpConnection, self.peers, limiter, partial(make_listener, reverse)),
+                guard,
+                replica.transport.count_received,
+                reverse,
+            )
+
+        replica.transport.reverse.register_listener(make_listener)
+        make_protocol = partial(make_listener, replica.transport.reverse)
         self._peer_cleanup.callback(limiter.close)
         self._peer_cleanup.callback(guard.close)
         sockets = self.sockets["peer"]

@@ -103,6 +103,11 @@ def test_an_earlier_image_gets_no_quota_mode(tag, mode, has_flag):
     assert ("--quota-mode" in str(pod)) == has_flag
 
 
+def test_a_service_mesh_is_told_that_the_peer_port_is_plain_tcp():
+    ports = objects(NO_KEYS)["Service", "vard-http-headless"]["spec"]["ports"]
+    assert {"name": "peer", "port": 2380, "appProtocol": "tcp"} in ports
+
+
 def test_the_replica_count_is_not_in_the_pod_template():
     one, five = (objects(NO_KEYS | {"replicaCount": size}) for size in (1, 5))
     assert pod_of(one["StatefulSet", "vard-http"]) == pod_of(five["StatefulSet", "vard-http"])

@@ -46,6 +46,15 @@ _UPGRADE_MISSING = (
     " proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;)"
 )
 
+_REJECTION_PHRASES = {400: "Bad Request", 410: "Gone", 412: "Precondition Failed"}
+"""A member rejects a handshake only with these statuses."""
+
+_GATEWAY_ERRORS = (502, 503, 504)
+_PROXY_REMEDY = (
+    f"let it forward the peer port as plain TCP, or allow the HTTP/1.1 upgrade to {PROTOCOL}"
+    " (a service mesh: `appProtocol: tcp` on the Service's port; Envoy: `upgrade_configs`)"
+)
+
 
 class Handshake(msgspec.Struct, frozen=True):
     """Identifies the cluster and both ends of a connection.
@@ -141,10 +150,9 @@ def encode_acceptance(acceptance: Acceptance) -> bytes:
 
 def encode_rejection(error: HandshakeRejected) -> bytes:
     """Returns the HTTP response for a rejected handshake."""
-    phrases = {400: "Bad Request", 410: "Gone", 412: "Precondition Failed"}
     body = f"{error}\n".encode()
     return (
-        f"HTTP/1.1 {error.status} {phrases[error.status]}\r\n"
+        f"HTTP/1.1 {error.status} {_REJECTION_PHRASES[error.status]}\r\n"
         f"Content-Type: text/plain; charset=utf-8\r\n"
         f"Connection: close\r\n"
         f"Content-Length: {len(body)}\r\n\r\n"
@@ -165,6 +173,18 @@ def parse_response(response: bytes) -> Acceptance:
         return Acceptance(stream, int(offset), "x-vard-reverse" in headers)
     code = int(status) if _STATUS.fullmatch(status) else 400
     raise HandshakeRejected(code, f"the response was {line!r}: {body.decode('latin-1').strip()}")
+
+
+def proxy_advice(rejection: HandshakeRejected) -> str | None:
+    """Returns the cause and the remedy if a rejection is not one that a peer port sends."""
+    if rejection.status in _REJECTION_PHRASES:
+        return None
+    if rejection.status in _GATEWAY_ERRORS:
+        return f"a proxy in front of the peer has failed; if the peer is running, {_PROXY_REMEDY}"
+    return (
+        "a proxy between the members has refused the connection, unless this is not a peer URL;"
+        f" {_PROXY_REMEDY}"
+    )
 
 
 def _parse_id(text: str) -> int:

@@ -254,7 +254,9 @@ class Peer:
                     await self._run_connections(route, control, bulk)
         except CONNECT_ERRORS as error:
             cause = describe_error(error) if isinstance(error, ssl.SSLError) else str(error)
-            self._log_unreachable(f"{type(error).__name__}: {cause or 'timed out'}", route.url)
+            text = f"{type(error).__name__}: {cause or 'timed out'}"
+            advice = hs.proxy_advice(error) if isinstance(error, hs.HandshakeRejected) else None
+            self._log_unreachable(text, route.url, advice)
             if isinstance(error, hs.HandshakeRejected) and error.status == GONE:
                 self.on_removed()
             return False
@@ -355,11 +357,13 @@ class Peer:
             )
         self._reported_one_way = is_one_way
 
-    def _log_unreachable(self, error: str, url: str) -> None:
+    def _log_unreachable(self, error: str, url: str, advice: str | None = None) -> None:
         """Logs `error` unless it repeats the previous one."""
         if error != self._last_error:
             self._last_error = error
             fields = {"error": log_phrases.for_sender(error)}
+            if advice is not None:
+                fields["advice"] = advice
             if hs.CLUSTER_MISMATCH in error:  # Bitnami's start script waits for exactly this field.
                 detail = error.replace(f"{hs.CLUSTER_MISMATCH} ", "")
                 fields = {

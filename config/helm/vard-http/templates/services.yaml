@@ -25,5 +25,6 @@ spec:
   selector: {{- include "vard.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 2379}
-    - {name: peer, port: 2380}
+    # A service mesh would otherwise take this port for HTTP, and refuse the members' upgrade.
+    - {name: peer, port: 2380, appProtocol: tcp}
     - {name: metrics, port: 2381}

@@ -1,0 +1,45 @@
+"""Lets a connection to the peer port change from HTTP to the Raft protocol at any request."""
+
+from collections.abc import Callable
+from typing import Final, cast
+
+from vard_http._member.net import BrokenBody, RequestHandler
+from vard_http._member.net.connection import Http1Connection
+from vard_http._member.net.limits import ConnectionLimiter, UpgradedProtocol
+from vard_http._member.peer import PeerListener, handshake
+
+_RAFT_PATH: Final = handshake.PATH.encode()
+
+
+class PeerHttpConnection(Http1Connection):
+    """Serves HTTP on the peer port, until a request is the handshake of a Raft connection.
+
+    Members send that first, but a proxy may send it on a connection that it has used before.
+    `make_listener` creates the protocol that takes over.
+    """
+
+    __slots__ = ("_make_listener",)
+
+    def __init__(
+        self,
+        handler: RequestHandler,
+        limiter: ConnectionLimiter,
+        make_listener: Callable[[], PeerListener],
+    ) -> None:
+        super().__init__(handler, limiter)
+        self._make_listener = make_listener
+
+    def _serve(self, body: bytes | BrokenBody) -> None:
+        head = self._head
+        assert head is not None
+        if (head.method, head.target) != (b"GET", _RAFT_PATH):
+            super()._serve(body)
+        elif self._eof:
+            self.abort()
+        else:
+            line = b"GET %b HTTP/1.%d" % (head.target, head.minor)
+            # The listener parses the head again, and takes only CRLF for the end of a line.
+            self._buffer[:0] = b"\r\n".join([line, *head.fields.block.splitlines(), b""])
+            # The limiter closes its oldest connections, which must not be a member's.
+            self._limiter.remove(self)
+            self._upgrade(cast(UpgradedProtocol, self._make_listener()))
