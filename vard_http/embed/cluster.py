@@ -2,7 +2,6 @@
 
 import asyncio
 import socket
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 from os import PathLike
@@ -12,8 +11,10 @@ from typing import Any, Final, Self, Unpack
 import msgspec
 
 from vard_http._base.config.urls import address_of, split_host_port
+from vard_http._base.util import clocks
 from vard_http._base.util.files import atomic_write, create_directory
 from vard_http._member.replica import ServerReplica
+from vard_http.embed._forks import closed_in_children
 from vard_http.embed.addresses import DISCOVERY_SETTINGS, LOOPBACK
 from vard_http.embed.keywords import format_settings
 from vard_http.embed.link_matrix import LinkMatrix
@@ -231,6 +232,7 @@ class Cluster:
         release_at_exit(resources)
         directory = self._data_dir or temporary_directory(resources)
         listeners = _listen_on_peer_ports(directory, self._size, resources)
+        resources.enter_context(closed_in_children(lambda: listeners))
         peer_urls = [f"http://{LOOPBACK}:{listener.getsockname()[1]}" for listener in listeners]
         names = [_name_of(number) for number in self._matrix.nodes]
         initial_cluster = ",".join(map("=".join, zip(names, peer_urls, strict=True)))
@@ -314,11 +316,11 @@ class Cluster:
 
     def _poll(self, is_done: Callable[[], bool]) -> None:
         """Waits for a condition that needs a leader. Raises NoLeader after a timeout."""
-        deadline = time.monotonic() + ELECTION_WAIT_SECONDS
+        deadline = clocks.monotonic() + ELECTION_WAIT_SECONDS
         while not is_done():
-            if time.monotonic() > deadline:
+            if clocks.monotonic() > deadline:
                 raise NoLeader(f"no leader within {ELECTION_WAIT_SECONDS:g} s: {self.members}")
-            time.sleep(_POLL_INTERVAL_SECONDS)
+            clocks.sleep(_POLL_INTERVAL_SECONDS)
 
 
 def _name_of(number: int) -> str:

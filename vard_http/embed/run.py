@@ -1,13 +1,17 @@
 """Runs an embedded member once, and reports its progress to other threads."""
 
 import asyncio
+import socket
 from concurrent.futures import Future
+from pathlib import Path
 
 from vard_http._base.config import Config
 from vard_http._base.config.log.setup import embedded_log
 from vard_http._base.util.logger import Logger
 from vard_http._member.replica import StartError
+from vard_http._member.storage.lock import LOCK_FILE
 from vard_http._server.member import Member
+from vard_http.embed._forks import closed_in_children
 
 log = Logger("embed")
 
@@ -38,8 +42,10 @@ class Run:
     async def run(self) -> None:
         """Runs the member until it has stopped. Raises the error if it fails after its start."""
         failure: BaseException | None = None
+        config = self.member.config
+        lock = Path(config.data_dir, LOCK_FILE)
         try:
-            with embedded_log(self.member.config):
+            with embedded_log(config), closed_in_children(self._listeners, lock):
                 await self._serve_until_stopped()
         except Exception as error:
             failure = error
@@ -59,6 +65,9 @@ class Run:
         """Halts the member immediately, and makes `run` release its resources."""
         self.member.halt()
         self._ending.set()
+
+    def _listeners(self) -> list[socket.socket]:
+        return [bound.socket for sockets in self.member.sockets.values() for bound in sockets]
 
     async def _serve_until_stopped(self) -> None:
         serving = asyncio.create_task(self._serve())

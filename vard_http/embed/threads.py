@@ -6,6 +6,8 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, TypeVar
 
+from vard_http.embed._greenlets import forbid_patching, require_real_threads
+
 T = TypeVar("T")
 
 
@@ -13,11 +15,14 @@ class LoopThread:
     """Runs an event loop until `close`. Its methods are for other threads."""
 
     def __init__(self, name: str, make_loop: Callable[[], asyncio.AbstractEventLoop]) -> None:
+        """Starts the thread. Raises RuntimeError if the program has no real threads."""
+        require_real_threads()
         self._loop = make_loop()
         self._closing = asyncio.Event()
         self._resume: Future[Callable[[], object]] | None = None
         # Python joins other threads before it runs the exit handlers, which close this one.
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+        self._allow_patching = forbid_patching()
         self._thread.start()
 
     @property
@@ -62,8 +67,11 @@ class LoopThread:
         self._thread.join()
 
     def _run(self) -> None:
-        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
-            runner.run(self._closing.wait())
+        try:
+            with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+                runner.run(self._closing.wait())
+        finally:
+            self._allow_patching()
 
 
 async def call_in_thread(function: Callable[[], object]) -> None:

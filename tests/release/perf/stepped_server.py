@@ -44,6 +44,11 @@ class Clock:
         self.advance(0)
         for name in self._readings:
             setattr(time, name, partial(operator.getitem, self._readings, name))
+        with suppress(ImportError):  # Early releases have no such module.
+            from vard_http.util import clocks
+
+            for name in self._readings:
+                setattr(clocks, name, getattr(time, name))
 
     def advance(self, seconds):
         now = self._readings["monotonic"] + seconds
@@ -201,7 +206,7 @@ def main():
     loop = SteppedLoop(int(sys.argv.pop(1)))
     uvloop.run = partial(uvloop.run, loop_factory=lambda: loop)
     seed_all_generators(os.environ["ETCD_NAME"])
-    # The server binds the clocks when it is imported, so that must come last.
+    # Earlier releases bind the clocks when they are imported, so that must come last.
     replace_threads(loop)
     allow_own_checkpoints()
     runpy.run_module("vard_http", run_name="__main__")

@@ -16,7 +16,7 @@ import socket
 import struct
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
@@ -199,9 +199,22 @@ def raise_open_file_limit() -> None:
 
 def count_open_files() -> int | None:
     """Returns how many descriptors this process has, or None if the system does not list them."""
+    names = _list_descriptors()
+    return None if names is None else len(names)
+
+
+def open_descriptors() -> Iterable[int]:
+    """Returns the numbers of all descriptors of this process, and some that are not open."""
+    names = _list_descriptors()
+    if names is None:
+        return range(resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    return map(int, names)
+
+
+def _list_descriptors() -> list[str] | None:
     for directory in (_PROC_SELF / "fd", "/dev/fd"):
         with contextlib.suppress(FileNotFoundError):
-            return len(os.listdir(directory))
+            return os.listdir(directory)
     return None
 
 

@@ -9,6 +9,8 @@ from pathlib import Path
 from vard_http._base.util.files import is_present, open_or_create
 from vard_http._member.storage.errors import StorageError
 
+LOCK_FILE = "LOCK"
+
 _MAX_PID_BYTES = 32
 
 
@@ -20,7 +22,7 @@ class DirectoryLock:
 
     def __init__(self, data_dir: Path) -> None:
         """Takes the lock. Raises StorageError if it is held, even by this process."""
-        self._fd = open_or_create(data_dir / "LOCK", os.O_RDWR)
+        self._fd = open_or_create(data_dir / LOCK_FILE, os.O_RDWR)
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -42,7 +44,7 @@ class DirectoryLock:
 @contextmanager
 def locked_for_reading(data_dir: Path) -> Iterator[None]:
     """Keeps a member from starting, even on a read-only disk. Raises StorageError if one runs."""
-    path = data_dir / "LOCK"
+    path = data_dir / LOCK_FILE
     if not is_present(path):
         yield
         return

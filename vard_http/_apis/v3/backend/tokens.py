@@ -131,7 +131,10 @@ class JwtTokens:
             raise ConfigError(f"auth: the key for {self._method} cannot be used: {error}") from None
         if self._public is None:
             raise ConfigError("auth: missing key data")
-        self._jwt: Any = jwt.PyJWT({"verify_aud": False, "verify_jti": False, "verify_sub": False})
+        # `caller` checks the expiry, by the member's clock and also for a cached token.
+        self._jwt: Any = jwt.PyJWT(
+            {"verify_aud": False, "verify_exp": False, "verify_jti": False, "verify_sub": False}
+        )
         self._decode_errors = (jwt.PyJWTError, KeyError, TypeError, ValueError, RecursionError)
         self._cached_sign = lru_cache(_JWT_CACHE_ENTRIES)(self._sign)
         self._cached_verify = lru_cache(_JWT_CACHE_ENTRIES)(self._verify)
@@ -152,7 +155,7 @@ class JwtTokens:
             user, revision, expires_at = self._cached_verify(token)
         except self._decode_errors:
             raise INVALID_TOKEN.error() from None
-        if clocks.time() > expires_at:  # It may have expired since it was cached.
+        if clocks.time() > expires_at:
             raise INVALID_TOKEN.error()
         return user, revision
 
