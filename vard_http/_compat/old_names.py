@@ -46,6 +46,9 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "_apis.v3.rpc.calls": {"service_methods": "_compat.legacy.services:service_methods"},
     "_apis.v3.services.health": {"health_methods": "_compat.legacy.services:health_methods"},
+    "_apis.v3.services.locks": {
+        "DEFAULT_LEASE_TTL_SECONDS": "_apis.v3.services.lock_queue:DEFAULT_LEASE_TTL_SECONDS"
+    },
     "_apis.v3.services.interceptors": {
         "LEARNER_METHODS": "_compat.legacy.constants:LEARNER_METHODS"
     },

@@ -289,6 +289,7 @@ class Member:
         ready.result()
         await self._serve_clients()
         await self._serve_vard()
+        self._cleanup.push_async_callback(self._drain)
         log_readiness(self.client_tls, self.peer_tls)
         log_listeners(self.sockets)
         log_http_server(self.config)
@@ -524,6 +525,11 @@ class Member:
         vard = VardServer(self.replica, limiter)
         for listener in await serve(self.sockets["vard"], vard.make_session, self.client_tls):
             self.on_stop(listener.close)
+
+    async def _drain(self) -> None:
+        """Is the first step of `stop`, so that clients turn to other members only after it."""
+        if not (self.replica.is_halted or self.finished.done()):
+            await self.v3.drain()
 
     def _auxiliary_limiter(self) -> ConnectionLimiter:
         return ConnectionLimiter(

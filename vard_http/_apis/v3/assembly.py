@@ -176,12 +176,14 @@ class V3Api:
         kv = KvService(backend, authorizer, executor, limits)
         watch = WatchService(backend, authorizer, limits)
         lease = LeaseService(backend, authorizer, executor, self._lessor, self._forwarder, min_ttl)
+        locks = LockService(kv, watch, lease, replica.settings.request_timeout)
+        self._lock_queue = locks.queue
         methods = {
             **kv.methods(),
             **watch.methods(),
             **HealthService().methods(),
             **lease.methods(),
-            **LockService(kv, watch, lease).methods(),
+            **locks.methods(),
             **AuthService(authorizer, executor, passwords, backend.claim).methods(),
             **ClusterService(replica, backend, authorizer).methods(),
             **MaintenanceService(
@@ -202,8 +204,13 @@ class V3Api:
         """Returns the quota of the v3 store, or 0 if it has none."""
         return max(0, self._quota_bytes)
 
+    async def drain(self) -> None:
+        """Fails the calls that wait for a lock or an election, and deletes their keys."""
+        await self._lock_queue.drain()
+
     async def close(self) -> None:
         """Aborts all gRPC connections and stops the background work."""
+        self._lock_queue.close()
         self._server.close()
         self._backend.close()
         self._lessor.close()

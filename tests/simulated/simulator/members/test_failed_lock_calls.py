@@ -1,0 +1,151 @@
+"""Checks that the key of a failed Lock or Campaign blocks others no longer than with etcd's rule.
+
+By that rule, the member deletes the key of a waiter whose call ends, however it ends. The deletion
+waits for a leader like any write. Only a member that is killed leaves its keys to their leases.
+"""
+
+import asyncio
+from itertools import count
+
+import pytest
+
+from tests.simulated.simulator.members.api import Api, Failed, method_of
+from tests.simulated.simulator.members.loaded_cluster import follower_of, leader_of, simulate, start
+from tests.simulated.simulator.members.oracle import plain
+from tests.simulated.simulator.members.script import until
+from tests.simulated.simulator.system.clock import SECOND
+from vard_http._base.pb import administration as admin
+from vard_http._base.pb import messages as pb
+
+NAME = b"lock"
+CLIENTS = 6
+
+DELETION_SECONDS = 0.3
+"""A member that has a leader gets a write to all others within this time."""
+
+
+class Contest:
+    """Clients take turns at one lock. After a failure they go on with a new lease."""
+
+    def __init__(self, world, make_request, hosts):
+        self.world = world
+        self.rng = world.system.stream("contest")
+        self.hosts = hosts
+        self.turns = 0
+        self.holders = 0
+        self.calls = {}
+        """The calls that have not ended, by their keys."""
+        self.failed_keys = set()
+        self._api = Api(timeout_seconds=60)
+        self._make_request = make_request
+        self._leases = count(1)
+        for number in range(CLIENTS):
+            world.spawn(self._contend(hosts[number % len(hosts)]))
+
+    def _send(self, host, request):
+        return self._api.call(host, method_of(request), request)
+
+    async def _contend(self, host):
+        while True:
+            lease = next(self._leases)
+            try:
+                await self._send(host, pb.LeaseGrantRequest(ID=lease, TTL=600))
+                while await self._take_turn(host, lease):
+                    pass
+            except Failed:
+                host = self.rng.choice(self.hosts)
+                await asyncio.sleep(0.05)
+
+    async def _take_turn(self, host, lease):
+        key = b"%b/%x" % (NAME, lease)
+        call = self.calls[key] = asyncio.create_task(
+            self._send(host, self._make_request(NAME, lease))
+        )
+        await asyncio.wait([call])
+        del self.calls[key]
+        if call.cancelled() or call.exception():
+            self.failed_keys.add(key)
+            return False
+        self.holders += 1
+        assert self.holders == 1
+        await asyncio.sleep(self.rng.choice((0, 0.002, 0.02)))
+        self.holders -= 1
+        self.turns += 1
+        await until(lambda: self._unlock(key), seconds=60)
+        return True
+
+    async def _unlock(self, key):
+        try:
+            return await self._send(self.rng.choice(self.hosts), admin.UnlockRequest(key))
+        except Failed:
+            return None
+
+    async def queued_keys(self, host):
+        request = pb.RangeRequest(NAME + b"/", NAME + b"0", serializable=True)
+        return {plain.key_value(kv).key for kv in (await self._send(host, request)).kvs}
+
+
+async def terminate(host):
+    process = host.process
+    host.terminate()
+    await until(lambda: process.is_dead)
+
+
+async def stop_a_follower(contest, old, follower):
+    await terminate(follower)
+
+
+async def stop_the_leader(contest, old, follower):
+    await terminate(old)
+
+
+async def kill_the_leader(contest, old, follower):
+    old.stop()
+
+
+async def pause_the_leader(contest, old, follower):
+    old.process.pause(3 * SECOND)
+    await asyncio.sleep(3.1)
+
+
+async def give_up_during_an_election(contest, old, follower):
+    """The lock reaches a waiter whose deletion still waits for a leader."""
+    old.stop()
+    await asyncio.sleep(0.5)
+    for key in await contest.queued_keys(follower) & contest.calls.keys():
+        contest.calls[key].cancel()
+
+
+FAULTS = (
+    stop_a_follower,
+    stop_the_leader,
+    kill_the_leader,
+    pause_the_leader,
+    give_up_during_an_election,
+)
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [pytest.param(0, marks=pytest.mark.ci), pytest.param(1, marks=pytest.mark.ci), *range(2, 12)],
+)
+@pytest.mark.parametrize("fault", FAULTS)
+def test_no_key_of_a_failed_call_blocks_the_lock(fault, seed):
+    async def scenario(world):
+        old = await start(world)
+        follower = follower_of(world)
+        is_killed = fault in (kill_the_leader, give_up_during_an_election)
+        hosts = [host for host in world.hosts if not (is_killed and host is old)]
+        contest = Contest(world, (admin.LockRequest, admin.CampaignRequest)[seed % 2], hosts)
+        await until(lambda: contest.turns > CLIENTS)
+        await asyncio.sleep(contest.rng.uniform(0, 0.05))
+        await fault(contest, old, follower)
+        await until(lambda: len(world.site.leaders) == 1 and leader_of(world).is_serving)
+        for _ in range(2):  # A request that the old leader has lost fails only at its timeout.
+            turns = contest.turns
+            await until(lambda turns=turns: contest.turns > turns + CLIENTS, seconds=10)
+            failed_keys = set(contest.failed_keys)
+            await asyncio.sleep(DELETION_SECONDS)
+            assert not failed_keys & await contest.queued_keys(leader_of(world))
+
+    simulate(scenario, seed=seed)
