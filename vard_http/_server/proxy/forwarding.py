@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import closing
+from dataclasses import replace
 from typing import Final
 
 import orjson
@@ -42,6 +43,7 @@ from vard_http._member.net.urls import (
 )
 from vard_http._member.replica import Histogram
 from vard_http._member.replica.metrics import REQUEST_BUCKETS_SECONDS
+from vard_http._server.proxy.departures import DepartureRelay, depends_on_departure
 from vard_http._server.proxy.endpoints import Upstreams
 from vard_http._server.proxy.headers import request_headers
 from vard_http._server.proxy.relay import relay
@@ -139,9 +141,11 @@ class ProxyHandler(RequestHandler):
             text = orjson.dumps({"endpoints": self._endpoints.available()}) + b"\n"
             writer.respond(Response(200, (), text, sniffed_type=TEXT))
         else:
-            self.spawn(self._forward(head, body, writer), writer)
+            self.spawn(self._forward(head, path, body, writer), writer)
 
-    async def _forward(self, head: Head, body: bytes | BrokenBody, writer: ResponseWriter) -> None:
+    async def _forward(
+        self, head: Head, path: bytes, body: bytes | BrokenBody, writer: ResponseWriter
+    ) -> None:
         """Tries the available endpoints in order, and relays the first response."""
         start = clocks.monotonic()
         method = head.method.decode()
@@ -151,10 +155,19 @@ class ProxyHandler(RequestHandler):
             writer.respond(_error_response(500, f"failed to read request body: {body.error}"))
             return
         endpoints = self._endpoints.available()
+        departure = DepartureRelay(writer.departure)
         for url in endpoints:
+            request = _forwarded(url, head, body, writer.address)
+            if depends_on_departure(head.method, path):
+                request = replace(request, on_sent=departure.start)
             try:
-                response = await self._client.send(_forwarded(url, head, body, writer.address))
+                with closing(departure):
+                    response = await self._client.send(request)
             except OSError as error:
+                if departure.has_relayed:
+                    # The member is not at fault, and no other one may get this request late.
+                    writer.respond(message_response(502, "httpproxy: the client has left"))
+                    return
                 metrics.dropped[method, "failed_sending_request"] += 1
                 log.warning(f"failed to direct request to {url}: {error}")
                 self._endpoints.mark_failed(url)

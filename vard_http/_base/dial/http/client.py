@@ -88,7 +88,7 @@ class HttpClient:
                         await _notice_closed_connections()
                     connection = await self._acquire(request.origin, server)
                     try:
-                        return await self._exchange(connection, request.method, message)
+                        return await self._exchange(connection, request, message)
                     except OSError as error:
                         # The server has probably just closed an idle connection.
                         is_stale = connection.reused and not isinstance(error, TimeoutError)
@@ -128,12 +128,14 @@ class HttpClient:
         for connection, _ in idle:
             await connection.closed.wait()
 
-    async def _exchange(self, connection: Connection, method: str, message: bytes) -> Response:
+    async def _exchange(self, connection: Connection, request: Request, message: bytes) -> Response:
         try:
             await connection.write(message, self._timeouts.write)
+            if request.on_sent is not None:
+                request.on_sent(connection.half_close)
             async with asyncio.timeout(self._timeouts.read):
                 head = await read_head(connection)
-            return Response(head, method, connection, self._timeouts.read, self.release)
+            return Response(head, request.method, connection, self._timeouts.read, self.release)
         except BaseException:
             connection.abort()
             raise

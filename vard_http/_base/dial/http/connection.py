@@ -1,6 +1,7 @@
 """One connection: it tracks how much of a request has left, and whether anything came back."""
 
 import asyncio
+from contextlib import suppress
 from typing import Final, cast
 
 MAX_HEAD_BYTES: Final = 1 << 20
@@ -28,6 +29,7 @@ class Connection(asyncio.Protocol):
         self._unread_bytes = 0
         self._written = False  # The transport has the whole request.
         self._paused = False
+        self._is_half_closed = False
         self._uses_tls = False
         self._changed = asyncio.Event()
 
@@ -73,12 +75,24 @@ class Connection(asyncio.Protocol):
 
     def is_idle(self) -> bool:
         """Returns whether it can take a request. Anything sent unrequested means it is closing."""
-        return not (self._unread_bytes or self._reader.at_eof() or self.transport.is_closing())
+        is_closing = self._is_half_closed or self.transport.is_closing()
+        return not (self._unread_bytes or self._reader.at_eof() or is_closing)
 
     def start_next_exchange(self) -> None:
         self.reused = True
         self._received = False
         self._written = False
+
+    def half_close(self) -> None:
+        """Closes the sending side after what was written. With TLS, that closes both sides."""
+        if self.closed.is_set() or self.transport.is_closing():
+            return
+        self._is_half_closed = True
+        if self.transport.can_write_eof():
+            with suppress(OSError):  # The server has reset the connection, as a read will show.
+                self.transport.write_eof()
+        else:
+            self.transport.close()
 
     def abort(self) -> None:
         """Closes the connection and discards unsent data."""

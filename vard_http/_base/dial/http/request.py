@@ -2,7 +2,7 @@
 
 import base64
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 from urllib.parse import SplitResult, unquote_to_bytes
@@ -17,7 +17,8 @@ Headers: TypeAlias = Sequence[tuple[str, str]]
 class Request:
     """A request for `target`, which is sent as it is, from the server at the URL `origin`.
 
-    A `repeatable` request is sent again if a pooled connection turns out to be closed.
+    A `repeatable` request is sent again if a pooled connection turns out to be closed. Once
+    the request is written, `on_sent` gets a function that half-closes its connection.
     """
 
     method: str
@@ -26,6 +27,7 @@ class Request:
     headers: Headers = ()
     body: bytes | None = None
     repeatable: bool = False
+    on_sent: Callable[[Callable[[], None]], object] | None = None
 
     def encode(self, server: SplitResult, proxy: SplitResult | None) -> bytes:
         """Adds Host, Content-Length, and the credentials in both URLs. Raises ValueError."""
