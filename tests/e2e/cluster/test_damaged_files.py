@@ -109,6 +109,32 @@ def test_without_a_quorum_an_intact_database_is_not_given_up(name):
         assert value_of(lagging, "key") == "acknowledged"
 
 
+@pytest.mark.parametrize(
+    "name", [pytest.param("vard.db-wal", marks=pytest.mark.ci), "vard.db-notes"]
+)
+def test_a_member_whose_data_is_in_doubt_waits_for_peers_that_start_later(name):
+    with stable_cluster(REJOIN) as cluster:
+        first, *others = cluster.servers
+        for number in range(20):
+            write(first, "key", str(number))
+        record = first.directory / "data" / "vard.db-commit"
+        wait_until(record.exists)
+        recorded = record.read_bytes()
+        write(first, "key", "last")
+        wait_until(lambda: record.read_bytes() != recorded)
+        for server in cluster.servers:
+            server.kill()
+        path = record.with_name(name)
+        path.write_bytes(halved(path.read_bytes()))
+
+        first.spawn()
+        wait_for_log(first, "If they cannot be started, stop this member")
+        for server in others:
+            server.spawn()
+        assert_healthy(cluster.servers)
+        assert value_of(first, "key") == "last"
+
+
 @pytest.mark.ci
 def test_a_member_on_an_old_sqlite_writes_nothing(tmp_path, monkeypatch):
     monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 34, 1))

@@ -68,6 +68,9 @@ BACKUP_WAIT_SECONDS: Final = 2.0
 
 BACKUP_RETRY_SECONDS: Final = 10.0
 
+_LOSSES: Final = (Cause.QUORUM_LOST, Cause.ALL_DATA_LOST, Cause.NO_PEERS)
+"""These show that no cluster can repair this member. A silent peer does not: it may be starting."""
+
 
 class Repair:
     """Finds the cluster and the identity for a member without usable data.
@@ -190,7 +193,7 @@ class Repair:
                     # Reports are of different moments. A peer that had no data yet in its own may
                     # have taken part in a later one, which looks like a loss. So ask again.
                     pass
-                case Wait(cause) if cause is not Cause.ELECTION and self._has_data_in_doubt:
+                case Wait(cause) if cause in _LOSSES and self._has_data_in_doubt:
                     # The advice for lost data would give up writes that may be here.
                     raise StorageError(self._doubt)
                 case Wait(cause):
@@ -218,6 +221,8 @@ class Repair:
 
     async def _wait(self, cause: Cause, reason: str) -> None:
         request = self._request_addition
+        if cause is Cause.LEADER_SILENT and self._has_data_in_doubt:
+            reason += f". If they cannot be started, stop this member, where {self._doubt}"
         if cause is Cause.NOT_ADDED and request and (refusal := await request()):
             self._explain(f"{reason}: {refusal}")
             await asyncio.sleep(QUEUED_SECONDS)
