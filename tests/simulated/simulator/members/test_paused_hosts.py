@@ -164,6 +164,30 @@ def test_a_cluster_that_is_starved_again_and_again_serves_and_expires_keys(secon
     simulate(scenario)
 
 
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_leader_that_never_runs_together_with_its_followers_serves_most_puts(seed):
+    async def scenario(world):
+        leader = await start(world)
+        rng = world.system.stream("pauses")
+
+        async def starve(hosts, delay):
+            await asyncio.sleep(delay)
+            while True:
+                pause(hosts, 1.1)
+                await asyncio.sleep(1.2)
+
+        world.spawn(starve([leader], 0))
+        world.spawn(
+            starve([each for each in world.hosts if each is not leader], rng.uniform(0.2, 1))
+        )
+        await asyncio.sleep(3)
+        latencies = await load(world, 20, rate=1, hosts=[leader])
+        assert len(latencies.puts) > 10
+        assert not latencies.errors
+
+    simulate(scenario, seed=seed)
+
+
 def test_members_under_a_cpu_quota_replace_a_dead_leader_without_much_delay():
     durations = []
 

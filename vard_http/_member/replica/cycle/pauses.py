@@ -7,7 +7,9 @@ again still times out.
 
 The others may have elected a new leader during a pause, so it does count against a leader. One
 that would have stepped down by the real clock is *suspended*: it appends and decides nothing until
-a quorum has confirmed its term. Without a quorum, the core makes it step down as usual.
+a quorum has confirmed its term. Without a quorum, the core makes it step down as usual. A further
+pause does not restart that round, or a leader that never runs together with its followers would
+stay suspended. What it appends after an outdated confirmation cannot be committed.
 
 A gap is no pause for a leader that finds a request for votes after it, because the others did run.
 By the real clock it steps down at once. Its heartbeats would otherwise make voters reject the
@@ -72,8 +74,9 @@ class Pauses:
             self._since_contact = []
         elif self._has_lost_contact():
             self._since_contact = []
-            self._leadership.is_suspended = True
-            self._round = None
+            if not self._leadership.is_suspended:
+                self._leadership.is_suspended = True
+                self._round = None
         if self._leadership.is_suspended and self._round is None:
             self._round = object()
             self._confirm_quorum(partial(self._on_round_ended, self._round))
