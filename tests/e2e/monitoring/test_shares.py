@@ -5,6 +5,7 @@ import itertools
 import json
 from base64 import b64encode
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from unittest import mock
 
@@ -144,6 +145,24 @@ def test_without_fairness_one_client_gets_a_whole_budget():
     with Server(**case.settings, enable_fairness=False) as server, be_greedy(server, case.greedy):
         wait_until(lambda: GREEDY in send(server, "GET", "/metrics")[1].decode())
         assert b"too many watches" in exchange(server, WATCH)[1]
+
+
+@needs_second_address
+@pytest.mark.parametrize("limit", [1, 3, 4, 100])
+def test_one_client_may_use_all_json_calls_and_another_is_still_served(limit):
+    read = post("kv/range", key="aw==")
+    with Server(max_concurrent_streams=limit) as server, ExitStack() as stack:
+
+        def start(request):
+            connection = stack.enter_context(connect(server, GREEDY))
+            connection.request(*request)
+            return stack.enter_context(connection.getresponse())
+
+        for _ in range(limit - 1):
+            assert b"created" in start(WATCH).readline()
+        assert b"header" in start(read).read()
+        assert b"created" in start(WATCH).readline()
+        assert exchange(server, read)[0] == 200
 
 
 def test_a_connection_leaves_room_for_others_of_its_address():

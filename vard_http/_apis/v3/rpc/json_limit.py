@@ -12,10 +12,10 @@ from vard_http._member.net.responses import Response
 
 
 class GatewayLimit:
-    """Admits `limit` calls at a time, in order of arrival."""
+    """Admits `limit` calls at a time, in order of arrival, and a few more of other addresses."""
 
     def __init__(self, limit: int, shares: SharePolicy | None = None) -> None:
-        self._slots = Slots(Budget.JSON_CALLS, limit, shares)
+        self._slots = Slots(Budget.JSON_CALLS, limit, shares, is_soft=True)
 
     async def admit(self, address: str = "") -> None:
         """Waits for a slot, which the current task keeps until it ends, as a WebSocket needs."""

@@ -142,14 +142,23 @@ def _subtract(counts: Counter[str], key: str, amount: int) -> None:
 
 
 class Slots:
-    """Works like a semaphore of which one address cannot hold all, unless it is very small."""
+    """Works like a semaphore of which one address cannot hold all, unless it is very small.
 
-    def __init__(self, budget: Budget, limit: int, policy: SharePolicy | None) -> None:
+    With `is_soft`, one address may hold the whole `limit`, and the slots for the others are added
+    to it. That is for a limit which etcd has too, so that no client gets less than there.
+    """
+
+    def __init__(
+        self, budget: Budget, limit: int, policy: SharePolicy | None, *, is_soft: bool = False
+    ) -> None:
         self._budget = budget
         self._policy = policy or SharePolicy()
         self._share = limit
-        if self._policy.is_enabled and limit >= _MIN_SHARED_SLOTS:
-            self._share -= max(1, limit // _ADDRESS_DIVISOR)
+        for_others = max(1, limit // _ADDRESS_DIVISOR) if self._policy.is_enabled else 0
+        if is_soft:
+            limit += for_others
+        elif limit >= _MIN_SHARED_SLOTS:
+            self._share -= for_others
         self._all = asyncio.Semaphore(limit)
         self._by_address: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
