@@ -87,6 +87,41 @@ class Acceptor:
                 return
 
 
+class PlainConnections:
+    """Gives each accepted socket a transport and a protocol, which takes a few iterations.
+
+    That is never cancelled. uvloop would close the transport without telling a protocol that
+    already uses it, and the protocol's next write would raise.
+    """
+
+    def __init__(self, make_protocol: Callable[[], asyncio.Protocol]) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._make_protocol = make_protocol
+        self._starting: set[asyncio.Task[None]] = set()
+        self._is_closed = False
+
+    def start(self, connection: socket.socket) -> None:
+        task = self._loop.create_task(self._connect(connection))
+        self._starting.add(task)
+        task.add_done_callback(self._starting.discard)
+
+    def close(self) -> None:
+        """Closes the connections that are still starting. The others stay open."""
+        self._is_closed = True
+
+    async def _connect(self, connection: socket.socket) -> None:
+        if self._is_closed:
+            connection.close()
+            return
+        try:
+            transport, _ = await self._loop.connect_accepted_socket(self._make_protocol, connection)
+        except OSError:  # The client has already gone.
+            connection.close()
+            return
+        if self._is_closed:
+            transport.abort()
+
+
 class PlainServer:
     """Accepts connections without TLS, and gives each a protocol.
 
@@ -100,30 +135,14 @@ class PlainServer:
         *,
         one_at_a_time: bool = False,
     ) -> None:
-        self._loop = asyncio.get_running_loop()
-        self._make_protocol = make_protocol
-        self._starting: dict[asyncio.Task[None], socket.socket] = {}
+        self._connections = PlainConnections(make_protocol)
         max_count = 1 if one_at_a_time else sys.maxsize
         self._acceptor = Acceptor(listening, self._on_accept, lambda: max_count)
 
     def close(self) -> None:
         """Stops listening. Connections that have their protocol stay open."""
         self._acceptor.close()
-        for task in self._starting:
-            task.cancel()
+        self._connections.close()
 
     def _on_accept(self, connection: socket.socket, address: object) -> None:
-        task = self._loop.create_task(self._connect(connection))
-        self._starting[task] = connection
-        task.add_done_callback(self._on_started)
-
-    async def _connect(self, connection: socket.socket) -> None:
-        try:
-            await self._loop.connect_accepted_socket(self._make_protocol, connection)
-        except OSError:  # The client has already gone.
-            connection.close()
-
-    def _on_started(self, task: asyncio.Task[None]) -> None:
-        connection = self._starting.pop(task)
-        if task.cancelled():
-            connection.close()
+        self._connections.start(connection)

@@ -110,3 +110,38 @@ async def test_accepting_continues_after_an_error(stack, monkeypatch, code):
     running.close()
     running.close()
     assert listening.fileno() == -1
+
+
+@pytest.mark.parametrize("is_secure", [False, True])
+@pytest.mark.parametrize("run", [uvloop.run, asyncio.run], ids=["uvloop", "asyncio"])
+def test_a_protocol_learns_of_its_connections_end_whenever_the_server_closes(stack, run, is_secure):
+    """One that does not would go on to write, and uvloop raises for a closed transport."""
+
+    async def close_after(iterations):
+        connected = {}
+
+        class Protocol(asyncio.Protocol):
+            def connection_made(self, transport):
+                connected[self] = transport
+
+            def connection_lost(self, error):
+                connected.pop(self, None)
+
+        (bound,) = listeners.bind(["http://127.0.0.1:0"])
+        connect(stack, bound.socket, 3)
+        listening = [bound._replace(secure=is_secure)]
+        (server,) = await listeners.serve(listening, Protocol, TlsContexts(TlsSettings()))
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        server.close()
+        established = list(connected.values())
+        for _ in range(10):
+            await asyncio.sleep(0)
+            for transport in connected.values():
+                transport.write(b"deferred")
+        for transport in established:
+            transport.abort()
+        await until(lambda: not connected)
+
+    for iterations in range(12):
+        run(close_after(iterations))

@@ -12,7 +12,7 @@ from vard_http._base.dial.hostnames import describe_certificate
 from vard_http._base.gocompat.govalues import quote
 from vard_http._base.util import system
 from vard_http._base.util.logger import Logger
-from vard_http._member.net.acceptor import Acceptor
+from vard_http._member.net.acceptor import Acceptor, PlainConnections
 from vard_http._member.net.addresses import ip_and_port, join_host_port
 from vard_http._member.net.tls.contexts import HandshakeFailed
 from vard_http._member.net.tls.names import certificate_matches_address
@@ -73,7 +73,7 @@ class TlsServer:
         self._one_at_a_time = one_at_a_time
         self._make_protocol = make_protocol
         self._security = security
-        self._plain = plain
+        self._plain = PlainConnections(make_protocol) if plain else None
         self._rejections = RejectionLog()
         self._tasks: set[asyncio.Task[None]] = set()
         self._handshakes = _handshakes_by_loop.setdefault(asyncio.get_running_loop(), {})
@@ -84,6 +84,8 @@ class TlsServer:
         for task in self._tasks:
             task.cancel()
         self._acceptor.close()
+        if self._plain is not None:
+            self._plain.close()
 
     def _max_new_handshakes(self) -> int:
         if self._one_at_a_time:
@@ -139,10 +141,10 @@ class TlsServer:
     async def _handshake(
         self, connection: socket.socket, duplicate: socket.socket, host: str
     ) -> asyncio.Transport | None:
-        """Returns the TLS transport, or None for a plain connection, which is already served."""
+        """Returns the TLS transport, or None for a plain connection, which is served elsewhere."""
         loop = asyncio.get_running_loop()
         if self._plain and await _peek_first_byte(duplicate) != HANDSHAKE_RECORD:
-            await loop.connect_accepted_socket(self._make_protocol, connection)
+            self._plain.start(connection)
             return None
         transport, _ = await loop.connect_accepted_socket(
             _PausedProtocol, connection, ssl=self._security.server_context()
