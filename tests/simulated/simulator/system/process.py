@@ -130,7 +130,9 @@ class Process(asyncio.AbstractEventLoop):
         self.rng = system.stream(f"process {len(system.processes)}")
         self.is_dead = False
         self.paused_until = 0
-        self._runs_timers_first = False
+        self._pause_rng = system.stream(f"pauses of process {len(system.processes)}")
+        self._late_input = None
+        """During a pause that ends with the timers, this has what sockets and threads report."""
         self.threads = []
         self.files = []
         """Functions that close what the process has open."""
@@ -155,14 +157,17 @@ class Process(asyncio.AbstractEventLoop):
         self.is_dead = True
         self.system.network.close_all(self)
 
-    def pause(self, microseconds, *, timers_first=False):
+    def pause(self, microseconds, *, timers_first=None):
         """Stops the event loop, but not the threads.
 
         With `timers_first`, the loop resumes as uvloop does: it runs the overdue timers, and the
-        callbacks that they schedule, before it reads the sockets.
+        callbacks that they schedule, before it reads the sockets. By default the seed chooses.
         """
         self.paused_until = max(self.paused_until, self._scheduler.now + microseconds)
-        self._runs_timers_first = timers_first
+        if timers_first is None:
+            timers_first = self._pause_rng.random() < 0.5
+        if timers_first and microseconds and self._late_input is None:
+            self._late_input = []
 
     def time(self):
         return self.machine.clock.monotonic(self._scheduler.now)
@@ -192,7 +197,11 @@ class Process(asyncio.AbstractEventLoop):
     def _enqueue(self, handle):
         if handle._cancelled or self.is_dead:
             return
-        self._ready.append(handle)
+        is_held = self._late_input is not None and System.running is not self
+        if is_held and not isinstance(handle, asyncio.TimerHandle):
+            self._late_input.append(handle)
+        else:
+            self._ready.append(handle)
         if not self._has_turn:
             self._has_turn = True
             self._scheduler.after(self.choose(self.machine.turn_times), self._turn)
@@ -207,8 +216,7 @@ class Process(asyncio.AbstractEventLoop):
         System.running = self
         asyncio._set_running_loop(self)
         try:
-            if self._runs_timers_first:
-                self._runs_timers_first = False
+            if self._late_input is not None:
                 self._run_overdue_timers()
             self._run_ready()
             self.after_turn()
@@ -224,12 +232,11 @@ class Process(asyncio.AbstractEventLoop):
                 self.after_callback()
 
     def _run_overdue_timers(self):
-        ready = self._ready
-        others = [handle for handle in ready if not isinstance(handle, asyncio.TimerHandle)]
-        self._ready = deque(handle for handle in ready if isinstance(handle, asyncio.TimerHandle))
+        late_input = self._late_input
+        self._late_input = None
         self._run_ready()
         self._run_ready()  # These are the callbacks that the timers have scheduled.
-        self._ready.extendleft(reversed(others))
+        self._ready.extendleft(reversed(late_input))
 
     def create_future(self):
         return asyncio.Future(loop=self)

@@ -151,6 +151,9 @@ class Connection(asyncio.Transport):
         self._is_reading = True
         self._is_writing = True
         self._is_closing = False
+        self._is_closed = False
+        """The protocol has been told of the loss. From then on uvloop raises, unlike asyncio."""
+        self._has_written_eof = False
         network.connections[self] = None
 
     def __hash__(self):
@@ -160,7 +163,7 @@ class Connection(asyncio.Transport):
         self._protocol = protocol
         protocol.connection_made(self)
         if self._is_closing:
-            self._call(protocol.connection_lost, None)
+            self._call(self._report_loss, None)
         self.resume_reading()
 
     def _call(self, callback, *args):
@@ -180,7 +183,16 @@ class Connection(asyncio.Transport):
 
     # Sending
 
+    def _require(self, condition, text):
+        """Also fails the run, because the caller may be a task whose exception nobody reads."""
+        if not condition:
+            error = RuntimeError(text)
+            self._network.system.fail(error)
+            raise error
+
     def write(self, data):
+        self._require(not self._is_closed, "unable to write; the handler is closed")
+        self._require(not self._has_written_eof, "Cannot call write() after write_eof()")
         if self._is_closing or not data:
             return
         self._undelivered_bytes += len(data)
@@ -195,6 +207,8 @@ class Connection(asyncio.Transport):
         return True
 
     def write_eof(self):
+        self._require(not self._is_closed, "unable to write EOF; the handler is closed")
+        self._has_written_eof = True
         self._send(_END)
 
     def get_write_buffer_size(self):
@@ -296,7 +310,13 @@ class Connection(asyncio.Transport):
         del self._network.connections[self]
         self._send(_END)
         if self._protocol is not None:
-            self._call(lambda: self._protocol.connection_lost(error))
+            self._call(self._report_loss, error)
+
+    def _report_loss(self, error):
+        try:
+            self._protocol.connection_lost(error)
+        finally:
+            self._is_closed = True
 
     abort = close
 
