@@ -124,11 +124,15 @@ FAULTS = (
     give_up_during_an_election,
 )
 
+CI_SEEDS = (0, 7)
+"""With 7, a waiter is reading when the leader changes."""
 
-@pytest.mark.parametrize(
-    "seed",
-    [pytest.param(0, marks=pytest.mark.ci), pytest.param(1, marks=pytest.mark.ci), *range(2, 12)],
-)
+SEEDS = [
+    pytest.param(seed, marks=pytest.mark.ci) if seed in CI_SEEDS else seed for seed in range(12)
+]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_no_key_of_a_failed_call_blocks_the_lock(fault, seed):
     async def scenario(world):
