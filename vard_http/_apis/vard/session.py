@@ -173,7 +173,7 @@ class VardSession(asyncio.Protocol):
             # The protocol has no response for an unknown outcome.
             self.abort()
             return
-        if frame:
+        if frame and not self._transport.is_closing():
             self._transport.write(frame)
         if self._buffer:
             self._process_frames()

@@ -187,7 +187,8 @@ class Http1Writer(ResponseWriter):
         date = self._handler.clock.date()
         keep_alive = head.fields.keep_alive and not self._must_close
         start = render_stream(head, block, cors_lines, date, keep_alive=keep_alive)
-        transport.write(self._skip_early_bytes(start))
+        if not transport.is_closing():
+            transport.write(self._skip_early_bytes(start))
 
     def _enter_stream(self) -> None:
         self._state = _STREAM

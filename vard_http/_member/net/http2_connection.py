@@ -462,7 +462,7 @@ class Http2Connection(UpgradedProtocol):
         output = self.http2.output
         if (output.frames or output.pongs) and self._transport is not None:
             data = output.take(with_pongs=pongs)
-            if data:
+            if data and not self._transport.is_closing():
                 self._progress_bytes += len(data)
                 self._transport.write(data)
             if output.pongs:
