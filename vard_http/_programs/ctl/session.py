@@ -23,7 +23,7 @@ from vard_http._programs.ctl.output.console import (
 )
 from vard_http.client import ApiError, Client, ClientError, ClusterUnavailable, Tls, v3
 from vard_http.client.base import BaseClient
-from vard_http.client.requests import Call
+from vard_http.client.requests import Call, Request
 from vard_http.client.transport.endpoints import DEFAULT_TLS_ENDPOINT
 from vard_http.client.transport.exchange import Operation
 
@@ -206,16 +206,19 @@ class Session:
             raise CommandError(ExitCode.BAD_ARGUMENTS, reason) from error
 
 
+def print_request(endpoint: str, request: Request) -> None:
+    """Prints a request as a cURL command, for `--debug`."""
+    line = f"cURL Command: curl -X {request.method} {quote(endpoint + request.target)}"
+    if request.body is not None:
+        line += f" -d {quote(request.body.decode(errors='replace'))}"
+    echo_error(line)
+
+
 class _RequestPrinter(BaseClient):
     """Prints each request as a cURL command."""
 
     def _exchange(self, call: Call[T]) -> Operation[T]:
-        request = call.request
-        endpoint = call.endpoint or self.endpoints[0]
-        line = f"cURL Command: curl -X {request.method} {quote(endpoint + request.target)}"
-        if request.body is not None:
-            line += f" -d {quote(request.body.decode(errors='replace'))}"
-        echo_error(line)
+        print_request(call.endpoint or self._endpoints.order()[0], call.request)
         return super()._exchange(call)
 
 

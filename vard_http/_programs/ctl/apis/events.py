@@ -6,13 +6,14 @@ The formats are simple, extended and json. Results of the v3 API are printed in 
 import json  # -o json reproduces the output of Go's encoder
 import sys
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from vard_http._base.util.formatting import printable_path
 from vard_http._programs.ctl.output.console import echo, echo_error
 from vard_http._programs.ctl.output.formatting import encode_field
 from vard_http._programs.ctl.output.objects import binary_object_notice
 from vard_http._programs.ctl.session import Session
+from vard_http.client import Response
 from vard_http.client.requests import raw
 
 Node = dict[str, Any]
@@ -32,6 +33,14 @@ class KeyEvent:
     node: Node
     prev_node: Node | None
     index: int
+
+    @classmethod
+    def from_response(cls, response: Response) -> Self:
+        """Parses a response of v2. Raises ClientError."""
+        index = response.number("x-etcd-index")
+        return response.read(
+            lambda body: cls(body["action"], body["node"], body.get("prevNode"), index)
+        )
 
 
 def print_event(session: Session, event: KeyEvent) -> None:

@@ -4,7 +4,6 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http import HTTPStatus
-from typing import Final
 
 from vard_http._base.undo import Past
 from vard_http._features.backup.tree import REPLACEMENT_CHARACTER, path_of, text_of, tree_of
@@ -22,6 +21,7 @@ from vard_http._programs.ctl.apis.keyspace import (
 from vard_http._programs.ctl.apis.recent_writes import v3_history_hint
 from vard_http._programs.ctl.apis.v2.history import past_of_subtree
 from vard_http._programs.ctl.apis.v2.trailing_slash import call_for_key
+from vard_http._programs.ctl.apis.v2.watching import watch_events
 from vard_http._programs.ctl.output.console import (
     CommandError,
     ExitCode,
@@ -32,17 +32,12 @@ from vard_http._programs.ctl.output.console import (
 )
 from vard_http._programs.ctl.session import V3, Session
 from vard_http.client import ApiError, ClientError, KeyNotFound, Response, Result, history, keys
-from vard_http.client.model import raise_for_status, read_result
-from vard_http.client.requests import Call, Request, key_path, raw, with_query
-
-_MAX_QUOTED_BODY_BYTES: Final = 200
-
-_MAX_WAIT_SECONDS: Final = 2_000_000.0
-"""Stands in for no timeout, because poll(2) accepts at most about 24 days."""
+from vard_http.client.model import raise_for_status
+from vard_http.client.requests import Call, raw
 
 
 class EmptyResponse(CommandError):
-    """The response has no body. This happens when the server ends a watch without an event."""
+    """The response has no body."""
 
 
 @contextmanager
@@ -151,21 +146,17 @@ class V2Keyspace(Keyspace):
         return self.send(key, call)
 
     def watch(self, key: str, scope: Scope, after_index: int) -> Iterator[KeyEvent]:
-        index = max(after_index, 0)
         recursive = _is_recursive(scope)
         if (hint := self.miss_hint(key)) and self._has_nothing_at(key):
             echo_error(f"There are no keys here in v2{hint}")
-        while True:
-            next_index = index + 1 if index else None
-            query = {"wait": True, "waitIndex": next_index, "recursive": recursive or None}
-            target = with_query(key_path(self.normalize(key)), query)
-            request = Request("GET", target, repeatable=True, hold=_MAX_WAIT_SECONDS)
-            try:
-                event = self.send(key, Call(request, read_result))
-            except EmptyResponse:
-                continue
-            yield event
-            index = event.node["modifiedIndex"]
+        with self._errors_of_etcdctl(key):
+            yield from watch_events(
+                self._session,
+                self.normalize(key),
+                recursive=recursive,
+                after_index=max(after_index, 0),
+                may_add_slash=key.endswith("/"),
+            )
 
     def _has_nothing_at(self, key: str) -> bool:
         try:
@@ -219,23 +210,21 @@ class V2Keyspace(Keyspace):
         return response
 
     def send(self, key: str, call: Call[Result]) -> KeyEvent:
-        """Sends a request about `key` and returns the event. Raises CommandError.
-
-        As in etcdctl, the exit status is 4 even if no member responds.
-        """
-        try:
-            with hinting_at_v3(self._session, key):
-                response = call_for_key(self._exchange, call, key)
+        """Sends a request about `key` and returns the event. Raises CommandError."""
+        with self._errors_of_etcdctl(key):
+            response = call_for_key(self._exchange, call, key)
             if not response.body.strip():
                 raise EmptyResponse(ExitCode.SERVER_ERROR, "Error:  the response is empty")
-            body = response.json()
-            index = response.number("x-etcd-index")
-            return KeyEvent(body["action"], body["node"], body.get("prevNode"), index)
+            return KeyEvent.from_response(response)
+
+    @contextmanager
+    def _errors_of_etcdctl(self, key: str) -> Iterator[None]:
+        """Turns a ClientError into a CommandError with status 4, even if no member responds."""
+        try:
+            with hinting_at_v3(self._session, key):
+                yield
         except ClientError as error:
             raise from_client_error(error, unavailable_status=ExitCode.SERVER_ERROR) from error
-        except (KeyError, TypeError, AttributeError) as error:
-            reason = f"not an event: {response.body[:_MAX_QUOTED_BODY_BYTES]!r}"
-            raise command_error(ExitCode.SERVER_ERROR, reason) from error
 
 
 def _is_recursive(scope: Scope) -> bool:
