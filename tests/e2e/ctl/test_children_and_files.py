@@ -381,12 +381,16 @@ INTERRUPT_AT_EACH_LINE = """
 import itertools, os, signal, sys
 from vard_http._programs.ctl.main import main
 from vard_http._programs.ctl.commands.coordination import lock, processes
+from vard_http.client.runtime import sync
+
+# These imports would be repeated in each fork.
+import aiohttp, vard_http.client.exports
 
 def run(first):
     executed = itertools.count()
 
     def trace(frame, event, _):
-        if frame.f_code.co_filename not in (lock.__file__, processes.__file__):
+        if frame.f_code.co_filename not in (lock.__file__, processes.__file__, sync.__file__):
             return None
         is_listing = frame.f_code.co_name in ("descendants", "processes", "_exists")
         if event == "line" and not is_listing and next(executed) >= first:
@@ -399,7 +403,7 @@ def run(first):
     os._exit(next(executed) <= first)
 
 # Without a command, the lock is held in an endless loop.
-for first in itertools.count() if "--" in sys.argv else range(60):
+for first in itertools.count() if "--" in sys.argv else range(100):
     if not (pid := os.fork()):
         run(first)
     if os.waitpid(pid, 0)[1]:

@@ -16,7 +16,13 @@ from vard_http._programs.ctl.apis.v2.locks import V2Locks
 from vard_http._programs.ctl.apis.v3.locks import V3Locks
 from vard_http._programs.ctl.commands.coordination.processes import SignalForwarder, Signalled
 from vard_http._programs.ctl.options import optional_value_option, yes_option
-from vard_http._programs.ctl.output.console import ExitCode, command_error, echo, echo_error
+from vard_http._programs.ctl.output.console import (
+    ExitCode,
+    command_error,
+    echo,
+    echo_error,
+    ignore_unstarted_requests,
+)
 from vard_http.client import ClientError, Leader, Lock
 
 _CHECK_INTERVAL_SECONDS: Final = 0.05
@@ -163,6 +169,7 @@ def _describe(holder: Leader) -> str:
 @contextlib.contextmanager
 def _releasing(named_lock: Lock) -> Iterator[SignalForwarder]:
     """Handles signals during a `with` block, and then releases the lock, uninterrupted by them."""
+    ignore_unstarted_requests()
     with SignalForwarder() as signals:
         try:
             try:
