@@ -15,6 +15,7 @@ import sys
 import time
 from collections import Counter
 
+from tests.simulated.simulator.client import run as client
 from tests.simulated.simulator.members import rare_states
 from tests.simulated.simulator.members.liveness import run as liveness
 from tests.simulated.simulator.members.liveness.situation import enumerated
@@ -38,6 +39,7 @@ def main() -> int:
         prog="python -m tests.simulated.simulator", description=__doc__
     )
     others = (f"{NAME}:CHOICES", liveness.NAME, f"{liveness.NAME}:SITUATION", liveness.ENUMERATED)
+    others += (client.NAME, f"{client.NAME}:CHOICES")
     choices = f"by default all of {', '.join(PROFILES)}; or one of {', '.join(others)}"
     parser.add_argument("--profile", help=choices)
     parser.add_argument("--seeds", type=seed_range, metavar="A:B", help="default: 100 random seeds")
@@ -47,10 +49,11 @@ def main() -> int:
     parser.add_argument("--no-shrink", action="store_true", help="do not minimize failing runs")
     parser.add_argument("--seconds", type=int, help="processor time for each profile's seeds")
     options = parser.parse_args()
-    if options.profile and options.profile.partition(":")[0] not in (*PROFILES, liveness.NAME):
+    modes = (liveness.NAME, client.NAME)
+    if options.profile and options.profile.partition(":")[0] not in (*PROFILES, *modes):
         parser.error(f"unknown profile {options.profile}")
-    if options.profile and options.profile.startswith(liveness.NAME):
-        options.no_shrink = True  # A situation has no schedule that could be shortened.
+    if options.profile and options.profile.startswith(modes):
+        options.no_shrink = True  # Their runs have no schedule that could be shortened.
     if options.seeds is None and options.profile == liveness.ENUMERATED:
         options.seeds = range(len(enumerated()))
     if options.seeds is None:
