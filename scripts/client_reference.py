@@ -17,14 +17,13 @@ from vard_http import client
 from vard_http.client import v3
 from vard_http.client.recipes.keepalive import KeepAlive
 from vard_http.client.recipes.mirror import Mirror
-from vard_http.client.v3.clients import Txn
 
 HEAD: Final = """# Reference of the Python clients
 
 This page is generated from the docstrings.
 [The Python client](../guides/python-client.md) is the guide.
 """
-_RETURNED_CLASSES: Final = {"v3": (Txn, KeepAlive, Mirror)}
+_RETURNED_CLASSES: Final = {"v3": (KeepAlive, Mirror)}
 """No package exports these classes, but the clients return instances of them."""
 _MAX_SIGNATURE_COLUMNS: Final = 88
 

@@ -43,6 +43,7 @@ jobs:
           - --seconds 3600 --profile members
           - --seconds 3600 --profile liveness
           - --profile liveness:enumerated
+          - --seconds 1800 --profile client
           - --seconds 900 --profile members:calm=1
           - --seconds 900 --profile members:size=3,mixed_releases=1
           - --seconds 900 --profile members:size=3,wipe_disk,return_old_disk,start_duplicate,kill,kill_all

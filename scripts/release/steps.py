@@ -170,6 +170,12 @@ STEPS: Final = (
         shares_machine=True,
     ),
     Step(
+        "client",
+        [Part(_make("simulate", "--profile client --seconds 300"))],
+        (*MANUAL, CHART, *_tests_except("tests/simulated/simulator")),
+        shares_machine=True,
+    ),
+    Step(
         "faults",
         [Part(_make("faults", "--nodes 5 --seconds 120"))],
         (*MANUAL, CHART, *_tests_except("tests/e2e/faults"), "loadtest"),

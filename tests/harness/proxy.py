@@ -54,6 +54,10 @@ class Proxy:
 
         self._thread.submit(reset()).result()
 
+    def choose_target(self):
+        """Returns the port for the next connection."""
+        return self._target_port
+
     def on_connect(self, connection):
         """Is called before any data of a new connection is forwarded."""
 
@@ -69,7 +73,7 @@ class Proxy:
     async def _serve(self, reader, writer):
         # asyncio would log a cancelled connection handler as an error.
         with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.CancelledError):
-            server_reader, server = await asyncio.open_connection("127.0.0.1", self._target_port)
+            server_reader, server = await asyncio.open_connection("127.0.0.1", self.choose_target())
             connection = Connection(writer, server)
             self._connections.add(connection)
             try:

@@ -28,7 +28,7 @@ REQUEST_TIMEOUT_SECONDS = 15.0
 
 OUTPUT = [
     r"/colours/sky blue b'/colours/sky' b'blue'\n/colours/sky grey\n",
-    r"/orders/17 apple\n",
+    r"2 are left\n",
     r"/colours/grass green False\n",
     r"/jobs/1 build\n",
 ]
@@ -101,9 +101,7 @@ def test_the_programs_survive_the_death_of_the_leader(cluster: Cluster, run: Run
         killed.kill()
         with client.watch("/done") as done:
             assert next(done).kv.revision < next(done).kv.revision
-        for txn in client.attempts():
-            with txn:
-                txn.put("/config/colour", "blue")
+        client.transact(lambda txn: txn.put("/config/colour", "blue"))
         read_until(configuration, "colour: blue")
         two.kill()
         read_until(one, "there are one")

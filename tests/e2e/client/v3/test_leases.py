@@ -32,6 +32,26 @@ def test_a_lock_name_with_a_trailing_slash_has_the_keys_of_etcdctl(client):
         assert not client.lock("job", ttl=60).acquire(timeout=0)
 
 
+def test_a_user_who_may_only_write_can_keep_a_key():
+    with start_server("vard") as server:
+        url = server.endpoint.client_url
+        with (
+            Client(url, username="root", password="pw", timeout=TIMEOUT_SECONDS) as root,
+            Client(url, username="ann", password="pw", timeout=TIMEOUT_SECONDS) as ann,
+        ):
+            for name in ("root", "ann"):
+                root.call(accounts.add_user(name, "pw"))
+                root.call(accounts.add_role(name))
+                root.call(accounts.grant_role(name, name))
+            permission = accounts.Permission(b"k", b"", read=False, write=True)
+            root.call(accounts.grant_permission("ann", permission))
+            root.call(accounts.enable_auth())
+            with ann.keep("k", "starting", ttl=600) as keep:
+                keep.set("up")
+                assert root.get("k").text == "up"
+            assert root.get("k") is None
+
+
 def test_a_lease_a_lock_and_a_watch_survive_a_restart_that_ends_the_token():
     with start_server("vard") as server:
         url = server.endpoint.client_url

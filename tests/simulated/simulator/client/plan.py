@@ -15,6 +15,7 @@ NUMBERS = {
     "ttl": (3, 3, 10),
     "fault_ms": (700, 2000, 5000),
     "lasting": tuple(range(len(faults.LASTING))),
+    "conflicts": (1,),  # If set, v3's writers draw numbers in transactions.
     "last_release": (0,),  # If set, the client is that of the last release.
 }
 

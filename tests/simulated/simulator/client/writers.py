@@ -24,8 +24,12 @@ class Writer(Application):
 
     async def work(self):
         started = self.scene.seconds
-        of_api = {2: [self._append], 3: [self._revoke, self._write_several, self._draw_number]}
-        await self.rng.choice([self._put, self._delete, *of_api[self.scene.plan.api]])()
+        plan = self.scene.plan
+        of_api = {2: [self._append], 3: [self._revoke, self._write_several]}
+        writes = [self._put, self._delete, *of_api[plan.api]]
+        if plan.api == 3 and plan.conflicts:
+            writes.append(self._draw_number)
+        await self.rng.choice(writes)()
         self.worked_at = started
 
     def check(self):
@@ -133,13 +137,11 @@ class Keeper(Application):
 
     def check(self):
         for history in self.scene.histories:
-            puts = [each for each in history.changes("/services/") if each.value is not None]
-            puts.sort(key=lambda change: change.key)
-            for earlier, later in itertools.pairwise(puts):
+            changes = sorted(history.changes("/services/"), key=lambda change: change.key)
+            for earlier, later in itertools.pairwise(changes):
                 # A delayed write may create a key that was lost, and the next refresh corrects it.
-                is_update = later.key == earlier.key and later.created <= earlier.revision
-                has_gone_back = int(later.value) < int(earlier.value)
-                self.require(not (is_update and has_gone_back), "last_value_wins", later)
+                if later.key == earlier.key and earlier.value and later.value:
+                    self.require(int(later.value) >= int(earlier.value), "last_value_wins", later)
 
     async def _serve(self, key):
         async with self.client.keep(key, "0", ttl=self.scene.plan.ttl) as keep:
