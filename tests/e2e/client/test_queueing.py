@@ -55,6 +55,12 @@ def test_an_entry_is_refreshed_while_it_waits(server: QueueServer) -> None:
     assert server.log.count("PUT") >= 20
 
 
+def test_a_waiter_whose_watch_misses_the_deletion_gets_the_lock(server):
+    other = server.join()
+    server.at(server.now + 1, lambda: server.keys.pop(other))  # This makes no event.
+    assert server.run(make_entry(server).enter(deadline=server.now + 15))
+
+
 def test_only_the_predecessor_is_watched(server: QueueServer) -> None:
     first = server.join()
     second = server.join()

@@ -267,18 +267,34 @@ class QueueEntry:
         return node.key == self._key and node.created_index == self._created_index
 
     def _wait_for(self, predecessor: Node, deadline: float | None) -> Operation[None]:
-        """Waits until the preceding entry changes or ours is lost, and keeps refreshing ours."""
+        """Waits until the preceding entry changes or ours is lost, and keeps refreshing ours.
+
+        It also reads that entry now and then. A watch whose member has failed may not notice until
+        the next event, and after a deletion there is none.
+        """
         watch = self.queue.space.watch(predecessor.key, self._listed_index)
         end = math.inf if deadline is None else deadline
+        read_due = self.clock() + LEADER_CHECK_INTERVAL_SECONDS
         while not self._lost and (current := self.clock()) < end:
-            if current < self._refresh_due:
-                seconds = min(
-                    self._refresh_due - current, end - current, LEADER_CHECK_INTERVAL_SECONDS
-                )
+            if current >= self._refresh_due:
+                if not (yield from self._refresh()):
+                    yield Pause(RETRY_SECONDS)
+            elif current >= read_due:
+                read_due = current + LEADER_CHECK_INTERVAL_SECONDS
+                if (yield from self._is_gone(predecessor)):
+                    return
+            else:
+                seconds = min(self._refresh_due, end, read_due) - current
                 if (yield from self.queue.space.has_changed(watch, seconds)):
                     return
-            elif not (yield from self._refresh()):
-                yield Pause(RETRY_SECONDS)
+
+    def _is_gone(self, entry: Node) -> Operation[bool]:
+        """Returns whether a read shows that the entry has left its place in the queue."""
+        try:
+            node = yield from self.queue.space.get(entry.key, self._request_timeout())
+        except errors.ClientError:
+            return False
+        return node is None or node.created_index != entry.created_index
 
     @property
     def _valid_until(self) -> float:

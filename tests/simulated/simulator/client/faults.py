@@ -42,9 +42,22 @@ async def hang_member(scene, host, rng):
 
 
 async def cut_off_application(scene, host, rng):
-    machine = rng.choice(scene.processes).machine
-    with blocked_links(scene.world, links_between([machine], [*scene.hosts, *scene.client_side])):
-        await asyncio.sleep(rng.uniform(0.5, 12))
+    await _cut_off(scene, rng.choice(scene.processes), rng.uniform(0.5, 12))
+
+
+async def cut_off_holder(scene, host, rng):
+    """The next application to acquire a lock cannot renew it even once."""
+    acquired = asyncio.get_running_loop().create_future()
+    scene.on_acquired = lambda process: acquired.done() or acquired.set_result(process)
+    await asyncio.wait([acquired], timeout=2)
+    if acquired.done():
+        await _cut_off(scene, acquired.result(), scene.plan.ttl + 1)
+
+
+async def _cut_off(scene, process, seconds):
+    links = links_between([process.machine], [*scene.hosts, *scene.client_side])
+    with blocked_links(scene.world, links):
+        await asyncio.sleep(seconds)
 
 
 async def pause_application(scene, host, rng):
@@ -88,6 +101,7 @@ BRIEF = (
     delay_requests,
     hang_member,
     cut_off_application,
+    cut_off_holder,
     pause_application,
     replace_cluster,
     *map(_of_members, _OF_MEMBERS),

@@ -33,7 +33,7 @@ class Contender(Application):
             first = min(queue, key=lambda change: change.created)
             self.require(first.key == key, "one_holder", f"it has {key}, but {first} is first")
             return
-        was_taken = key in self.scene.deleted_by_operator or history.replaced_at is not None
+        was_taken = lost_at <= self.scene.taken_until.get(key, 0) or lost_at == history.replaced_at
         self.require(was_taken, "one_holder", f"{key} has expired at {lost_at}, and is held")
         limit = NOTICE_SECONDS if self.scene.plan.is_calm else self.scene.plan.ttl
         is_recent = self.scene.seconds <= lost_at + limit
@@ -78,6 +78,7 @@ class Contender(Application):
         key, created = lock.key, lock.fencing_index
         self.trace(f"holds {key}")
         self.count("lock acquired")
+        self.scene.on_acquired(self.process)
         self.worked_at = self.scene.seconds
         long = (1.5 * self.scene.plan.ttl,) if self.scene.has_faults else ()
         await asyncio.sleep(self.rng.choice((0.01, 0.3, 1, *long)))
@@ -87,7 +88,7 @@ class Contender(Application):
         def check_release():
             if lock.lost.is_set():
                 self.count("lock lost")
-                has_cause = not self.scene.plan.is_calm or key in self.scene.deleted_by_operator
+                has_cause = not self.scene.plan.is_calm or key in self.scene.taken_until
                 self.require(has_cause, "losses_are_reported", f"needless: {lock.reason}")
             else:
                 details = f"{key} was lost at {lost_at}, and released without `lost`"

@@ -116,8 +116,7 @@ async def _inject_faults(scene, rng):
 async def _check_recovery(scene, applications):
     """Requires that every application sees a change that comes after the last fault began."""
     since = scene.seconds
-    for prefix in (QUIET, DATA):
-        scene.world.spawn(scene.write(f"{prefix}last"))
+    scene.world.spawn(_write_rarely(scene))
     waiting = list(applications)
 
     def have_recovered():
@@ -132,6 +131,16 @@ async def _check_recovery(scene, applications):
         poll_seconds=0.5,
     )
     scene.world.count(f"recovery within {-(-int(scene.seconds - since + 1) // 10) * 10} s")
+
+
+async def _write_rarely(scene):
+    """Changes the quiet keys once, or again where the manual says that a watch needs that."""
+    for prefix in (QUIET, DATA):
+        await scene.write(f"{prefix}last")
+    has_short_history = scene.plan.compaction or scene.world.choices.v2_events < 1000
+    while scene.plan.balancer and has_short_history:
+        await asyncio.sleep(5)
+        await scene.write(f"{QUIET}last")
 
 
 async def _check_end(scene, tasks, clients):

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 from itertools import count
 
 from tests.simulated.simulator.client import history
@@ -44,7 +45,9 @@ class Scene:
         }
         self.has_faults = True
         """Is true during the first phase, even in a calm run."""
-        self.deleted_by_operator = set()
+        self.taken_until = {}
+        """For a lock's key, the time until which a deletion may be the operator's doing."""
+        self.on_acquired = lambda process: None
         self._urls = [host.client_url for host in self.hosts]
         self._serials = count(1)
         self._is_replacing = False
@@ -120,12 +123,14 @@ class Scene:
             await asyncio.sleep(rng.uniform(0, 5))
             queue = [key for key in self.history.latest if key.startswith(prefix)]
             for key in rng.sample(queue, rng.randint(0, len(queue))):
-                self.deleted_by_operator.add(key)
+                before = self.taken_until.get(key, 0)
+                self.taken_until[key] = math.inf  # It stays so if the request gets no response.
                 with contextlib.suppress(ClientError):
                     if self.plan.api == 3 and rng.random() < 0.5:
                         await self._operator.revoke(int(key.removeprefix(prefix), 16))
                     else:
                         await self._operator.delete(key)
+                    self.taken_until[key] = max(before, self.seconds)
 
     # Setting up
 

@@ -13,6 +13,10 @@ KNOWN_FAULTS = {
     "a kept value goes back": ("api=2,keeper,delay_requests,fault_ms=700,lasting=0,ttl=10", 0),
     "a mirror mixes clusters": ("api=3,mirror,replace_cluster,lasting=0,fault_ms=5000", 0),
     "a holder learns late": ("api=2,calm,contender,ttl=10,revocations=1", 0),
+    "a holder outlasts its lease": (
+        "api=3,contender,revocations=1,cut_off_holder,ttl=3,lasting=0,fault_ms=2000",
+        8,
+    ),
     "a cancelled call stays": ("api=2,watcher,pause,lasting=2,deadline_ms=1000", 6),
     "a timeout closes a watch": ("api=3,calm,quiet_watcher,compaction=1,deadline_ms=1000", 0),
     "a balancer hides a v2 member": ("api=2,quiet_watcher,slow_network,lasting=3,balancer=1", 3),
