@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from pathlib import Path
 from typing import Any
@@ -98,6 +99,26 @@ def test_v3_dumps_pass_between_the_ui_and_vardctl_with_their_leases(
     expect(dialog).to_contain_text("2 new, 0 changed, 1 unchanged")
     finish_import(dialog)
     check_restored()
+
+
+def test_an_export_has_a_key_whose_lease_is_replaced_meanwhile(cluster, page):
+    server = cluster.servers[0]
+    old, new = (call_v3(server, "lease/grant", {"TTL": 600})["ID"] for _ in range(2))
+    put_v3(server, b"/moving/key", b"1", lease=old)
+    page.evaluate("location.hash = '#prefix/%2Fmovin'")
+    expect(page.locator("#keys-v3 h2.path")).to_have_text("/movin")
+
+    def replace_lease(route):
+        put_v3(server, b"/moving/key", b"1", lease=new)
+        call_v3(server, "lease/revoke", {"ID": old})
+        route.continue_()
+
+    page.route("**/lease/timetolive", replace_lease, times=1)
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Export").click()
+    dump = json.loads(download.value.path().read_text())
+    assert [node["key"] for node in dump["nodes"]] == ["/moving/key"]
+    assert [lease["ttl"] > 400 for lease in dump["leases"]] == [True]
 
 
 def test_a_bad_file_is_rejected_with_its_cause(page: Page, tmp_path: Path) -> None:

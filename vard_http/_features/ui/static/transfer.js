@@ -177,19 +177,33 @@ async function dumpV2(v2, top) {
   return { isV3: false, root: top, nodes };
 }
 
-// Reads the v3 keys with a prefix as a dump. Keys whose lease has ended meanwhile are left out.
+// Reads the v3 keys with a prefix as a dump, with every key of one revision. The time that an ended
+// lease had left is unknown. As in `vardctl dump`, it gets that of the lease to which its keys have
+// moved, or else 1 s.
 async function dumpV3(v3, prefix) {
   const { nodes: found, revision } = await completeSubtree(v3, prefix);
-  const ids = [...new Set(found.map(({ lease }) => lease))].filter(Boolean);
-  const leases = new Map(
+  const nodes = found.map((node) => ({ key: node.key, bytes: node.raw, lease: node.lease }));
+  const leases = await secondsOfLeases(v3, nodes);
+  const orphans = nodes.filter(({ lease }) => lease && !leases.has(lease));
+  if (orphans.length) {
+    const { nodes: later } = await completeSubtree(v3, prefix);
+    const laterLeases = await secondsOfLeases(v3, later);
+    const seconds = new Map(later.map(({ key, lease }) => [key, laterLeases.get(lease)]));
+    for (const { key, lease } of orphans) {
+      leases.set(lease, Math.max(leases.get(lease) ?? 1, seconds.get(key) ?? 1));
+    }
+  }
+  return { isV3: true, root: rootOf(prefix, nodes), nodes, leases, index: revision };
+}
+
+// Returns the seconds that the leases of these nodes have left, without those that have ended.
+async function secondsOfLeases(v3, nodes) {
+  const ids = [...new Set(nodes.map(({ lease }) => lease))].filter(Boolean);
+  return new Map(
     (await mapConcurrently(ids, (ID) => v3.lease(ID)))
       .filter(({ ended }) => !ended)
       .map((lease) => [lease.ID, Math.max(1, Math.round(remainingSeconds(lease, 0)))]),
   );
-  const nodes = found
-    .filter(({ lease }) => !lease || leases.has(lease))
-    .map((node) => ({ key: node.key, bytes: node.raw, lease: node.lease }));
-  return { isV3: true, root: rootOf(prefix, nodes), nodes, leases, index: revision };
 }
 
 // Downloads a v2 directory, or the v3 keys with a prefix, as a file that `vardctl load` reads.
