@@ -4,16 +4,20 @@
 """
 
 import contextlib
+import re
 from dataclasses import dataclass
 from typing import Any
 
 from vard_http._base.util.randomness import secure_rng
 from vard_http.client import errors, keys
-from vard_http.client.model import Node
-from vard_http.client.requests import clean_key
+from vard_http.client.model import Node, Result
+from vard_http.client.requests import Call, clean_key
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import Operation, exchange
 from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS, BaseWatcher, Resync, Watcher
+
+_INDEX_MISMATCH = re.compile(r"\[\d+ != (?P<current>\d+)\]")
+"""This is the cause of error 101 for a `prevIndex` that does not match."""
 
 
 class Lease:
@@ -24,6 +28,9 @@ class Lease:
             raise ValueError(f"ttl is in whole seconds, 1 or more: {ttl!r}")
         self.ttl = ttl
         self.id = secure_rng.getrandbits(62)  # It must fit v3's positive int64
+        self.key_index = 1
+        """In v2, the last index at which the key is known to have changed. A wrong one only costs a
+        request."""
 
 
 @dataclass
@@ -75,28 +82,45 @@ class KeyApi:
         if old is not None:
             call = keys.set(key, value, ttl=lease.ttl, prev_index=old.modified_index or None)
         try:
-            return (yield from exchange(call.repeatable(), self.endpoints)).node.created_index
+            return (yield from self._set(call.repeatable(), lease)).created_index
         except (errors.NodeExists, errors.CompareFailed, errors.KeyNotFound):
             return None
 
     def write(self, key: str, value: str, lease: Lease) -> Operation[None]:
         """Sets a key that expires with `lease`."""
-        yield from exchange(keys.set(key, value, ttl=lease.ttl).repeatable(), self.endpoints)
+        yield from self._set(keys.set(key, value, ttl=lease.ttl).repeatable(), lease)
 
     def post(self, key: str, text: str, lease: Lease) -> Operation[None]:
         """Creates an entry in a lock's queue. An entry that exists keeps its `created_index`."""
         call = keys.set(key, f"{lease.id:x} {text}", ttl=lease.ttl, prev_exist=False)
         with contextlib.suppress(errors.NodeExists):
-            yield from exchange(call, self.endpoints)
+            yield from self._set(call, lease)
 
     def posted(self, value: str) -> str:
         """Returns the text that `post` stored in an entry's value."""
         return value.partition(" ")[2]
 
     def refresh(self, key: str, lease: Lease, timeout: float) -> Operation[int]:
-        """Resets a key's TTL, and returns the index at which it was created. Raises KeyNotFound."""
-        call = keys.refresh(key, ttl=lease.ttl).repeatable()
-        return (yield from exchange(call, self.endpoints, timeout)).node.created_index
+        """Resets a key's TTL, and returns the index at which it was created. Raises KeyNotFound.
+
+        A v2 member fixes the time of expiry when it receives a request. So the refresh is
+        conditional: one that is applied after a later one would shorten the key's life.
+        """
+        while True:
+            call = keys.set(key, None, ttl=lease.ttl, prev_index=lease.key_index, refresh=True)
+            try:
+                return (yield from self._set(call.repeatable(), lease, timeout)).created_index
+            except errors.CompareFailed as error:
+                if not (mismatch := _INDEX_MISMATCH.fullmatch(error.cause)):
+                    raise
+                lease.key_index = int(mismatch["current"])
+
+    def _set(
+        self, call: Call[Result], lease: Lease, timeout: float | None = None
+    ) -> Operation[Node]:
+        node = (yield from exchange(call, self.endpoints, timeout)).node
+        lease.key_index = node.modified_index
+        return node
 
     def remove(self, key: str, lease: Lease) -> Operation[None]:
         """Deletes a key that was written with `lease`."""

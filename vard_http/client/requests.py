@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Generic, TypeVar
@@ -21,6 +22,9 @@ JSON = "application/json"
 
 # RFC 3986 allows these unescaped in a path. `+` is escaped so that it cannot be read as a space.
 _PATH_SAFE = "/:@!$&'()*,=~"
+
+_ESCAPED_BYTE = re.compile("[\udc80-\udcff]")
+"""`surrogateescape` decodes each byte that is not UTF-8 to one of these."""
 
 _FORM_ESCAPES = str.maketrans({"%": "%25", "&": "%26", "+": "%2B", ";": "%3B", " ": "+"})
 
@@ -97,6 +101,11 @@ def clean_key(key: str) -> str:
     if "." in names or ".." in names:
         raise ValueError(f"a key cannot have a part named . or ..: {key!r}")
     return "/" + "/".join(names)
+
+
+def key_as_returned(key: str) -> str:
+    """Returns a key as v2's JSON has it, with U+FFFD for each byte that is not UTF-8."""
+    return _ESCAPED_BYTE.sub("\ufffd", raw(key).decode(errors="surrogateescape"))
 
 
 def key_path(key: str) -> str:

@@ -23,7 +23,14 @@ from typing import Generic, Literal, TypeAlias, TypeVar
 from vard_http.client import cluster, errors
 from vard_http.client._probe_watch import ProbeWatch
 from vard_http.client.model import Node, Response, Result, error_from_response, read_result
-from vard_http.client.requests import Call, Request, clean_key, get_request, key_path
+from vard_http.client.requests import (
+    Call,
+    Request,
+    clean_key,
+    get_request,
+    key_as_returned,
+    key_path,
+)
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import (
     Attempt,
@@ -282,9 +289,10 @@ class Watcher(BaseWatcher[Item]):
         From its history the server also reports hidden keys, and the deletion of any directory
         whose name is a string prefix of ours: of `/p` to a watcher of `/px` (v2 contract 10.3).
         """
-        prefix = "/" if self._key == "/" else self._key + "/"
+        key = key_as_returned(self._key)
+        prefix = "/" if key == "/" else key + "/"
         changed = event.node.key
-        if changed == self._key:
+        if changed == key:
             return True
         if changed.startswith(prefix):
             return not any(name.startswith("_") for name in changed[len(prefix) :].split("/"))

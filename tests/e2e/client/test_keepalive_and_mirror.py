@@ -50,6 +50,15 @@ def test_a_mirror_follows_files_and_directories(client: Client) -> None:
         assert dict(first) == {"db/host": "a"}
 
 
+def test_a_mirror_follows_a_directory_whose_name_is_not_utf8(server):
+    directory = "/caf\udce9"
+    with Client(server.endpoint.client_url) as client, client.mirror(directory) as config:
+        client.set(f"{directory}/colour", "blue")
+        config.wait()
+        assert dict(config) == {"colour": "blue"}
+        client.delete(directory, recursive=True)
+
+
 def test_lost_events_make_a_mirror_reload() -> None:
     key_api = KeyApi(Endpoints("http://a:1"))
     now = make_response(200, {"action": "get", "node": {"key": "/config", "dir": True}}, 5000)

@@ -16,8 +16,11 @@ import pytest
 
 from tests.e2e.client.clusters import KINDS, Balancer, client_cluster, paused
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http.client import ClusterUnavailable, watching
+from vard_http.client import ClusterUnavailable, CompareFailed, watching
+from vard_http.client.key_api import Lease
+from vard_http.client.model import read_result
 from vard_http.client.requests import Call
+from vard_http.client.runtime.sync import wait_for
 from vard_http.client.transport.exchange import Failure
 from vard_http.client.v3 import Conflict, keys
 
@@ -89,6 +92,20 @@ def test_a_delayed_value_of_a_kept_key_does_not_replace_a_later_one(members, api
         keep.set("up")
         late.call(Call(replace(delayed[0], token=None), lambda response: response))
         assert read(observer, key) == "up"
+
+
+def test_a_delayed_refresh_in_v2_changes_nothing(members, key):
+    """Its member has fixed the time of expiry earlier, so it would shorten a lock's life."""
+    lease = Lease(600)
+    with members.open(2, members.urls(members.follower_first())) as client:
+        key_api = client._key_api
+        wait_for(client._execute(key_api.write(key, "", lease)))
+        lease.key_index = 1  # as after a lost response
+        wait_for(client._execute(key_api.refresh(key, lease, TIMEOUT_SECONDS)))
+        delayed = delay_next_write(client)
+        wait_for(client._execute(key_api.refresh(key, lease, TIMEOUT_SECONDS)))
+        with pytest.raises(CompareFailed):
+            client.call(Call(delayed[0], read_result))
 
 
 def delay_next_write(client):

@@ -133,7 +133,7 @@ class BaseMirror(ClientResource, Mapping[str, str]):
                 name = node.key[len(self._prefix) :]
                 if node.value is None:
                     self._values.pop(name, None)
-                elif node.key.startswith(self._prefix):  # false if a file replaced the directory
+                elif name:  # It is empty if a file has replaced the directory.
                     self._values[name] = node.value
             self.revision = revision
         self._changed.set()
