@@ -2,6 +2,9 @@
 
 By that rule, the member deletes the key of a waiter whose call ends, however it ends. The deletion
 waits for a leader like any write. Only a member that is killed leaves its keys to their leases.
+
+A client that gives up while its member has no leader is the exception, because it may hold the lock
+through another member by then. tests/unit/_apis/httpapi/test_withdrawn_writes.py checks that.
 """
 
 import asyncio
@@ -33,8 +36,6 @@ class Contest:
         self.hosts = hosts
         self.turns = 0
         self.holders = 0
-        self.calls = {}
-        """The calls that have not ended, by their keys."""
         self.failed_keys = set()
         self._api = Api(timeout_seconds=60)
         self._make_request = make_request
@@ -58,12 +59,9 @@ class Contest:
 
     async def _take_turn(self, host, lease):
         key = b"%b/%x" % (NAME, lease)
-        call = self.calls[key] = asyncio.create_task(
-            self._send(host, self._make_request(NAME, lease))
-        )
-        await asyncio.wait([call])
-        del self.calls[key]
-        if call.cancelled() or call.exception():
+        try:
+            await self._send(host, self._make_request(NAME, lease))
+        except Failed:
             self.failed_keys.add(key)
             return False
         self.holders += 1
@@ -108,21 +106,7 @@ async def pause_the_leader(contest, old, follower):
     await asyncio.sleep(3.1)
 
 
-async def give_up_during_an_election(contest, old, follower):
-    """The lock reaches a waiter whose deletion still waits for a leader."""
-    old.stop()
-    await asyncio.sleep(0.5)
-    for key in await contest.queued_keys(follower) & contest.calls.keys():
-        contest.calls[key].cancel()
-
-
-FAULTS = (
-    stop_a_follower,
-    stop_the_leader,
-    kill_the_leader,
-    pause_the_leader,
-    give_up_during_an_election,
-)
+FAULTS = (stop_a_follower, stop_the_leader, kill_the_leader, pause_the_leader)
 
 CI_SEEDS = (0, 7)
 """With 7, a waiter is reading when the leader changes."""
@@ -138,7 +122,7 @@ def test_no_key_of_a_failed_call_blocks_the_lock(fault, seed):
     async def scenario(world):
         old = await start(world)
         follower = follower_of(world)
-        is_killed = fault in (kill_the_leader, give_up_during_an_election)
+        is_killed = fault is kill_the_leader
         hosts = [host for host in world.hosts if not (is_killed and host is old)]
         contest = Contest(world, (admin.LockRequest, admin.CampaignRequest)[seed % 2], hosts)
         await until(lambda: contest.turns > CLIENTS)

@@ -231,9 +231,10 @@ async def test_a_late_cleanup_does_not_delete_the_key_of_a_holder(aiohttp_client
 @pytest.mark.parametrize("path", ["lock/lock", "election/campaign"])
 @pytest.mark.parametrize("loses_leader", [False, True])
 @pytest.mark.parametrize("is_released", [False, True])
-async def test_a_waiter_loses_its_key_even_if_the_lock_precedes_a_delayed_cleanup(
+async def test_a_waiter_keeps_its_key_only_if_the_lock_precedes_a_delayed_cleanup(
     path, loses_leader, is_released, aiohttp_client
 ):
+    """During that delay, the client may have got the lock at another member."""
     async with ready(BUILTIN, aiohttp_client) as api:
         replica = api.member.replica
         message = {"name": to_base64("name"), "lease": 1}
@@ -249,7 +250,10 @@ async def test_a_waiter_loses_its_key_even_if_the_lock_precedes_a_delayed_cleanu
             await leave_and_wait(leaving, close)
         replica.schedule()
         await unlock
-        assert await settled_keys(api) == ([] if is_released else [holder["key"]])
+        if is_released:
+            assert await settled_keys(api) == ([to_base64("name/1")] if loses_leader else [])
+        else:
+            assert await settled_keys(api) == [holder["key"]]
 
 
 @on_every_server

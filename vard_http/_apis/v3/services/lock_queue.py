@@ -28,7 +28,7 @@ from vard_http._base.pb import administration as pb
 from vard_http._base.pb import messages
 from vard_http._base.pb.messages import RangeRequest, RequestOp, TxnRequest, TxnResponse
 from vard_http._base.pb.protobuf import Message
-from vard_http._member.net.departure import RecordedDeparture
+from vard_http._member.net.departure import Departure, RecordedDeparture
 from vard_http._member.statemachine.mvcc.errors import UNAVAILABLE, UNKNOWN, Status, StatusError
 from vard_http._member.statemachine.mvcc.keys.keyvalue import Fields, fields_of, key_of
 
@@ -135,9 +135,12 @@ class LockQueue:
             header = enqueued.header
             if must_wait:
                 header = await self._wait_until_first(call, place, created, if_deleted)
-        except (Exception, asyncio.CancelledError):
+        except (Exception, asyncio.CancelledError) as error:
             if not self._is_closed:
-                leaving = self._spawn(self._leave(call, place, enqueuing))
+                departure = RecordedDeparture(call.trace.departure.at)
+                if isinstance(error, asyncio.CancelledError):
+                    departure.record()
+                leaving = self._spawn(self._leave(call, place, enqueuing, departure))
                 await asyncio.wait([leaving], timeout=self._request_timeout)
             raise
         else:
@@ -261,10 +264,13 @@ class LockQueue:
 
     # Leaving.
 
-    async def _leave(self, call: Call, place: _Place, enqueuing: asyncio.Task[TxnResponse]) -> None:
+    async def _leave(
+        self, call: Call, place: _Place, enqueuing: asyncio.Task[TxnResponse], departure: Departure
+    ) -> None:
         """Deletes the key of a call that ends without the lock, unless another call here uses it.
 
-        A deletion that fails is repeated once. That is late, so it spares a key that has the lock.
+        Like any write of a client that has left, the deletion does not wait for a leader. One that
+        fails is repeated once. That is late, so it spares a key that has the lock.
         """
         await asyncio.wait([enqueuing])
         if not enqueuing.cancelled():
@@ -275,10 +281,14 @@ class LockQueue:
         delete = RequestOp(request_delete_range=messages.DeleteRangeRequest(key=place.key))
         deletion = if_created_at(place.key, place.created, delete)
         unless_first = _if_any_is_older(place.prefix, place.created, deletion)
-        for txn in (deletion if place.gives_up_lock else unless_first, unless_first):
+        if place.gives_up_lock:
+            cleanup = _as_same_user(call)
+            cleanup.trace.departure = departure
             with suppress(StatusError):
-                await self.execute(_as_same_user(call), txn)
+                await self.execute(cleanup, deletion)
                 return
+        with suppress(StatusError):
+            await self.execute(_as_same_user(call), unless_first)
 
 
 async def _await_enqueuing(call: Call, enqueuing: asyncio.Task[TxnResponse]) -> TxnResponse:
