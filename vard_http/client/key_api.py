@@ -5,7 +5,7 @@
 
 import contextlib
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from vard_http._base.util.randomness import secure_rng
@@ -42,6 +42,8 @@ class KeyApi:
     """
 
     endpoints: Endpoints
+    watched_locks: int = field(default=0, init=False)
+    """Counts the client's locks that watch their keys."""
 
     def prefix(self, name: str, kind: str = "") -> str:
         """Returns the key prefix of directory `name` below `kind`, such as "/_locks"."""

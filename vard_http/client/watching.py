@@ -320,8 +320,10 @@ class Watcher(BaseWatcher[Item]):
         )
 
     def _read_index(self) -> Operation[int]:
-        endpoint = self._current_endpoint()
-        _, index, cluster_id = yield from self._read_state(recursive=False, endpoint=endpoint)
+        # A directory may be large. Reading a missing key in it needs the same permission.
+        path = f"{self._path.rstrip('/')}/_" if self._recursive else self._path
+        call = Call(get_request(path, {"quorum": True}), _parse_state, self._current_endpoint())
+        _, index, cluster_id = yield from exchange(call, self._endpoints)
         self._check_cluster_id(cluster_id)
         return index
 
@@ -346,9 +348,9 @@ class Watcher(BaseWatcher[Item]):
         self._confirm_member()
         return Resync(node, self.after, lost_from)
 
-    def _read_state(self, *, recursive: bool, endpoint: str | None = None) -> Operation[_State]:
+    def _read_state(self, *, recursive: bool) -> Operation[_State]:
         request = get_request(self._path, {"quorum": True, "recursive": recursive or None})
-        return exchange(Call(request, _parse_state, endpoint), self._endpoints)
+        return exchange(Call(request, _parse_state), self._endpoints)
 
     def _check_cluster_id(self, cluster_id: str | None) -> None:
         """Raises _Gap if a response comes from a different cluster than the first one did."""

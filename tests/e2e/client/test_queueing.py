@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from tests.e2e.client.queue_server import QueueServer
@@ -214,6 +216,31 @@ def test_refreshing_and_leaving_are_sent_to_the_next_member(
     else:
         server.run(ours.leave())
     assert server.log.count(method) == 2 + (method == "PUT")
+
+
+def test_a_release_is_confirmed_although_two_requests_have_hung(server):
+    ours = replace(make_entry(server), ttl=60)
+    server.run(ours.enter())
+    server.hangs = True
+    server.at(server.now + 8, lambda: setattr(server, "hangs", False))
+    assert server.run(ours.confirm()) == ""
+
+
+def test_a_release_during_an_outage_is_not_confirmed(server):
+    ours = replace(make_entry(server), ttl=60)
+    server.run(ours.enter())
+    server.down = True
+    assert "no member could confirm" in server.run(ours.confirm())
+    assert server.now - 100 == pytest.approx(ours.timeout, abs=0.5)
+
+
+def test_a_client_watches_a_bounded_number_of_locks(server):
+    queue = make_entry(server).queue
+    watches = [replace(make_entry(server), queue=queue).watch() for _ in range(150)]
+    steps = [(next(watch), watch.send(None))[1] for watch in watches]
+    assert sum(isinstance(step, Attempt) for step in steps) == 100
+    watches[0].close()
+    assert isinstance(watches[-1].send(None), Attempt)
 
 
 def test_held_is_false_after_the_ttl(server: QueueServer) -> None:

@@ -256,6 +256,11 @@ def test_only_an_endpoint_that_may_be_a_balancer_gets_a_probe_watch(urls, has_pr
     assert isinstance(steps[-1], Secondary) is has_probe_watch
 
 
+def test_a_failover_does_not_list_a_watched_directory():
+    _, steps = follow(watch(recursive=True), RESET, SAME_HISTORY, event(60))
+    assert targets(steps)[1] == "/v2/keys/k/_?quorum=true"
+
+
 def test_a_member_that_lags_is_waited_for() -> None:
     """The watcher checks only once whether the cluster has reached its index."""
     newer = error(100, 404, "/k", 12)

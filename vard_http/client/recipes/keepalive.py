@@ -94,6 +94,9 @@ class BaseKeepAlive(ClientResource):
             created_index = yield from self._key_api.refresh(self._key, self._lease, timeout)
         except KeyNotFound:
             self._wanted_writes += 1
+        except ClientError as error:
+            if not self._key_api.is_denied(error):  # v3 renews the lease before it reads the key.
+                raise
         else:
             if self._created_index not in (None, created_index):
                 self._wanted_writes += 1  # A delayed write may have created it again.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 
-from vard_http._base.util import threads
 from vard_http.client.model import Node
 from vard_http.client.recipes.queueing import retry_while_unavailable
 from vard_http.client.runtime._tasks import BackgroundTasks
@@ -27,8 +26,7 @@ class BaseMirror(ClientResource, Mapping[str, str]):
         super().__init__(client)
         self._prefix = self._key_api.prefix(directory)
         self._values: dict[str, str] = {}
-        self._values_lock = threads.Lock()
-        """Hides the changes of a revision from other threads until all are applied."""
+        """A revision changes or replaces it in one step, so readers need no lock."""
         self._changed = asyncio.Event()
         self._tasks: BackgroundTasks | None = None
         self._is_open = False
@@ -36,26 +34,21 @@ class BaseMirror(ClientResource, Mapping[str, str]):
         """The mirror reflects all changes up to this revision (in v2, this etcd index)."""
 
     def __getitem__(self, key: str) -> str:
-        with self._reading():
-            return self._values[key]
+        return self._current_values()[key]
 
     def __iter__(self) -> Iterator[str]:
-        with self._reading():
-            return iter(list(self._values))
+        return iter(list(self._current_values()))
 
     def __len__(self) -> int:
-        with self._reading():
-            return len(self._values)
+        return len(self._current_values())
 
     def items(self) -> ItemsView[str, str]:
         """Returns the keys and values of one revision, which later changes do not affect."""
-        with self._reading():
-            return self._values.copy().items()
+        return self._current_values().copy().items()
 
     def values(self) -> ValuesView[str]:
         """Returns the values of one revision, which later changes do not affect."""
-        with self._reading():
-            return self._values.copy().values()
+        return self._current_values().copy().values()
 
     @coroutine_method
     async def wait(self) -> None:
@@ -85,11 +78,10 @@ class BaseMirror(ClientResource, Mapping[str, str]):
         """Returns whether this is an open mirror that only the parent of a fork updates."""
         return self._is_open and self._tasks is not None and self._tasks.are_inherited
 
-    def _reading(self) -> threads.Lock:
-        """Returns the lock to hold during a read, once the mirror follows in this process."""
+    def _current_values(self) -> dict[str, str]:
         if self._is_inherited:
             self._resume_after_fork()
-        return self._values_lock
+        return self._values
 
     def _resume_after_fork(self) -> None:
         raise RuntimeError("the mirror was opened before a fork; open another in this process")
@@ -100,7 +92,6 @@ class BaseMirror(ClientResource, Mapping[str, str]):
             return
         nodes, revision = await self._execute(self._load())
         if self._is_inherited:  # Another thread may have been faster.
-            self._values_lock = threads.Lock()  # A thread of the parent may have held the old one.
             self._changed = asyncio.Event()
             self._update_all(nodes, revision)
             self._start_following()
@@ -128,14 +119,20 @@ class BaseMirror(ClientResource, Mapping[str, str]):
             self._update_all(*listing)
 
     def _apply(self, changes: list[Node], revision: int) -> None:
-        with self._values_lock:
-            for node in changes:
-                name = node.key[len(self._prefix) :]
-                if node.value is None:
-                    self._values.pop(name, None)
-                elif name:  # It is empty if a file has replaced the directory.
-                    self._values[name] = node.value
-            self.revision = revision
+        start = len(self._prefix)
+        deleted = [node.key[start:] for node in changes if node.value is None]
+        written = {
+            node.key[start:]: node.value
+            for node in changes
+            if node.value is not None and len(node.key) >= start  # not a file in its place
+        }
+        is_one_step = len(changes) == 1 or not deleted
+        values = self._values if is_one_step else self._values.copy()
+        for name in deleted:
+            values.pop(name, None)
+        values.update(written)
+        self._values = values
+        self.revision = revision
         self._changed.set()
 
     def _set_all(self, nodes: list[Node], revision: int) -> None:

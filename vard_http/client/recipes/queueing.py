@@ -40,6 +40,12 @@ _MIN_REFRESH_TIMEOUT_SECONDS = 0.05
 _WATCH_DELAY_SECONDS = 0.1
 """A holder watches its key only after this long, so that a brief hold needs no new connection."""
 
+_MAX_WATCHED_LOCKS = 100
+"""Each watch takes a connection. A client's further locks are checked only by their refreshes."""
+
+_MIN_CONFIRM_ATTEMPTS = 3
+"""Behind a load balancer, an attempt can spend the whole timeout on a member that hangs."""
+
 _CLOCK_CHECK_INTERVAL_SECONDS = 1.0
 """Timers stand still during a suspend, so a holder reads the clock at least this often."""
 
@@ -190,8 +196,18 @@ class QueueEntry:
     def watch(self) -> Operation[str]:
         """Waits until a watch shows that the key is lost, and returns the reason."""
         key_api = self.queue.space
-        index = self._listed_index
         yield Pause(_WATCH_DELAY_SECONDS)
+        while key_api.watched_locks >= _MAX_WATCHED_LOCKS:
+            yield Pause(self.ttl / REFRESHES_PER_TTL)
+        key_api.watched_locks += 1
+        try:
+            return (yield from self._watch_key())
+        finally:
+            key_api.watched_locks -= 1
+
+    def _watch_key(self) -> Operation[str]:
+        key_api = self.queue.space
+        index = self._listed_index
         while True:
             try:
                 changed = yield from key_api.change(key_api.watch(self._key, index))
@@ -214,12 +230,15 @@ class QueueEntry:
 
     def confirm(self) -> Operation[str]:
         """Returns "" if the key has been first until now, and otherwise why that is not certain."""
-        deadline = min(self._valid_until, self.clock() + self.timeout)
+        deadline = self.clock() + self.timeout
+        attempts = 0
         while True:
+            attempts += 1
             try:
                 node = yield from self.queue.space.get(self._key, self._request_timeout())
             except errors.ClientError as error:
-                if not _is_temporary(error) or self.clock() >= deadline:
+                is_overdue = attempts >= _MIN_CONFIRM_ATTEMPTS and self.clock() >= deadline
+                if is_overdue or self.clock() >= self._valid_until or not _is_temporary(error):
                     return f"no member could confirm that it was held to the end: {error}"
                 yield Pause(RETRY_SECONDS)
             else:

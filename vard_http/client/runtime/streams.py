@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
+from functools import partial
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast
 
 from vard_http.client.compat import renamed_keywords
@@ -65,9 +66,7 @@ class _Reader(Generic[Item]):
         """Waits until `take` has an item or an error, or until `close`."""
         self._adopt_running_loop()
         if self._fetching is None:
-            self._fetching = asyncio.create_task(self._read())
-            # Without this, asyncio would log an error that nobody takes.
-            self._fetching.add_done_callback(lambda task: task.cancelled() or task.exception())
+            self._fetching = self._begin_fetching()
         if not self._fetching.done():
             await asyncio.wait([self._fetching])
 
@@ -79,8 +78,7 @@ class _Reader(Generic[Item]):
 
     async def put_back(self, item: Item) -> None:
         """Makes the item that was just taken the next one again."""
-        self._fetching = asyncio.get_running_loop().create_future()
-        self._fetching.set_result(item)
+        self._fetching = _completed(item)
 
     def close(self) -> None:
         """Ends the task, and closes the connection."""
@@ -89,16 +87,27 @@ class _Reader(Generic[Item]):
             self._fetching.cancel()
         self._executor.close()
 
-    async def _read(self) -> Item:
-        executor = self._executor
+    def _begin_fetching(self) -> asyncio.Future[Item]:
+        """Returns the future of the next item. One that has already arrived needs no task."""
+        operation = self._read()
         try:
-            await self.start()
-            if isinstance(self._source, BaseWatcher):
-                self._index_before_item = self._source.after
-            return await run_operation(self._source.next(), executor)
+            step = next(operation)
+        except StopIteration as end:
+            return _completed(end.value)
         except BaseException:
-            executor.close()
+            self._executor.close()
             raise
+        task = asyncio.create_task(run_operation(operation, self._executor, step))
+        task.add_done_callback(partial(_close_unless_succeeded, self._executor))
+        return task
+
+    def _read(self) -> Operation[Item]:
+        if not self._is_started:
+            yield from self._source.start()
+            self._is_started = True
+        if isinstance(self._source, BaseWatcher):
+            self._index_before_item = self._source.after
+        return (yield from self._source.next())
 
     def _adopt_running_loop(self) -> None:
         """Forgets what belongs to another loop, which may be that of a fork's parent.
@@ -112,6 +121,18 @@ class _Reader(Generic[Item]):
         self._executor = Executor(self._connections)
         if self._fetching and (not self._fetching.done() or self._fetching.cancelled()):
             self._fetching = None
+
+
+def _completed(item: Item) -> asyncio.Future[Item]:
+    future = asyncio.get_running_loop().create_future()
+    future.set_result(item)
+    return future
+
+
+def _close_unless_succeeded(executor: Executor, task: asyncio.Task[Any]) -> None:
+    # Retrieving the error also keeps asyncio from logging one that nobody takes.
+    if task.cancelled() or task.exception() is not None:
+        executor.close()
 
 
 class Stream(ClientResource, Generic[Item]):

@@ -2,7 +2,7 @@
 
 The cluster ID cannot tell. A cluster that is founded again with the same flags has the same ID,
 and a standby that takes over has the same history under another ID. So a key that the watch has
-seen is read again at its revision. The ID decides only if that is not possible.
+seen is read again, at the watch's revision. The ID decides only if that is not possible.
 """
 
 from collections.abc import Mapping
@@ -30,11 +30,11 @@ class Header(NamedTuple):
 
 
 class _Sample(NamedTuple):
-    """At `revision`, the first key in the range `keys` was `kv`, or there was none."""
+    """From `revision` on, the range had the key `kv`. With None, it had no key at all."""
 
-    keys: Mapping[str, Any]
-    revision: int
     kv: KeyValue | None
+    revision: int
+    deleted_at: int | None = None
 
 
 class HistoryCheck:
@@ -45,15 +45,18 @@ class HistoryCheck:
         self._keys = keys
         self._cluster_id: str | None = None
         self._sample: _Sample | None = None
-        self._last_put: KeyValue | None = None
 
     def record_cluster(self, header: Header) -> None:
         """Remembers which cluster serves the watch."""
         self._cluster_id = header.cluster_id or self._cluster_id
 
-    def record_put(self, kv: KeyValue) -> None:
-        """Remembers a put that the watch has received."""
-        self._last_put = kv
+    def record_event(self, kv: KeyValue, *, deleted: bool) -> None:
+        """Keeps the remembered fact true. It must be called for every event."""
+        sample = self._sample
+        if not deleted:
+            self._sample = _Sample(kv, kv.revision)
+        elif sample and sample.kv and sample.kv.key == kv.key and kv.revision > sample.revision:
+            self._sample = sample._replace(deleted_at=kv.revision)
 
     def read_header(self, endpoint: str | None) -> Operation[Header]:
         """Returns the header of a linearizable read at `endpoint`, or at any."""
@@ -61,31 +64,35 @@ class HistoryCheck:
         return Header.of(response)
 
     def sample_if_needed(self, endpoint: str | None) -> Operation[Header]:
-        """Works like `read_header`, and remembers a key if nothing else is known yet."""
-        if self._sample is not None or self._last_put is not None:
+        """Works like `read_header`, and remembers a key unless the present one is still there."""
+        if self._sample is not None and self._sample.deleted_at is None:
             return (yield from self.read_header(endpoint))
         response = yield from self._range({**self._keys, "limit": 1}, endpoint)
         header = Header.of(response)
         self.record_cluster(header)
-        self._sample = _Sample(self._keys, header.revision, _first_key(response))
+        self._sample = _Sample(_first_key(response), header.revision)
         return header
 
-    def is_same_history(self, header: Header, endpoint: str) -> Operation[bool]:
-        """Returns whether the cluster that has sent `header` continues what was remembered."""
+    def is_same_history(self, header: Header, after: int, endpoint: str) -> Operation[bool]:
+        """Returns whether the cluster that has sent `header` continues what was remembered.
+
+        All events up to `after` have been recorded. The fact is checked at the latest revision at
+        which it is known to hold, since that is the last to be compacted.
+        """
         sample = self._sample
-        if (kv := self._last_put) is not None:
-            sample = _Sample(key_range(kv.key, prefix=False), kv.revision, kv)
         has_same_id = self._cluster_id in (None, header.cluster_id)
         if sample is None:
             return has_same_id
+        revision = sample.deleted_at - 1 if sample.deleted_at else max(sample.revision, after)
+        keys = self._keys if sample.kv is None else key_range(sample.kv.key, prefix=False)
         try:
-            request = {**sample.keys, "limit": 1, "revision": sample.revision}
-            return _first_key((yield from self._range(request, endpoint))) == sample.kv
+            response = yield from self._range({**keys, "limit": 1, "revision": revision}, endpoint)
         except Refused as error:
             if error.code != COMPACTED:
                 raise
             # A revision in the future has the same code.
             return has_same_id and ErrorText.COMPACTED.matches(error)
+        return _first_key(response) == sample.kv
 
     def _range(
         self, request: Mapping[str, Any], endpoint: str | None

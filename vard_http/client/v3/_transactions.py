@@ -35,6 +35,7 @@ class BaseTxn(ClientResource):
         super().__init__(client)
         self._api = api
         self._will_retry = again
+        self._is_open = False
         self._read_revision = 0
         self._read_keys: dict[bytes, int] = {}
         self._written: dict[bytes, KeyValue | None] = {}
@@ -68,7 +69,16 @@ class BaseTxn(ClientResource):
         """Deletes a key when the transaction commits."""
         self._written[raw(key)] = None
 
+    async def _begin(self) -> None:
+        if self._is_open:  # The inner block would commit, and so make the outer one conflict.
+            raise RuntimeError("the transaction is already open; transact() commits it by itself")
+        self._is_open = True
+
+    async def _end(self) -> None:
+        self._is_open = False
+
     async def _exit_block(self, failed: bool) -> None:
+        await self._end()
         if failed:
             return
         compare = [

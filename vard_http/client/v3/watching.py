@@ -159,7 +159,7 @@ class Watcher(BaseWatcher[Event]):
         endpoint = self._current_endpoint()
         header = yield from self._history.read_header(endpoint)
         if header.revision < self.after or not (
-            yield from self._history.is_same_history(header, endpoint)
+            yield from self._history.is_same_history(header, self.after, endpoint)
         ):
             raise Compacted(self.after + 1, header.revision + 1)
 
@@ -198,8 +198,7 @@ class Watcher(BaseWatcher[Event]):
         for event in result.get("events", ()):
             (kv,) = read_keys((event["kv"],))
             self._events.append(Event(kv, event.get("type") == "DELETE"))
-            if not self._events[-1].deleted:
-                self._history.record_put(kv)
+            self._history.record_event(kv, deleted=self._events[-1].deleted)
             if "prev_kv" in event:
                 (self._events[-1].previous,) = read_keys((event["prev_kv"],))
         is_progress_notification = not result.get("events") and not result.get("created")

@@ -65,6 +65,16 @@ def test_an_error_of_the_function_writes_nothing_even_if_it_is_a_conflict(client
     assert client.get("/n").text == "1"
 
 
+def test_a_function_cannot_commit_the_transaction_itself(client):
+    def increment(txn):
+        with txn:
+            txn.put("/n", str(int(txn.get("/n").value) + 1))
+
+    with pytest.raises(RuntimeError, match="already open"):
+        client.transact(increment)
+    assert client.get("/n").text == "1"
+
+
 def test_the_blocking_client_rejects_a_coroutine_function(client):
     async def write(txn):
         txn.put("/n", "2")

@@ -106,6 +106,14 @@ def test_a_watch_resumes_only_on_the_same_history(cluster_id, last_put, resumes)
         play(watcher.next())
 
 
+def test_the_history_is_compared_at_the_last_revision_that_the_watch_knows():
+    watcher = watch()
+    play(watcher.next(), event(12))
+    progress = watch_response(header={"revision": "30"})
+    _, steps = play(watcher.next(), progress, RESET, REACHED, range_response(12), event(31))
+    assert json.loads(steps[3].request.body)["revision"] == 30
+
+
 def test_progress_notifications_of_a_member_that_is_cut_off_count_as_silence():
     stuck = replace(watch_response(header={"revision": "10"}), waited=5)
     _, steps = play(watch().next(), stuck, stuck, REFUSED, REACHED, event(12))
