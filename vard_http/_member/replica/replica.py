@@ -242,9 +242,10 @@ class Replica(Generic[M]):
         task: asyncio.Task[object] | None = None
 
         def on_change() -> None:
-            changed.set()
-            if task is not None and not task.cancelling():
+            # `task.cancelling()` would also be true for a timeout of the job, which it survives.
+            if task is not None and not changed.is_set():
                 task.cancel()  # At once, so that the job takes no further step.
+            changed.set()
 
         with self.leadership.observing(on_change):
             while True:
