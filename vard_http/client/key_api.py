@@ -5,6 +5,7 @@
 
 import contextlib
 import re
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -136,17 +137,21 @@ class KeyApi:
         """Waits up to `seconds`, and returns whether a watched key may have changed."""
         return (yield from watch.poll(seconds)) is not None
 
-    def change(self, watch: BaseWatcher[Any]) -> Operation[Node | None]:
+    def change(
+        self, watch: BaseWatcher[Any], is_in_doubt: Callable[[], bool] = lambda: False
+    ) -> Operation[Node | None]:
         """Returns the next changed key, whose value is None if it was deleted.
 
         Returns None if many keys may have changed, so that the caller must read them all again and
         take a new watcher. That is also so after a failover, which may have led to a cluster that
-        only looks like the first.
+        only looks like the first, and when `is_in_doubt` returns True.
         """
-        item = None
-        while item is None and not watch.has_resumed:
+        while True:
             item = yield from watch.poll(LEADER_CHECK_INTERVAL_SECONDS)
-        return None if watch.has_resumed else self._changed_node(item)
+            if watch.has_resumed or is_in_doubt():
+                return None
+            if item is not None:
+                return self._changed_node(item)
 
     def _changed_node(self, item: Any) -> Node | None:
         return None if isinstance(item, Resync) or item.node.dir else item.node

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from tests.e2e.client.clusters import Balancer
 from tests.harness.in_process.client_steps import error, make_response, play
-from vard_http.client import Client, KeyNotFound, Result
+from tests.harness.servers.processes import start_server
+from vard_http.client import AsyncClient, Client, KeyNotFound, Result
 from vard_http.client.key_api import KeyApi
 from vard_http.client.transport.endpoints import Endpoints
 
@@ -57,6 +59,21 @@ def test_a_mirror_follows_a_directory_whose_name_is_not_utf8(server):
         config.wait()
         assert dict(config) == {"colour": "blue"}
         client.delete(directory, recursive=True)
+
+
+async def test_a_mirror_reloads_if_its_connection_was_closed_between_two_requests():
+    """The event loop is blocked meanwhile, as in a paused program, so that no request fails."""
+    with start_server("vard") as old, start_server("vard") as new:
+        for server, names in ((old, ["old"]), (new, ["first", "second", "third"])):
+            with Client(server.endpoint.client_url) as writer:
+                for name in names:
+                    writer.set(f"/config/{name}", "")
+        with Balancer([old.port]) as balancer:
+            async with AsyncClient(balancer.url) as client, client.mirror("/config") as config:
+                balancer.use([new.port])
+                balancer.reset_connections()
+                await config.wait()
+                assert set(config) == {"first", "second", "third"}
 
 
 def test_lost_events_make_a_mirror_reload() -> None:

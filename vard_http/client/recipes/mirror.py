@@ -30,6 +30,7 @@ class BaseMirror(ClientResource, Mapping[str, str]):
         self._changed = asyncio.Event()
         self._tasks: BackgroundTasks | None = None
         self._is_open = False
+        self._closed_before_load = 0
         self.revision = 0
         """The mirror reflects all changes up to this revision (in v2, this etcd index)."""
 
@@ -102,14 +103,22 @@ class BaseMirror(ClientResource, Mapping[str, str]):
         self._is_open = True
 
     def _load(self) -> Operation[tuple[list[Node], int]]:
+        self._closed_before_load = self._connections.closed_by_server
         return self._key_api.read(self._prefix, deep=True)
+
+    def _may_be_another_server(self) -> bool:
+        """Returns whether a server may have restarted since the load, without a failed request.
+
+        That happens between two requests if this process is paused.
+        """
+        return self._connections.closed_by_server != self._closed_before_load
 
     def _follow(self) -> Operation[None]:
         """Applies one revision at a time, and reloads everything when events do not suffice."""
         while True:
             watch = self._key_api.watch(self._prefix, self.revision)
             changes: list[Node] = []
-            while (node := (yield from self._key_api.change(watch))) is not None:
+            while node := (yield from self._key_api.change(watch, self._may_be_another_server)):
                 changes.append(node)
                 if watch.after >= node.modified_index:  # the last event of its revision
                     self._apply(changes, watch.after)

@@ -116,6 +116,11 @@ class Connections:
             unix_socket=self.unix_socket,
         )
 
+    @property
+    def closed_by_server(self) -> int:
+        """Counts the connections that were closed between two requests, which fails neither."""
+        return self._http.closed_by_server
+
     def timeout_for(self, attempt: Attempt) -> float:
         """Returns the attempt's own timeout in seconds, or else the client's."""
         return self.timeout if attempt.timeout is None else attempt.timeout

@@ -1,5 +1,6 @@
 """Implements the key operations of locks, keepalives and mirrors with the v3 API."""
 
+from collections.abc import Callable
 from typing import Any
 
 from vard_http.client._error_texts import ErrorText
@@ -103,9 +104,11 @@ class V3KeyApi(KeyApi):
         except Compacted:
             return True
 
-    def change(self, watch: BaseWatcher[Event]) -> Operation[Node | None]:
+    def change(
+        self, watch: BaseWatcher[Event], is_in_doubt: Callable[[], bool] = lambda: False
+    ) -> Operation[Node | None]:
         try:
-            return (yield from super().change(watch))
+            return (yield from super().change(watch, is_in_doubt))
         except Compacted:
             return None
 

@@ -45,7 +45,9 @@ class Watcher(Application):
         if self._start is None or awaited is None:
             return False
         has_started_later = self._start >= awaited.revision and not self._may_have_changed_cluster()
-        return awaited[:3] in self._events or has_started_later
+        return (
+            awaited[:3] in self._events or has_started_later or self._cannot_tell_clusters_apart()
+        )
 
     async def _take_event(self, watch):
         event = await anext(watch)

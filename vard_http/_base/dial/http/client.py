@@ -70,6 +70,8 @@ class HttpClient:
         self._idle: dict[str, dict[Connection, asyncio.TimerHandle]] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
         self._closed = False
+        self.closed_by_server = 0
+        """Counts the kept connections that a server has closed, as it does when it restarts."""
 
     async def send(self, request: Request, timeout: float | None = None) -> Response:
         """Returns the response as soon as its head has arrived, for which `timeout` is the limit.
@@ -95,6 +97,7 @@ class HttpClient:
                         if not (is_stale and request.repeatable):
                             raise
                         sent_before = True
+                        self.closed_by_server += 1
         except OSError as error:
             sent = sent_before or (connection is not None and connection.sent)
             raise RequestFailed(describe_error(error), sent=sent) from error
@@ -102,6 +105,8 @@ class HttpClient:
     def release(self, connection: Connection) -> None:
         """Takes a connection back after a complete response."""
         pool = self._idle.setdefault(connection.origin, {})
+        if not connection.is_idle():
+            self.closed_by_server += 1
         if self._closed or len(pool) >= self._max_idle or not connection.is_idle():
             connection.abort()
             return
@@ -155,6 +160,7 @@ class HttpClient:
             expiry.cancel()
             if connection.is_idle():
                 return connection
+            self.closed_by_server += 1
             connection.abort()
         async with asyncio.timeout(self._timeouts.connect):
             connection = await self._connect(origin, self._proxy or server)
