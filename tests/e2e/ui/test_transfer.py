@@ -101,15 +101,17 @@ def test_v3_dumps_pass_between_the_ui_and_vardctl_with_their_leases(
     check_restored()
 
 
-def test_an_export_has_a_key_whose_lease_is_replaced_meanwhile(cluster, page):
+def test_an_export_has_the_keys_of_a_lease_that_ends_meanwhile(cluster, page):
     server = cluster.servers[0]
     old, new = (call_v3(server, "lease/grant", {"TTL": 600})["ID"] for _ in range(2))
-    put_v3(server, b"/moving/key", b"1", lease=old)
+    for key in (b"/moving/deleted", b"/moving/detached", b"/moving/key"):
+        put_v3(server, key, b"1", lease=old)
     page.evaluate("location.hash = '#prefix/%2Fmovin'")
     expect(page.locator("#keys-v3 h2.path")).to_have_text("/movin")
 
     def replace_lease(route):
         put_v3(server, b"/moving/key", b"1", lease=new)
+        put_v3(server, b"/moving/detached", b"1")
         call_v3(server, "lease/revoke", {"ID": old})
         route.continue_()
 
@@ -117,8 +119,26 @@ def test_an_export_has_a_key_whose_lease_is_replaced_meanwhile(cluster, page):
     with page.expect_download() as download:
         page.get_by_role("button", name="Export").click()
     dump = json.loads(download.value.path().read_text())
-    assert [node["key"] for node in dump["nodes"]] == ["/moving/key"]
-    assert [lease["ttl"] > 400 for lease in dump["leases"]] == [True]
+    ttls = {lease["id"]: lease["ttl"] for lease in dump["leases"]}
+    deleted, detached, moved = (ttls.get(node.get("lease")) for node in dump["nodes"])
+    assert (deleted, detached, moved > 400) == (1, None, True)
+
+
+def test_an_import_grants_a_lease_again_that_ends_meanwhile(cluster, page, tmp_path):
+    server = cluster.servers[0]
+    nodes = [{"key": "/brief/key", "value": "1", "lease": "7"}]
+    leases = [{"id": "7", "ttl": 600}]
+    dump = write_dump(tmp_path / "dump.json", api=3, key="/brief", leases=leases, nodes=nodes)
+    page.evaluate("location.hash = 'v3'")
+
+    def end_lease(route):
+        response = route.fetch()
+        call_v3(server, "lease/revoke", {"ID": 7})
+        route.fulfill(response=response)
+
+    page.route("**/lease/grant", end_lease, times=1)
+    finish_import(start_import(page, dump))
+    assert lease_of(server, b"/brief/key")["ID"] == "7"
 
 
 def test_a_bad_file_is_rejected_with_its_cause(page: Page, tmp_path: Path) -> None:

@@ -13,7 +13,8 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._features.backup.plan import Step
 from vard_http._features.backup.tree import TreeEntry
 from vard_http._programs.ctl.apis.dump_format import DocumentError, parse_file
-from vard_http._programs.ctl.apis.v3.dump_format import DumpedKey, v3_document_of
+from vard_http._programs.ctl.apis.v3.batches import MAX_BATCH_WRITES
+from vard_http._programs.ctl.apis.v3.dump_format import DumpedKey, DumpedLease, v3_document_of
 from vard_http._programs.ctl.apis.v3.leases import LeaseTtls
 from vard_http._programs.ctl.apis.v3.loader import Loader
 
@@ -51,27 +52,40 @@ def test_binary_keys_and_shared_leases_round_trip(vardctl, client, file_format, 
 
 @pytest.mark.ci
 def test_a_dump_has_the_keys_of_leases_that_end_meanwhile(vardctl, client, monkeypatch):
-    replaced, ended, new = client.grant(600), client.grant(600), client.grant(6000)
-    client.put("moved", "old", lease=replaced)
-    client.put("deleted", "old", lease=ended)
-    before = contents(client)
+    old, new = client.grant(600), client.grant(6000)
+    for key in ("moved", "detached", "deleted"):
+        client.put(key, "old", lease=old)
     ttl_of = LeaseTtls.of
 
-    def end_leases_first(self, lease):
+    def end_lease_first(self, lease):
         monkeypatch.undo()
         client.put("moved", "new", lease=new)
-        client.revoke(replaced)
-        client.revoke(ended)
+        client.put("detached", "new")
+        client.revoke(old)
         return ttl_of(self, lease)
 
-    monkeypatch.setattr(LeaseTtls, "of", end_leases_first)
+    monkeypatch.setattr(LeaseTtls, "of", end_lease_first)
     result = vardctl("dump --v3")
 
     keys = v3_document_of(parse_file(result.out.encode())).keys
-    assert {key: (entry.value, entry.lease.id) for key, entry in keys.items()} == before
-    assert keys[b"deleted"].lease.ttl == 1
+    assert [entry.value for entry in keys.values()] == [b"old"] * 3
+    assert keys[b"deleted"].lease == (old, 1)
+    assert keys[b"detached"].lease is None
+    assert keys[b"moved"].lease.id == new
     assert keys[b"moved"].lease.ttl > 600
-    assert result.err.startswith("2 leases ended during the dump")
+    assert result.err.startswith("1 lease ended during the dump")
+
+
+@pytest.mark.parametrize("lease_id", [0, 7])
+def test_a_lease_that_ends_between_two_batches_is_granted_again(client, lease_id):
+    entry = DumpedKey(b"v", DumpedLease(lease_id, 600))
+    wanted = {b"%03d" % number: entry for number in range(MAX_BATCH_WRITES + 2)}
+    steps = [Step("create", key, TreeEntry(b"v")) for key in wanted]
+    results = Loader(client, wanted).execute(steps)
+    next(results)
+    client.revoke(*client.leases())
+    assert not any(result.error for result in results)
+    assert list(contents(client)) == list(wanted)[MAX_BATCH_WRITES:]
 
 
 @pytest.mark.parametrize("file_format", ["json", "yaml"])

@@ -178,20 +178,18 @@ async function dumpV2(v2, top) {
 }
 
 // Reads the v3 keys with a prefix as a dump, with every key of one revision. The time that an ended
-// lease had left is unknown. As in `vardctl dump`, it gets that of the lease to which its keys have
-// moved, or else 1 s.
+// lease had left is unknown. As in `vardctl dump`, each of its keys gets the lease that it has now,
+// or none if it has none. A deleted key keeps the old one, with 1 s.
 async function dumpV3(v3, prefix) {
   const { nodes: found, revision } = await completeSubtree(v3, prefix);
   const nodes = found.map((node) => ({ key: node.key, bytes: node.raw, lease: node.lease }));
   const leases = await secondsOfLeases(v3, nodes);
   const orphans = nodes.filter(({ lease }) => lease && !leases.has(lease));
   if (orphans.length) {
-    const { nodes: later } = await completeSubtree(v3, prefix);
-    const laterLeases = await secondsOfLeases(v3, later);
-    const seconds = new Map(later.map(({ key, lease }) => [key, laterLeases.get(lease)]));
-    for (const { key, lease } of orphans) {
-      leases.set(lease, Math.max(leases.get(lease) ?? 1, seconds.get(key) ?? 1));
-    }
+    const current = new Map((await completeSubtree(v3, prefix)).nodes.map((node) => [node.key, node]));
+    for (const node of orphans) node.lease = (current.get(node.key) ?? node).lease;
+    const seconds = await secondsOfLeases(v3, orphans);
+    for (const { lease } of orphans) if (lease) leases.set(lease, seconds.get(lease) ?? 1);
   }
   return { isV3: true, root: rootOf(prefix, nodes), nodes, leases, index: revision };
 }
@@ -305,8 +303,15 @@ async function writeImport(api, nodes, leases) {
     const wanted = { ...node, ttl: node.lease ? "" : String(node.ttl ?? 0) };
     return node.old ? api.write(node.old, wanted) : api.create(node.key, wanted);
   };
+  // A short lease can expire before its last key is written. It is then granted again.
+  const writeWithLease = async (node) => {
+    const result = await write(node);
+    if (result.is !== "failed" || !node.lease || !(await api.lease(node.lease)).ended) return result;
+    await api.grant(leases.get(node.lease) ?? node.ttl, node.lease);
+    return write(node);
+  };
   const ready = api.isV2 ? nodes : await withLeases(api, nodes, leases);
-  const problem = await forEachNode(api, ready, write);
+  const problem = await forEachNode(api, ready, api.isV2 ? write : writeWithLease);
   if (problem) throw new Error(`The import is incomplete. ${problem}`);
 }
 

@@ -10,6 +10,7 @@ from vard_http._programs.ctl.apis.v3.dump_format import DumpedKey, DumpedLease
 from vard_http.client import ClientError, ClusterUnavailable, v3
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.v3.keys import commit, compare_mod_revision, key_range, put_operation
+from vard_http.client.v3.messages import NOT_FOUND
 
 
 class Loader:
@@ -32,6 +33,18 @@ class Loader:
                 return
 
     def _send(self, batch: Sequence[Step]) -> None:
+        """Commits the steps. A lease that has expired since an earlier batch is granted again."""
+        try:
+            self._commit(batch)
+        except v3.Refused as error:
+            if error.code != NOT_FOUND:
+                raise
+            for step in batch:
+                if step.action != "remove" and (lease := self._wanted[step.path].lease):
+                    self._lease_ids.pop(lease, None)
+            self._commit(batch)
+
+    def _commit(self, batch: Sequence[Step]) -> None:
         comparisons = [
             compare_mod_revision(step.path, step.existing.modified if step.existing else 0)
             for step in batch

@@ -52,8 +52,8 @@ class V3Transfer(Transfer):
             )
         if ended_leases:
             warnings.append(
-                f"{pluralize(ended_leases, 'lease', 'leases')} ended during the dump: all keys are"
-                " included, but those may expire soon after a load"
+                f"{pluralize(ended_leases, 'lease', 'leases')} ended during the dump: keys that"
+                " still exist have their current lease, and the others expire soon after a load"
             )
         return Dump(content, summary, warnings)
 
@@ -70,24 +70,26 @@ def _read_keys(
 ) -> tuple[dict[bytes, DumpedKey], int]:
     """Returns every key of the snapshot's subtree, and how many of their leases have ended since.
 
-    Leases have no history, so the time that an ended one had left is unknown. It gets that of the
-    lease to which its keys have moved, so that a load does not drop them at once, or else 1 s.
+    Leases have no history, so the time that an ended one had left is unknown. Each of its keys gets
+    the lease that it has now, or none if it has none. A deleted key keeps the old one, with 1 s.
     """
-    current_ttls = LeaseTtls(client)
+    ttls = LeaseTtls(client)
     found = {}
-    ttls = {}
+    ended = set()
     for kv in snapshot.subtree(root):
         found[kv.key] = kv
-        if kv.lease:
-            ttls[kv.lease] = current_ttls.of(kv.lease) or 1
-    ended = {lease for lease in ttls if current_ttls.of(lease) is None}
+        if kv.lease and ttls.of(kv.lease) is None:
+            ended.add(kv.lease)
     if ended:
-        for kv in Snapshot(client).subtree(root, values=False):
-            old = found.get(kv.key)
+        for current in Snapshot(client).subtree(root, values=False):
+            old = found.get(current.key)
             if old is not None and old.lease in ended:
-                ttls[old.lease] = max(ttls[old.lease], current_ttls.of(kv.lease) or 1)
-    leases = {lease: DumpedLease(lease, ttl) for lease, ttl in ttls.items()}
-    return {key: DumpedKey(kv.value, leases.get(kv.lease)) for key, kv in found.items()}, len(ended)
+                found[old.key] = old._replace(lease=current.lease)
+    keys = {}
+    for key, kv in found.items():
+        lease = DumpedLease(kv.lease, ttls.of(kv.lease) or 1) if kv.lease else None
+        keys[key] = DumpedKey(kv.value, lease)
+    return keys, len(ended)
 
 
 def _relocate(document: V3Document, root: bytes) -> dict[bytes, DumpedKey]:
