@@ -149,6 +149,28 @@ nodes:
     }
 
 
+def test_a_handwritten_yaml_file_needs_no_nodes() -> None:
+    assert read_document(b"format: vardctl-dump\nversion: 1\nkey: /a\n") == Document(b"/a", {})
+
+
+def test_a_yaml_dump_with_format_first_needs_its_nodes_and_its_last_line_break() -> None:
+    header = b"format: vardctl-dump\nversion: 1\nkey: /a\ntaken: now\n"
+    text = header + b"nodes:\n- key: /a\n  value: v"
+    with pytest.raises(DocumentError, match="no `nodes`"):
+        read_document(header)
+    with pytest.raises(DocumentError, match="if it is complete, add the line break"):
+        read_document(text)
+    assert read_document(text + b"\n").tree == {b"/a": TreeEntry(b"v")}
+
+
+def test_a_yaml_dump_with_a_part_of_another_appended_is_rejected() -> None:
+    tree: Tree = {b"/a": TreeEntry(b"one"), b"/b": TreeEntry(b"two")}
+    text = write_document(Document(b"/", tree, 9, "now"), "yaml")
+    for length in range(1, len(text)):
+        with pytest.raises(DocumentError):
+            read_document(text + text[:length])
+
+
 def _file(*nodes: object, **head: object) -> bytes:
     content = {"format": "vardctl-dump", "version": 1, "key": "/a", **head, "nodes": nodes}
     return json.dumps(content).encode()

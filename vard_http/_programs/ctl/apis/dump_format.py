@@ -183,19 +183,32 @@ def parse_file(text: bytes, file_format: FileFormat | None = None) -> DumpFile:
     return file
 
 
+class _Loader(_BaseLoader):
+    """Rejects a repeated top-level field, which would silently replace the first one."""
+
+    def construct_document(self, node: yaml.Node) -> Any:
+        fields = super().construct_document(node)
+        if isinstance(fields, dict) and len(fields) < len(node.value):
+            raise DocumentError("a top-level field is repeated: was one dump appended to another?")
+        return fields
+
+
 def _parse_yaml(text: bytes) -> DumpFile:
     """Parses YAML. Raises the errors of both libraries, and DocumentError.
 
     Up to 0.12, `format` came first. That such a dump was cut short shows only if the cut is before
     the nodes or within a line. A file without `taken` was written by hand, and may end anyhow.
     """
-    fields = yaml.load(text, Loader=_BaseLoader)
+    fields = yaml.load(text, Loader=_Loader)
     file = msgspec.convert(fields, DumpFile, strict=False)
-    if list(fields)[-1] != "format":
+    if "taken" in fields and list(fields)[-1] != "format":
         if "nodes" not in fields:
             raise DocumentError("the dump was cut short: it has no `nodes`")
-        if file.taken and not text.endswith(b"\n"):
-            raise DocumentError("the dump was cut short: its last line has no line break")
+        if not text.endswith(b"\n"):
+            raise DocumentError(
+                "the dump seems to be cut short: its last line has no line break;"
+                " if it is complete, add the line break to load it"
+            )
     return file
 
 
