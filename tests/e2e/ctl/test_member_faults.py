@@ -1,7 +1,10 @@
 """Runs vardctl against three members, of which one hangs, dies or is cut off."""
 
+import contextlib
 import json
 import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -9,8 +12,10 @@ from tests.e2e.cluster.proxied_cluster import proxied_cluster
 from tests.e2e.ctl.child_process import vardctl
 from tests.harness.clients.vardctl import run, run_with_environment
 from tests.harness.servers.processes import start_server
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from vard_http.client import Client
+from vard_http.client.watching import Watcher
 
 KINDS = ["vard", pytest.param("etcd", marks=pytest.mark.etcd)]
 
@@ -70,31 +75,74 @@ def test_a_watch_skips_no_change_when_its_member_fails_before_the_first(
         assert sorted(exec_watch.line() for _ in "abc") == list("abc")
 
 
-def test_a_watch_reports_a_gap_unless_its_file_is_unchanged(cluster, follower, client):
-    client.set("quiet", "before")
-    client.set("changed", "before")
-    with (
-        vardctl(follower, "watch", "quiet") as quiet,
-        vardctl(follower, "watch", "changed") as changed,
-        vardctl(follower, "exec-watch", "-r", "directory", "--", "true") as recursive,
-    ):
-        wait_for_watchers(follower, 3)
-        for process in (quiet, changed, recursive):
-            process.signal(signal.SIGSTOP)
+def test_a_watch_passes_a_gap_only_if_its_keys_are_as_it_last_saw_them(cluster, follower, client):
+    for key in ("changed", "deleted/k", "dir/kept", "dir/gone", "dir/sub/k", "flat/k"):
+        client.set(key, "before")
+    index = client.set("refreshed", "before", ttl=600).etcd_index
+    wait_until(lambda: run(follower, "--no-sync", "get", "refreshed").status == 0, "it is applied")
+    passing = ["-r dir", "absent", "refreshed", f"--after-index {index + 500} future"]
+    failing = ["changed", "-r deleted", "-r created"]
+    with contextlib.ExitStack() as stack:
+        watches = {
+            line: stack.enter_context(vardctl(follower, "watch", "--forever", *line.split()))
+            for line in (*passing, *failing)
+        }
+        wait_for_watchers(follower, len(watches))
+        client.delete("dir/sub", recursive=True)
+        client.delete("dir/gone")
+        client.set("dir/new", "seen")
+        while watches["-r dir"].line() != "seen":
+            pass
+        for watch in watches.values():
+            watch.signal(signal.SIGSTOP)
         follower.kill()
+        client.refresh("refreshed", ttl=600)
         client.set("changed", "lost")
-        client.set("directory/k", "lost")
-        client.delete("directory/k")
-        for number in range(V2_HISTORY_EVENTS):
+        client.delete("deleted/k")
+        client.set("created/k", "lost")
+        client.set("dir/_hidden", "not watched")
+        for number in range(V2_HISTORY_EVENTS + 500):
             client.set("other", str(number))
-        for process in (quiet, changed, recursive):
-            process.signal(signal.SIGCONT)
-        for process in (changed, recursive):
-            status, message = process.end()
-            assert (status, message[:12]) == (4, "Error:  401:")
-        wait_until(lambda: sum(map(count_watchers, cluster.alive())), "the watch has resumed")
-        client.set("quiet", "after")
-        assert quiet.line() == "after"
+        for watch in watches.values():
+            watch.signal(signal.SIGCONT)
+        for line in failing:
+            status, message = watches[line].end()
+            assert (status, message[:12]) == (4, "Error:  401:"), line
+        wait_until(
+            lambda: sum(map(count_watchers, cluster.alive())) == len(passing), "they have resumed"
+        )
+        for key in ("dir/kept", "absent", "refreshed", "future"):
+            client.set(key, "after")
+        assert watches["-r dir"].line() == "[set] /dir/kept"
+        for line in passing:
+            assert watches[line].line() == "after"
+            assert "the watched keys are unchanged" in watches[line].kill()[1]
+    too_old = run(cluster.alive()[0], "watch", "--after-index", str(index), "flat/k")
+    assert (too_old.status, too_old.err[:12]) == (4, "Error:  401:")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_watch_waits_for_an_index_in_the_future(kind, monkeypatch):
+    monkeypatch.setattr("vard_http.client.watching.LEADER_CHECK_INTERVAL_SECONDS", 0.05)
+    with start_server(kind) as server, Client(server.endpoint.client_url) as client:
+        index = client.set("k", "before").etcd_index
+        poll = Watcher.poll
+        has_waited = threading.Event()
+
+        def report_poll(self, seconds):
+            try:
+                return (yield from poll(self, seconds))
+            finally:
+                has_waited.set()
+
+        monkeypatch.setattr(Watcher, "poll", report_poll)
+        with ThreadPoolExecutor() as pool:
+            watch = pool.submit(run, server, "watch", "--after-index", str(index + 1), "k")
+            assert has_waited.wait(TIMEOUT_SECONDS)
+            client.set("k", "too early")
+            client.set("k", "awaited")
+            result = watch.result(TIMEOUT_SECONDS)
+    assert (result.status, result.out, result.err) == (0, "awaited\n", "")
 
 
 def test_a_watch_starts_without_a_quorum(cluster, follower):

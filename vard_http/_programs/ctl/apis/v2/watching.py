@@ -1,23 +1,37 @@
 """Adapts the client's v2 watcher, which does all the work, to the output and errors of etcdctl."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
 
 from vard_http._programs.ctl.apis.events import KeyEvent
+from vard_http._programs.ctl.output.console import echo_error
 from vard_http._programs.ctl.session import Session, print_request
-from vard_http.client import ClusterUnavailable, EventIndexCleared, Response, Result, Unauthorized
+from vard_http.client import (
+    ClusterUnavailable,
+    EventIndexCleared,
+    Node,
+    Response,
+    Result,
+    Unauthorized,
+)
 from vard_http.client.model import error_from_response
 from vard_http.client.recipes.queueing import now, retry_while_unavailable
 from vard_http.client.requests import Call, Request, get_request
 from vard_http.client.runtime.streams import Watch
 from vard_http.client.transport.exchange import Open, Operation, exchange
-from vard_http.client.watching import Item, Resync, Watcher
+from vard_http.client.watching import Item, Resync, Watcher, _parse_state
 
 _NO_RESPONSE: Final = Response(HTTPStatus.OK, {}, b"")
 
 _EVENT_INDEX_CLEARED: Final = 401
 """etcd's error code for events that it no longer has."""
+
+_DELETIONS: Final = ("delete", "compareAndDelete", "expire")
+
+_REPLAY_POLL_SECONDS: Final = 0.5
+"""A poll that stays open for this long shows that the history has no further event for it."""
 
 
 def watch_events(
@@ -33,33 +47,44 @@ def watch_events(
 
 
 class _CommandWatcher(Watcher):
-    """Yields events but no Resync: it raises at a gap, and when no member responds any more."""
+    """Yields events but no Resync, and raises when no member responds any more.
+
+    The server keeps only 1,000 events, so a new connection finds a gap whenever the keys were
+    quiet. The watch continues if they are as it last saw them, and otherwise it raises.
+    """
 
     def __init__(
         self, session: Session, key: str, recursive: bool, after_index: int, may_add_slash: bool
     ) -> None:
-        endpoints = session.cluster._endpoints
-        super().__init__(endpoints, key, recursive=recursive, after_index=after_index or None)
+        super().__init__(session.cluster._endpoints, key, recursive=recursive)
         self._options = session.options
         self._given_index = after_index
+        """No event up to this index is yielded. It becomes 0 once the watch has passed it."""
         self._may_add_slash = may_add_slash
+        self._values: dict[str, str] | None = None
+        """Has the watched files: those at the start, plus the events. None means unknown."""
+        self._replay_end = 0
+        """The events up to this index are in `_values`, but may not have been yielded yet."""
         self.response = _NO_RESPONSE
         """Has ended the last long poll."""
 
     def start(self) -> Operation[None]:
-        """Finds the index at which to start. Like etcdctl, it needs a member but no quorum."""
+        """Reads the watched keys, and finds the index at which to start."""
         try:
-            yield from super().start()
+            index = yield from self._read_values()
         except Unauthorized:
             if not self._add_slash():
                 raise
-            yield from self.start()
-        except ClusterUnavailable:
-            self.after = yield from self._read_local_index()
-        if self._given_index:  # Nothing was read, so it is not known yet that a member responds.
-            yield from self._read_local_index()
+            index = yield from self._read_values()
+        self._replay_end = index
+        # The events before an index in the future are needed to keep `_values` current.
+        self.after = min(self._given_index or index, index)
 
     def poll(self, seconds: float) -> Operation[Item | None]:
+        if self.after >= self._given_index:
+            self._given_index = 0
+        if self.after < self._replay_end:
+            seconds = min(seconds, _REPLAY_POLL_SECONDS)
         try:
             item = yield from super().poll(seconds)
         except Unauthorized:
@@ -67,28 +92,70 @@ class _CommandWatcher(Watcher):
                 raise
             return None
         if isinstance(item, Resync):
-            self._raise_unless_unchanged(item)
+            self._pass_gap(item)
             return None
+        if item is not None:
+            self._apply(item)
+            return item if self.after > self._given_index else None
+        if self._open and self._open.head.number("x-etcd-index") >= self._replay_end:
+            self._replay_end = 0
         if self._failovers >= len(self._endpoints.urls):
             deadline = now() + self._options.total_timeout
             if (yield from retry_while_unavailable(self._read_local_index, deadline)) is None:
                 yield from self._read_local_index()  # This last attempt raises the reasons.
-        return item
+        return None
 
-    def _raise_unless_unchanged(self, gap: Resync) -> None:
-        """Raises EventIndexCleared, unless the watched key is a file that is older than the gap.
-
-        The server keeps only 1,000 events, so a failover finds a gap whenever the key was quiet.
-        """
+    def _pass_gap(self, gap: Resync) -> None:
+        """Raises EventIndexCleared, unless the watched keys are as the watch last saw them."""
         response, self.response = self.response, _NO_RESPONSE
-        if response.status == HTTPStatus.OK:
+        last_seen = self._values if gap.lost_from > self._replay_end else None
+        self._values = self._values_of(gap.node)
+        self._replay_end = 0
+        if gap.lost_from <= gap.etcd_index <= self._given_index:
+            return  # None of the lost events was asked for.
+        if self._values == last_seen:
+            echo_error("Events may be lost, but the watched keys are unchanged; continuing")
+        elif response.status == HTTPStatus.OK:
             cause = "the cluster was replaced or restored"
             raise EventIndexCleared(_EVENT_INDEX_CLEARED, "Events are lost", cause, gap.etcd_index)
-        is_unchanged = gap.node and not gap.node.dir and gap.node.modified_index < gap.lost_from
-        # etcdctl rejects an --after-index that is too old in any case.
-        is_at_given_index = self._given_index and gap.lost_from == self._given_index + 1
-        if is_at_given_index or not is_unchanged:
+        else:
             raise error_from_response(response)
+
+    def _values_of(self, node: Node | None) -> dict[str, str]:
+        """Returns the watched files in the result of a read."""
+        if node is None or (node.dir and not self._recursive):
+            return {}
+        return {leaf.key: leaf.value or "" for leaf in node.leaves()}
+
+    def _apply(self, event: Result) -> None:
+        """Updates `_values` with an event."""
+        if self._values is None:
+            return
+        node = event.node
+        is_deletion = event.action in _DELETIONS
+        if is_deletion and node.dir:
+            for key in [key for key in self._values if key.startswith(f"{node.key}/")]:
+                del self._values[key]
+        elif is_deletion or node.dir:  # A new directory can replace a file.
+            self._values.pop(node.key, None)
+        else:
+            self._values[node.key] = node.value or ""
+
+    def _read_values(self) -> Operation[int]:
+        """Sets `_values`, and returns the index of that state. Raises ClientError.
+
+        Like etcdctl, a watch needs a member but no quorum. It also starts if the directory is too
+        large to be read in time, and then cannot pass a gap.
+        """
+        # Without a given index, the state of a member that lags would make old events seem new.
+        for quorum in (False,) if self._given_index else (True, False):
+            query = {"quorum": quorum or None, "recursive": self._recursive or None}
+            call = Call(get_request(self._path, query), _parse_state)
+            with suppress(ClusterUnavailable):
+                node, index, self._cluster = yield from exchange(call, self._endpoints)
+                self._values = self._values_of(node)
+                return index
+        return (yield from self._read_local_index())
 
     def _read_local_index(self) -> Operation[int]:
         """Returns the index of any member that responds. Raises ClusterUnavailable."""
