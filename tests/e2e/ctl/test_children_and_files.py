@@ -309,18 +309,54 @@ def test_a_lost_lock_ends_the_command_although_nothing_can_be_printed(site, line
     assert process.wait(TIMEOUT_SECONDS) == 75
 
 
-@pytest.mark.parametrize("ending", ["loss", "SIGTERM"])
 @pytest.mark.parametrize("worker", WORKERS)
-def test_no_worker_outlives_the_lock(site, worker, ending):
+def test_no_worker_outlives_a_lost_lock(site, worker):
     site.write_script(f"{WORKERS[worker]}\nexec sleep 1000")
     process = site.start(TABLE["lock"].locks[0])
     site.wait_for_script()
-    if ending == "loss":
-        site.take_lock_away()
-    else:
-        process.terminate()
-    assert process.wait(TIMEOUT_SECONDS) == (75 if ending == "loss" else 143)
+    site.take_lock_away()
+    assert process.wait(TIMEOUT_SECONDS) == 75
     assert site.script_has_ended()
+
+
+@pytest.mark.parametrize("name", ["TERM", "HUP", "INT"])
+@pytest.mark.parametrize("is_handled", [True, False])
+def test_a_worker_is_killed_after_sigterm_or_a_signal_that_the_command_dies_of(
+    site, name, is_handled
+):
+    handler = f"trap 'exit 0' {name}" if is_handled else ""
+    site.write_script(f"{handler}\n(trap '' {name}; echo >&3; exec sleep 1000) &\nwait")
+    process = site.start(TABLE["lock"].locks[0])
+    site.wait_for_script()
+    number = signal.Signals[f"SIG{name}"]
+    process.send_signal(number)
+    assert process.wait(TIMEOUT_SECONDS) == (0 if is_handled else 128 + number)
+    assert site.script_has_ended() == (name == "TERM" or not is_handled)
+
+
+@pytest.mark.parametrize("name", [pytest.param("HUP", marks=pytest.mark.ci), "INT", "TERM"])
+def test_a_daemon_that_starts_after_a_signal_runs_on(site, name):
+    site.write_script(f"trap 'sleep 1000 & exit 0' {name}\necho >&3\nwhile sleep 0.1; do :; done")
+    process = site.start(TABLE["lock"].locks[0])
+    site.wait_for_script()
+    process.send_signal(signal.Signals[f"SIG{name}"])
+    assert process.wait(TIMEOUT_SECONDS) == 0
+    assert not site.script_has_ended()
+
+
+@pytest.mark.parametrize("line", WITH_SCRIPT)
+def test_a_release_that_no_member_confirms_kills_nothing(site, line):
+    site.write_script("sleep 1000 >/dev/null 2>&1 & echo >&3; read line")
+    site.environment["ETCDCTL_COMMAND_TIMEOUT"] = "3s"
+    with start_server("vard") as server:
+        site.environment["ETCDCTL_ENDPOINTS"] = server.endpoint.client_url
+        process = site.start(line, stdin=subprocess.PIPE)
+        site.wait_for_script()
+        server.kill()
+    message = process.communicate(b"\n", timeout=2 * TIMEOUT_SECONDS)[1]
+    assert message.startswith(b"Error:  the state of the lock is unknown: no member could confirm")
+    assert process.returncode == 75
+    assert not site.script_has_ended()
 
 
 @pytest.mark.parametrize("worker", WORKERS)
@@ -479,6 +515,24 @@ def test_a_dump_fails_if_its_standard_output_fills_the_disk(site, line, unbuffer
         process = site.start(line.removesuffix(" -o FILE"), file_bytes=200, stdout=file)
     assert process.wait(TIMEOUT_SECONDS) == 1
     assert "cut short" in site.run("load FILE").err
+
+
+@pytest.mark.parametrize("mode", ["ab", "wb"])
+@pytest.mark.parametrize("path", ["/dev/stdout", "/dev/stderr", "/dev/fd/1"])
+def test_a_dump_to_a_descriptor_keeps_what_else_is_written_there(site, path, mode):
+    with site.file.open(mode, buffering=0) as log:
+        log.write(b"earlier\n")
+        process = site.start(f"dump --v3 /data -o {path}", stdout=log, stderr=log)
+        assert process.wait(TIMEOUT_SECONDS) == 0
+    first, *dump, last = site.file.read_text().splitlines()
+    assert (first, last) == ("earlier", f"{path}: 3 keys of /data")
+    assert len(json.loads("".join(dump))["nodes"]) == 3
+
+
+@pytest.mark.parametrize(("option", "status"), [("", 1), ("-o /dev/stdout", 1), ("-o FILE", 0)])
+def test_a_dump_fails_if_it_needs_a_standard_output_and_has_none(site, option, status):
+    process = site.start(f"dump /data {option}", stream="no descriptor")
+    assert process.wait(TIMEOUT_SECONDS) == status
 
 
 def test_a_dump_is_written_into_a_named_pipe(site):

@@ -24,6 +24,7 @@ from vard_http._programs.ctl.output.console import (
     ignore_unstarted_requests,
 )
 from vard_http.client import ClientError, Leader, Lock
+from vard_http.client.recipes.queueing import _KEY_IS_GONE
 
 _CHECK_INTERVAL_SECONDS: Final = 0.05
 """The lock is checked this often. `held` also goes by the clock, so no event would suffice."""
@@ -68,8 +69,8 @@ _timeout_option = optional_value_option(
     metavar="SECONDS",
     default=3.0,
     show_default=True,
-    help="Delay between SIGTERM and SIGKILL when the lock is lost. Also how long COMMAND's"
-    " children may run on when it exits after a signal.",
+    help="Delay between SIGTERM and SIGKILL when the lock is lost. Also how long to wait for"
+    " COMMAND's children when it exits after a signal.",
 )
 @click.option(
     "--who",
@@ -190,9 +191,9 @@ def _hold(held: Lock, label: str, description: str, signals: SignalForwarder) ->
         while held.held:
             held.lost.wait(_CHECK_INTERVAL_SECONDS)
         signals.stop_raising()
-        loss = _release(held) or _EXPIRED
+        loss = _release(held, description) or _EXPIRED
     except Signalled:
-        if not (loss := _release(held)):
+        if not (loss := _release(held, description)):
             return ExitCode.SUCCESS
     raise command_error(LockExitCode.LOST, f"{description} is lost: {loss}")
 
@@ -219,21 +220,27 @@ def _run_command(
         pass
     if child.exits_within(0) and held.held:
         status = child.wait(grace)
-        if not (loss := _release(held)):
+        if not (loss := _release(held, "the lock")):
             return status
         child.terminate(grace)  # The command may have left processes in the background.
     else:
         child.terminate(grace)
-        loss = _release(held) or _EXPIRED
+        loss = _release(held, "the lock") or _EXPIRED
     if survivors := child.processes():
         loss += f"; these processes could not be killed: {' '.join(map(str, sorted(survivors)))}"
     raise command_error(LockExitCode.LOST, f"the lock is lost: {loss}")
 
 
-def _release(held: Lock) -> str:
-    """Releases the lock. Returns why it was lost, or an empty string if it was held to the end."""
+def _release(held: Lock, description: str) -> str:
+    """Releases the lock. Returns why it was lost, or an empty string if it was held to the end.
+
+    Raises CommandError if neither is known, because no member responds.
+    """
     was_held = held.held
     held.release()
-    if was_held and not held.lost.is_set():
-        return ""
-    return held.reason or _EXPIRED
+    if not was_held or held.reason == _KEY_IS_GONE:
+        return held.reason or _EXPIRED
+    if held.lost.is_set():
+        reason = f"the state of {description} is unknown: {held.reason}"
+        raise command_error(LockExitCode.LOST, reason)
+    return ""

@@ -49,7 +49,8 @@ class ChildProcess:
         """Are not the command's: with `2> >(logger)`, a shell makes the logger our child."""
         self._seen: set[int] = set()
         """Are the command's processes at the last look, on a system without subreapers."""
-        self._was_told_to_end = False
+        self._signalled: dict[int, set[int]] = {}
+        """Has for each terminating signal the processes that ran when it last arrived."""
         system.adopt_orphans()
         self._process = subprocess.Popen(
             command, env=environment, preexec_fn=system.killed_with(os.getpid())
@@ -71,15 +72,18 @@ class ChildProcess:
     def wait(self, grace: float) -> int:
         """Waits for the command to exit, and returns its status as a shell would report it.
 
-        After a terminating signal, its descendants get `grace` more seconds and are then killed.
+        The processes that ran when a terminating signal arrived get `grace` more seconds. They are
+        then killed if that was SIGTERM or the command died of it. The other signals can also mean
+        "reload" or "cancel this step".
         """
         # Short waits let Python run the handler of a signal that another thread received.
         while not self.exits_within(SIGNAL_CHECK_INTERVAL_SECONDS):
             pass
-        if self._was_told_to_end:
-            self._kill_after(grace)
-        status = self._process.returncode
         # Popen reports death by a signal as the negated signal number.
+        status = self._process.returncode
+        if signalled := self._signalled.copy():  # A signal handler may change the original.
+            self._wait_for_all(grace, among=set().union(*signalled.values()))
+            self._kill(among=signalled.get(signal.SIGTERM, set()) | signalled.get(-status, set()))
         return status if status >= 0 else _SIGNAL_EXIT_BASE - status
 
     def forward_signal(self, number: int, *, is_early: bool = False) -> None:
@@ -90,10 +94,10 @@ class ChildProcess:
         if number not in TERMINATING_SIGNALS:
             self._process.send_signal(number)
             return
-        self._was_told_to_end = True
+        pids = self._signalled[number] = self.processes()
         # The terminal sends a key's signal to the whole process group.
         if is_early or not (number in _KEYBOARD_SIGNALS and _is_foreground()):
-            _send_signal(self.processes(), number)
+            _send_signal(pids, number)
 
     def terminate(self, grace: float) -> None:
         """Sends SIGTERM to the command and its descendants, and SIGKILL after `grace` seconds.
@@ -101,7 +105,8 @@ class ChildProcess:
         Returns when none is left, or when the remaining `processes` cannot be killed.
         """
         _send_signal(self.processes(), signal.SIGTERM)
-        self._kill_after(grace)
+        self._wait_for_all(grace)
+        self._kill()
 
     def processes(self) -> set[int]:
         """Returns the IDs of the command and its descendants, including those not yet reaped."""
@@ -113,25 +118,28 @@ class ChildProcess:
             self._seen = pids
         return pids
 
-    def _kill_after(self, grace: float) -> None:
-        """Waits up to `grace` seconds for all processes to exit, and then kills until none is left.
+    def _wait_for_all(self, seconds: float, among: set[int] | None = None) -> None:
+        """Waits up to `seconds` for all processes to exit, or for those `among` the given ones."""
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline and self._reap_and_list(among):
+            time.sleep(_EXIT_POLL_SECONDS)
+
+    def _kill(self, among: set[int] | None = None) -> None:
+        """Kills until no process is left, or none `among` the given ones.
 
         A listing can miss a process that is forked meanwhile. But it then has one of its ancestors,
         if only as a zombie, because we reap before listing. So an empty listing is proof.
         """
-        kill_at = time.monotonic() + grace
-        while time.monotonic() < kill_at and self._reap_and_list():
-            time.sleep(_EXIT_POLL_SECONDS)
         # Attempts are counted instead of seconds, since this process may be paused among them.
         for _ in range(round(_KILL_TIMEOUT_SECONDS / _EXIT_POLL_SECONDS)):
-            if not (pids := self._reap_and_list()):
+            if not (pids := self._reap_and_list(among)):
                 return
             _send_signal(pids, signal.SIGKILL)
             time.sleep(_EXIT_POLL_SECONDS)
 
-    def _reap_and_list(self) -> set[int]:
+    def _reap_and_list(self, among: set[int] | None) -> set[int]:
         self._reap()
-        return self.processes()
+        return self.processes() if among is None else self.processes() & among
 
     def _reap(self) -> None:
         """Reaps the command and the adopted processes. As zombies, they would seem to run."""

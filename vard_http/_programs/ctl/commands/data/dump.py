@@ -1,5 +1,6 @@
 """`vardctl dump`, which writes a subtree to a JSON or YAML file."""
 
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -27,7 +28,9 @@ from vard_http._programs.ctl.output.console import (
 from vard_http._programs.ctl.session import Session, pass_session
 from vard_http.client.requests import raw
 
-_DEVICE_DIRECTORIES: Final = (Path("/dev"), Path("/dev/fd"))
+_STDOUT: Final = 1
+_STANDARD_DESCRIPTORS: Final = {"/dev/stdin": 0, "/dev/stdout": _STDOUT, "/dev/stderr": 2}
+_DESCRIPTOR_DIRECTORIES: Final = (Path("/dev/fd"), Path("/proc/self/fd"))
 
 
 @click.command()
@@ -77,6 +80,9 @@ def dump(
     cannot provide all of that, a warning says what may be missing. A v3 dump is exact, and includes
     the keys' leases. Without KEY, all keys are dumped.
     """
+    # The null device stands in for a closed standard output, and would accept the dump.
+    if sys.__stdout__ is None and (output is None or _descriptor_of(output) == _STDOUT):
+        raise command_error(ExitCode.BAD_ARGUMENTS, "standard output is closed")
     if file_format is None:
         is_yaml = output is not None and output.suffix in (".yaml", ".yml")
         file_format = "yaml" if is_yaml else "json"
@@ -96,8 +102,20 @@ def dump(
 
 
 def _write_file(path: Path, content: bytes) -> None:
-    """Replaces a file at once, or writes to a pipe or a device. Raises OSError."""
-    # /dev/stdout is a link that may lead to a regular file, and must not be replaced either.
-    is_stream = path.exists() and (not path.is_file() or path.parent in _DEVICE_DIRECTORIES)
-    with path.open("wb") if is_stream else atomic_write(path) as file:
-        file.write(content)
+    """Replaces a file at once, or writes to a descriptor, a pipe or a device. Raises OSError."""
+    if (descriptor := _descriptor_of(path)) is not None:
+        # On Linux, opening the path would lose the descriptor's offset and its append mode.
+        with open(descriptor, "wb", closefd=False) as stream:
+            stream.write(content)
+    elif path.exists() and not path.is_file():
+        path.write_bytes(content)
+    else:
+        with atomic_write(path) as file:
+            file.write(content)
+
+
+def _descriptor_of(path: Path) -> int | None:
+    """Returns the open file descriptor that a path such as /dev/stdout names, or None."""
+    if path.parent in _DESCRIPTOR_DIRECTORIES and path.exists() and path.name.isdecimal():
+        return int(path.name)
+    return _STANDARD_DESCRIPTORS.get(str(path))
