@@ -14,8 +14,9 @@ import pytest
 
 from tests.simulated.simulator.members.api import Api, Failed, method_of
 from tests.simulated.simulator.members.loaded_cluster import follower_of, leader_of, simulate, start
+from tests.simulated.simulator.members.nemesis import links_between
 from tests.simulated.simulator.members.oracle import plain
-from tests.simulated.simulator.members.script import until
+from tests.simulated.simulator.members.script import blocked_links, until
 from tests.simulated.simulator.system.clock import SECOND
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
@@ -137,3 +138,34 @@ def test_no_key_of_a_failed_call_blocks_the_lock(fault, seed):
             assert not failed_keys & await contest.queued_keys(leader_of(world))
 
     simulate(scenario, seed=seed)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("is_stopped", [False, True], ids=["cancelled", "stopped"])
+def test_a_member_that_was_cut_off_spares_the_key_of_a_repeated_call(is_stopped):
+    """The client repeats its request with the same lease at the leader, and gets the lock."""
+
+    async def scenario(world):
+        leader = await start(world)
+        follower = follower_of(world)
+        api = Api(timeout_seconds=60)
+
+        def send(host, request):
+            return asyncio.create_task(api.call(host, method_of(request), request))
+
+        for lease in (1, 2):
+            await send(leader, pb.LeaseGrantRequest(ID=lease, TTL=600))
+        holder = await send(leader, admin.LockRequest(NAME, 1))
+        waiting = send(follower, admin.LockRequest(NAME, 2))
+        await asyncio.sleep(0.5)
+        with blocked_links(world, links_between([follower], world.hosts)):
+            await asyncio.sleep(3)
+            follower.terminate() if is_stopped else waiting.cancel()
+            repetition = send(leader, admin.LockRequest(NAME, 2))
+            await asyncio.sleep(0.1)
+            await send(leader, admin.UnlockRequest(holder.key))
+            key = (await repetition).key
+        await asyncio.gather(waiting, asyncio.sleep(10), return_exceptions=True)
+        assert (await send(leader, pb.RangeRequest(key))).kvs
+
+    simulate(scenario)

@@ -138,8 +138,8 @@ class LockQueue:
         except (Exception, asyncio.CancelledError) as error:
             if not self._is_closed:
                 departure = RecordedDeparture(call.trace.departure.at)
-                if isinstance(error, asyncio.CancelledError):
-                    departure.record()
+                if isinstance(error, asyncio.CancelledError) or self._is_draining:
+                    departure.record()  # The client may be at another member by now.
                 leaving = self._spawn(self._leave(call, place, enqueuing, departure))
                 await asyncio.wait([leaving], timeout=self._request_timeout)
             raise
