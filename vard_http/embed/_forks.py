@@ -12,9 +12,12 @@ import socket
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from vard_http._base.util import system
+
+T = TypeVar("T")
+R = TypeVar("R")
 
 _CHILD_TIMEOUT_MS: Final = 10_000
 """The parent goes on after this long, because another library's handler can block the child."""
@@ -83,8 +86,8 @@ def _release_in_child() -> None:
 def _close_descriptors() -> None:
     """Replaces the owners' descriptors with /dev/null. Objects still refer to their numbers."""
     listeners = [each for owner in _owners for each in owner.get_listeners()]
-    addresses = [each.getsockname() for each in listeners if each.fileno() >= 0]
-    files = [path.stat() for owner in _owners for path in owner.files if path.exists()]
+    addresses = list(_unless_gone(lambda listener: listener.getsockname(), listeners))
+    files = list(_unless_gone(Path.stat, (path for owner in _owners for path in owner.files)))
     with open(os.devnull, "rb") as null:
         for descriptor in system.open_descriptors():
             with contextlib.suppress(OSError):  # It is not open, or not a socket.
@@ -92,6 +95,13 @@ def _close_descriptors() -> None:
                 is_file = any(os.path.samestat(status, file) for file in files)
                 if is_file or _is_at(_local_address(descriptor), addresses):
                     os.dup2(null.fileno(), descriptor, inheritable=False)
+
+
+def _unless_gone(describe: Callable[[T], R], resources: Iterable[T]) -> Iterator[R]:
+    """Describes each resource, and skips one that its server has just closed or deleted."""
+    for resource in resources:
+        with contextlib.suppress(OSError):
+            yield describe(resource)
 
 
 def _local_address(descriptor: int) -> Any:
