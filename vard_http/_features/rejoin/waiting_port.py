@@ -25,7 +25,7 @@ from vard_http._member.peer import handshake
 
 MAX_CONNECTIONS: Final = 32
 
-NO_DATA: Final = b"this member has no data yet"
+NO_DATA: Final = handshake.NO_DATA.encode()
 """`vard-http resize` tells this 503 from a proxy's by its text."""
 
 

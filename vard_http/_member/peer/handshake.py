@@ -49,6 +49,9 @@ _UPGRADE_MISSING = (
 _REJECTION_PHRASES = {400: "Bad Request", 410: "Gone", 412: "Precondition Failed"}
 """A member rejects a handshake only with these statuses."""
 
+NO_DATA = "this member has no data yet"
+"""The peer port of a member that is waiting for its data responds with this, and status 503."""
+
 _GATEWAY_ERRORS = (502, 503, 504)
 _PROXY_REMEDY = (
     f"let it forward the peer port as plain TCP, or allow the HTTP/1.1 upgrade to {PROTOCOL}"
@@ -177,7 +180,7 @@ def parse_response(response: bytes) -> Acceptance:
 
 def proxy_advice(rejection: HandshakeRejected) -> str | None:
     """Returns the cause and the remedy if a rejection is not one that a peer port sends."""
-    if rejection.status in _REJECTION_PHRASES:
+    if rejection.status in _REJECTION_PHRASES or NO_DATA in str(rejection):
         return None
     if rejection.status in _GATEWAY_ERRORS:
         return f"a proxy in front of the peer has failed; if the peer is running, {_PROXY_REMEDY}"

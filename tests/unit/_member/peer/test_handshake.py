@@ -10,6 +10,7 @@ from vard_http._member.peer.handshake import (
     encode_request,
     parse_request,
     parse_response,
+    proxy_advice,
 )
 
 
@@ -33,3 +34,12 @@ def test_any_response_but_the_upgrade_is_a_rejection(response: bytes, status: in
     with pytest.raises(HandshakeRejected) as rejected:
         parse_response(response)
     assert rejected.value.status == status
+
+
+@pytest.mark.parametrize(
+    ("body", "blames_proxy"), [(b"this member has no data yet", False), (b"no upstream", True)]
+)
+def test_only_a_foreign_503_is_blamed_on_a_proxy(body, blames_proxy):
+    with pytest.raises(HandshakeRejected) as rejected:
+        parse_response(b"HTTP/1.1 503 Service Unavailable\r\n\r\n" + body)
+    assert (proxy_advice(rejected.value) is not None) is blames_proxy
