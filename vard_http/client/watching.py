@@ -322,7 +322,7 @@ class Watcher(BaseWatcher[Item]):
     def _read_index(self) -> Operation[int]:
         # A directory may be large. Reading a missing key in it needs the same permission.
         path = f"{self._path.rstrip('/')}/_" if self._recursive else self._path
-        call = Call(get_request(path, {"quorum": True}), _parse_state, self._current_endpoint())
+        call = Call(get_request(path, {"quorum": True}), parse_state, self._current_endpoint())
         _, index, cluster_id = yield from exchange(call, self._endpoints)
         self._check_cluster_id(cluster_id)
         return index
@@ -350,7 +350,7 @@ class Watcher(BaseWatcher[Item]):
 
     def _read_state(self, *, recursive: bool) -> Operation[_State]:
         request = get_request(self._path, {"quorum": True, "recursive": recursive or None})
-        return exchange(Call(request, _parse_state), self._endpoints)
+        return exchange(Call(request, parse_state), self._endpoints)
 
     def _check_cluster_id(self, cluster_id: str | None) -> None:
         """Raises _Gap if a response comes from a different cluster than the first one did."""
@@ -359,7 +359,7 @@ class Watcher(BaseWatcher[Item]):
             raise _Gap(_OTHER_CLUSTER)
 
 
-def _parse_state(response: Response) -> _State:
+def parse_state(response: Response) -> _State:
     index = response.number("x-etcd-index")
     cluster_id = response.headers.get("x-etcd-cluster-id")
     try:

@@ -149,8 +149,11 @@ nodes:
     }
 
 
-def test_a_handwritten_yaml_file_needs_no_nodes() -> None:
-    assert read_document(b"format: vardctl-dump\nversion: 1\nkey: /a\n") == Document(b"/a", {})
+def test_a_yaml_file_without_nodes_loads_after_the_advised_change() -> None:
+    text = b"format: vardctl-dump\nversion: 1\nkey: /app\n"
+    with pytest.raises(DocumentError, match=r"add `nodes: \[\]`"):
+        read_document(text)
+    assert read_document(text + b"nodes: []") == Document(b"/app", {})
 
 
 def test_a_yaml_dump_with_format_first_needs_its_nodes_and_its_last_line_break() -> None:

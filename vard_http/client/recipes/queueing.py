@@ -49,7 +49,7 @@ _MIN_CONFIRM_ATTEMPTS = 3
 _CLOCK_CHECK_INTERVAL_SECONDS = 1.0
 """Timers stand still during a suspend, so a holder reads the clock at least this often."""
 
-_KEY_IS_GONE = "its key was deleted, or has expired"
+KEY_IS_GONE = "its key was deleted, or has expired"
 
 
 def now() -> float:
@@ -187,7 +187,7 @@ class QueueEntry:
                 self._lost = True
                 return str(error)
             if self._lost:
-                return _KEY_IS_GONE
+                return KEY_IS_GONE
             if not refreshed:
                 if self.clock() >= self._valid_until:
                     return self._expiry_reason
@@ -212,10 +212,10 @@ class QueueEntry:
             try:
                 changed = yield from key_api.change(key_api.watch(self._key, index))
                 if changed is not None and changed.value is None:
-                    return _KEY_IS_GONE
+                    return KEY_IS_GONE
                 entries, index = yield from self.queue.read()
                 if not any(map(self._is_ours, entries)):
-                    return _KEY_IS_GONE
+                    return KEY_IS_GONE
             except errors.ClientError:  # This proves no loss, and `keep` checks the key too.
                 yield Pause(self.ttl / REFRESHES_PER_TTL)
 
@@ -242,7 +242,7 @@ class QueueEntry:
                     return f"no member could confirm that it was held to the end: {error}"
                 yield Pause(RETRY_SECONDS)
             else:
-                return "" if node is not None and self._is_ours(node) else _KEY_IS_GONE
+                return "" if node is not None and self._is_ours(node) else KEY_IS_GONE
 
     def leave(self) -> Operation[None]:
         """Deletes the key. If that fails, the key expires with its TTL.

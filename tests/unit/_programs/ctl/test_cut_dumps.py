@@ -8,6 +8,7 @@ from vard_http._features.backup.tree import TreeEntry
 from vard_http._programs.ctl.apis.dump_format import (
     Document,
     DocumentError,
+    may_be_cut,
     parse_file,
     write_document,
 )
@@ -61,6 +62,7 @@ def test_only_the_final_line_break_may_be_missing(dump, file_format, values):
     text = dump(values, file_format)
     accepted = accepted_beginnings(text)
     assert text in accepted
+    assert not may_be_cut(text, parse_file(text))
     assert all(parse_file(beginning) == parse_file(text) for beginning in accepted)
     assert {each.rstrip(b".\n") for each in accepted} == {text.rstrip(b".\n")}
 
@@ -73,3 +75,4 @@ def test_a_yaml_dump_of_0_12_loads_and_is_rejected_unless_cut_after_a_line_of_it
     assert all(parse_file(each).nodes for each in accepted)
     assert all(each.endswith(b"\n") for each in accepted)
     assert accepted[-1] == whole.encode()
+    assert all(may_be_cut(each, parse_file(each)) for each in accepted)

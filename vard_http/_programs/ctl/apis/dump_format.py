@@ -201,15 +201,23 @@ def _parse_yaml(text: bytes) -> DumpFile:
     """
     fields = yaml.load(text, Loader=_Loader)
     file = msgspec.convert(fields, DumpFile, strict=False)
-    if "taken" in fields and list(fields)[-1] != "format":
+    if list(fields)[-1] != "format":
         if "nodes" not in fields:
-            raise DocumentError("the dump was cut short: it has no `nodes`")
-        if not text.endswith(b"\n"):
+            raise DocumentError(
+                "the dump seems to be cut short: it has no `nodes`;"
+                " if it is meant to be empty, add `nodes: []`"
+            )
+        if "taken" in fields and not text.endswith(b"\n"):
             raise DocumentError(
                 "the dump seems to be cut short: its last line has no line break;"
                 " if it is complete, add the line break to load it"
             )
     return file
+
+
+def may_be_cut(text: bytes, file: DumpFile) -> bool:
+    """Returns whether `text` is a YAML dump in which a cut at the end of a line would not show."""
+    return bool(file.taken) and to_utf8(text).startswith(b"format:")
 
 
 def document_of(file: DumpFile) -> Document:

@@ -21,7 +21,7 @@ from vard_http.client.recipes.queueing import now, retry_while_unavailable
 from vard_http.client.requests import Call, Request, get_request
 from vard_http.client.runtime.streams import Watch
 from vard_http.client.transport.exchange import Open, Operation, exchange
-from vard_http.client.watching import Item, Resync, Watcher, _parse_state
+from vard_http.client.watching import Item, Resync, Watcher, parse_state
 
 _NO_RESPONSE: Final = Response(HTTPStatus.OK, {}, b"")
 
@@ -150,7 +150,7 @@ class _CommandWatcher(Watcher):
         # Without a given index, the state of a member that lags would make old events seem new.
         for quorum in (False,) if self._given_index else (True, False):
             query = {"quorum": quorum or None, "recursive": self._recursive or None}
-            call = Call(get_request(self._path, query), _parse_state)
+            call = Call(get_request(self._path, query), parse_state)
             with suppress(ClusterUnavailable):
                 node, index, self._cluster = yield from exchange(call, self._endpoints)
                 self._values = self._values_of(node)

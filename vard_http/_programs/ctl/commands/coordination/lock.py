@@ -24,7 +24,7 @@ from vard_http._programs.ctl.output.console import (
     ignore_unstarted_requests,
 )
 from vard_http.client import ClientError, Leader, Lock
-from vard_http.client.recipes.queueing import _KEY_IS_GONE
+from vard_http.client.recipes.queueing import KEY_IS_GONE
 
 _CHECK_INTERVAL_SECONDS: Final = 0.05
 """The lock is checked this often. `held` also goes by the clock, so no event would suffice."""
@@ -238,7 +238,7 @@ def _release(held: Lock, description: str) -> str:
     """
     was_held = held.held
     held.release()
-    if not was_held or held.reason == _KEY_IS_GONE:
+    if not was_held or held.reason == KEY_IS_GONE:
         return held.reason or _EXPIRED
     if held.lost.is_set():
         reason = f"the state of {description} is unknown: {held.reason}"

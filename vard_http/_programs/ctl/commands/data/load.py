@@ -12,7 +12,13 @@ from vard_http._base.util.formatting import pluralize, printable_path
 from vard_http._features.backup.execution import StepResult
 from vard_http._features.backup.plan import Mode, Plan, Step
 from vard_http._programs.ctl.api import api_flags
-from vard_http._programs.ctl.apis.dump_format import V3_API, DocumentError, FileFormat, parse_file
+from vard_http._programs.ctl.apis.dump_format import (
+    V3_API,
+    DocumentError,
+    FileFormat,
+    may_be_cut,
+    parse_file,
+)
 from vard_http._programs.ctl.apis.transfer import Load
 from vard_http._programs.ctl.apis.v2.transfer import V2Transfer
 from vard_http._programs.ctl.apis.v3.transfer import V3Transfer
@@ -78,7 +84,10 @@ def load(
     A v3 dump is loaded into v3. With --v3, a v2 dump is too, and its TTLs become leases.
     """
     try:
-        dumped = parse_file(file.read(), file_format)
+        text = file.read()
+        dumped = parse_file(text, file_format)
+        if may_be_cut(text, dumped):
+            echo_error("This YAML dump is from 0.12 or earlier, so it is not known to be complete")
         # A v3 dump selects v3 by itself, unless the user has chosen an API.
         uses_v3 = session.options.api == V3 or (not session.options.api and dumped.api == V3_API)
         transfer = V3Transfer(session) if uses_v3 else V2Transfer(session)
