@@ -103,6 +103,11 @@ class BaseWatcher(Generic[T]):
         self._silent_seconds = 0.0
         self._probe_watch: ProbeWatch | None = None
 
+    @property
+    def is_open(self) -> bool:
+        """Returns whether a long poll or a stream is open, which the next `poll` continues."""
+        return self._open is not None
+
     def poll(self, seconds: float) -> Operation[T | None]:
         """Waits up to `seconds` for an item. Returns None earlier if the member has failed."""
         raise NotImplementedError

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from functools import partial
+from typing import Any
 
 from vard_http.client.model import Node
 from vard_http.client.recipes.queueing import retry_while_unavailable
@@ -11,6 +13,7 @@ from vard_http.client.runtime._tasks import BackgroundTasks
 from vard_http.client.runtime.methods import coroutine_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource, wait_for
 from vard_http.client.transport.exchange import Operation
+from vard_http.client.watching import BaseWatcher
 
 
 class BaseMirror(ClientResource, Mapping[str, str]):
@@ -30,7 +33,9 @@ class BaseMirror(ClientResource, Mapping[str, str]):
         self._changed = asyncio.Event()
         self._tasks: BackgroundTasks | None = None
         self._is_open = False
-        self._closed_before_load = 0
+        self._was_watch_open = False
+        self._known_closed = 0
+        """So many connections were closed at a time when the mirror was known to be right."""
         self.revision = 0
         """The mirror reflects all changes up to this revision (in v2, this etcd index)."""
 
@@ -103,22 +108,28 @@ class BaseMirror(ClientResource, Mapping[str, str]):
         self._is_open = True
 
     def _load(self) -> Operation[tuple[list[Node], int]]:
-        self._closed_before_load = self._connections.closed_by_server
+        self._was_watch_open = False
+        self._known_closed = self._connections.closed_by_server
         return self._key_api.read(self._prefix, deep=True)
 
-    def _may_be_another_server(self) -> bool:
-        """Returns whether a server may have restarted since the load, without a failed request.
+    def _may_be_another_server(self, watch: BaseWatcher[Any]) -> bool:
+        """Returns whether a server may have restarted between two requests, so that neither failed.
 
-        That happens between two requests if this process is paused.
+        That happens if this process is paused. It is called after each poll of the watch.
         """
-        return self._connections.closed_by_server != self._closed_before_load
+        closed = self._connections.closed_by_server
+        if watch.is_open and self._was_watch_open:  # A restart would break the open poll.
+            self._known_closed = closed
+        self._was_watch_open = watch.is_open
+        return closed != self._known_closed
 
     def _follow(self) -> Operation[None]:
         """Applies one revision at a time, and reloads everything when events do not suffice."""
         while True:
             watch = self._key_api.watch(self._prefix, self.revision)
             changes: list[Node] = []
-            while node := (yield from self._key_api.change(watch, self._may_be_another_server)):
+            is_in_doubt = partial(self._may_be_another_server, watch)
+            while node := (yield from self._key_api.change(watch, is_in_doubt)):
                 changes.append(node)
                 if watch.after >= node.modified_index:  # the last event of its revision
                     self._apply(changes, watch.after)
@@ -129,13 +140,11 @@ class BaseMirror(ClientResource, Mapping[str, str]):
 
     def _apply(self, changes: list[Node], revision: int) -> None:
         start = len(self._prefix)
-        deleted = [node.key[start:] for node in changes if node.value is None]
-        written = {
-            node.key[start:]: node.value
-            for node in changes
-            if node.value is not None and len(node.key) >= start  # not a file in its place
-        }
-        is_one_step = len(changes) == 1 or not deleted
+        # A revision can change a key twice. A shorter key is a file in the directory's place.
+        latest = {node.key[start:]: node.value for node in changes if len(node.key) >= start}
+        written = {name: value for name, value in latest.items() if value is not None}
+        deleted = latest.keys() - written.keys()
+        is_one_step = len(latest) == 1 or not deleted
         values = self._values if is_one_step else self._values.copy()
         for name in deleted:
             values.pop(name, None)

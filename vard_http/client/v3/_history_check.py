@@ -55,8 +55,11 @@ class HistoryCheck:
         sample = self._sample
         if not deleted:
             self._sample = _Sample(kv, kv.revision)
-        elif sample and sample.kv and sample.kv.key == kv.key and kv.revision > sample.revision:
-            self._sample = sample._replace(deleted_at=kv.revision)
+        elif sample and sample.kv and sample.kv.key == kv.key:
+            if kv.revision > sample.revision:
+                self._sample = sample._replace(deleted_at=kv.revision)
+            elif kv.revision == sample.revision:  # One Txn has put and deleted it.
+                self._sample = None
 
     def read_header(self, endpoint: str | None) -> Operation[Header]:
         """Returns the header of a linearizable read at `endpoint`, or at any."""

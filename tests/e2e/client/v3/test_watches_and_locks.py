@@ -8,7 +8,7 @@ import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import Leader
-from vard_http.client.v3 import Client, Compacted
+from vard_http.client.v3 import Client, Compacted, keys
 
 pytestmark = pytest.mark.ci
 
@@ -66,6 +66,16 @@ def test_a_mirror_follows_puts_and_deletions(client: Client) -> None:
         while config.revision <= last:
             config.wait()
         assert dict(config) == {"size": "2"}
+
+
+def test_a_mirror_keeps_the_order_of_the_changes_in_a_revision(client):
+    put = keys.put_operation("/config/brief", "", 0)
+    delete = {"request_delete_range": keys.key_range("/config/brief", prefix=False)}
+    nested = [{"request_txn": {"success": [operation]}} for operation in (put, delete)]
+    with client.mirror("/config") as config:
+        client.call(keys.commit([], nested))
+        config.wait()
+        assert dict(config) == {}
 
 
 def test_a_lock_is_mutually_exclusive(client: Client) -> None:

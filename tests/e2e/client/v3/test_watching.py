@@ -114,6 +114,14 @@ def test_the_history_is_compared_at_the_last_revision_that_the_watch_knows():
     assert json.loads(steps[3].request.body)["revision"] == 30
 
 
+def test_a_key_that_one_revision_puts_and_deletes_is_not_expected_after_a_failover():
+    kv = {"key": to_base64(b"k"), "mod_revision": "12"}
+    watcher = watch()
+    play(watcher.next(), watch_response(events=[{"kv": kv}, {"kv": kv, "type": "DELETE"}]))
+    play(watcher.next())
+    assert play(watcher.next(), RESET, REACHED, event(13))[0].kv.revision == 13
+
+
 def test_progress_notifications_of_a_member_that_is_cut_off_count_as_silence():
     stuck = replace(watch_response(header={"revision": "10"}), waited=5)
     _, steps = play(watch().next(), stuck, stuck, REFUSED, REACHED, event(12))
