@@ -26,6 +26,8 @@ from vard_http.client.v3.messages import KeyValue
 
 _NO_RECORD: Final = layout.ActionRecord("", b"", False)
 
+_BEYOND_ALL_INDEXES: Final = 1 << 64
+
 
 class ReloadRequired(Exception):
     """Raised when a change affects keys that a file hides. All keys must then be read again."""
@@ -63,7 +65,11 @@ class TreeMirror(PlanningStore):
         self._shadowing_files: set[bytes] = set()
 
     def load(self, content: MirrorContent) -> None:
-        """Replaces the tree with `content`, and drops the watchers that may have missed events."""
+        """Replaces the tree with `content`, and drops all watchers.
+
+        Even one that waits for a later index may have got that index from another history.
+        """
+        self._hub.drop_watchers_with_gap(before=_BEYOND_ALL_INDEXES)
         store = content.store
         store.stats = self.stats
         self.adopt(store)
@@ -72,7 +78,27 @@ class TreeMirror(PlanningStore):
         self.newest_name = content.newest_name
         # The first write has revision 2, so a mirror at revision 1 has missed nothing.
         self.history.start_index = store.index + 1 if store.index > 1 else 1
-        self._hub.drop_watchers_with_gap(before=self.history.start_index)
+
+    def has_content(self, content: MirrorContent) -> bool:
+        """Returns whether `content` has the same keys, values, revisions and expiry times.
+
+        It ignores the indexes of implicit directories, which depend on when a mirror was loaded.
+        """
+        if content.directory_keys != self.directory_keys:
+            return False
+        pairs = [(self.root, content.store.root)]
+        while pairs:
+            ours, theirs = pairs.pop()
+            has_same_size = len(ours.children) == len(theirs.children)
+            if not has_same_size or ours.node.expires != theirs.node.expires:
+                return False
+            for name, child in ours.children.items():
+                other = theirs.children.get(name)
+                if isinstance(child, Directory) and isinstance(other, Directory):
+                    pairs.append((child, other))
+                elif child != other:
+                    return False
+        return True
 
     def apply_revision(self, revision: int, changes: Sequence[KeyChange], now: int) -> Event | None:
         """Applies all changes of one revision and returns the last v2 event, if any.

@@ -4,6 +4,10 @@ The upstream is the v3 store that holds the v2 keys, and the mirror is their cop
 
 It reads all keys below the prefix once and then watches them. It also sends the planned
 transactions, and waits until the mirror has applied them.
+
+While no watch is open, the upstream may be restored from a backup, and then reuses revisions under
+the same cluster ID. So before each new watch, all keys are read at the mirror's revision and
+compared with it. Until then nothing that must be current relies on the mirror.
 """
 
 import asyncio
@@ -92,6 +96,8 @@ class UpstreamWatcher:
         self._needs_reload = False
         """This flag makes `run` reload the mirror from the current revision."""
         self._watch: asyncio.Task[None] | None = None
+        self._is_following = False
+        """True while a watch is open, and the mirror is known to be of the upstream's history."""
         self._last_received = 0.0
         self._extra_silence_seconds = 0.0
         """Each failover in a row tolerates more silence, because a large change is slow."""
@@ -121,8 +127,12 @@ class UpstreamWatcher:
         """Sends a transaction and returns its revision and, if known, its v2 event.
 
         The revision is 0 if a compare failed. On return the mirror contains either the write or the
-        change that made it fail. Raises ClientError.
+        change that made it fail. It is also 0, and nothing is sent, if the transaction was planned
+        on a mirror that had yet to be checked. Raises ClientError.
         """
+        if not self._is_following:
+            await self._await_mirror(0, CATCH_UP_TIMEOUT_SECONDS)
+            return 0, None
         number = next(self._ids)
         self._writes_in_flight[number] = self.mirror.index
         try:
@@ -158,10 +168,17 @@ class UpstreamWatcher:
         await self.wait_for_revision(newest)
 
     async def current_revision(self) -> int:
+        """Returns the upstream's revision. Ends a watch that is ahead of it. Raises ClientError."""
+        watch = self._watch
+        reached = self.mirror.index
         response = await self.call(
             "kv/range", key=v3.to_base64(self.prefix + SYNC_KEY), count_only=True
         )
-        return int(response["header"]["revision"])
+        revision = int(response["header"]["revision"])
+        # The read is linearizable, so another history has answered. A lost machine closes no watch.
+        if revision < reached and watch is not None and watch.cancel():
+            self._is_following = False
+        return revision
 
     async def wait_for_revision(self, revision: int) -> None:
         """Waits until the mirror has reached `revision`. Raises ClientError.
@@ -177,7 +194,7 @@ class UpstreamWatcher:
 
     async def _await_mirror(self, revision: int, seconds: float) -> None:
         """Waits up to `seconds` for the watch to deliver `revision`. Raises Unavailable."""
-        if self.mirror.index >= revision:
+        if self.mirror.index >= revision and self._is_following:
             return
         loop = asyncio.get_running_loop()
         reached = loop.create_future()
@@ -201,6 +218,7 @@ class UpstreamWatcher:
         if (
             self._can_fail_over
             and self._watch
+            and not self._watch.done()
             and self._last_received + self._extra_silence_seconds < since
         ):
             self._last_received = since + WATCH_SILENCE_SECONDS
@@ -223,9 +241,15 @@ class UpstreamWatcher:
             try:
                 # This call also renews an expired auth token before the watch uses it.
                 newest = await self.current_revision()
-                # The revision goes backward if the upstream was restored from a backup.
-                if not self.ready.is_set() or self._needs_reload or newest < self.mirror.index:
+                if not self.ready.is_set() or self._needs_reload:
                     await self._reload(newest)
+                elif newest < self.mirror.index or not await self._has_mirrored_keys():
+                    log.warning(
+                        "etcd was restored or compacted while the watch was down; reloading",
+                        revision=self.mirror.index,
+                    )
+                    self._needs_reload = True
+                    continue
                 self._watch = asyncio.create_task(self._watch_changes())
                 await asyncio.wait((self._watch,))
                 if not self._watch.cancelled():
@@ -324,6 +348,19 @@ class UpstreamWatcher:
             return True
         return False
 
+    async def _has_mirrored_keys(self) -> bool:
+        """Returns whether the upstream can show that it had the mirror's keys at its revision."""
+        revision = self.mirror.index
+        try:
+            keys = await self._all_keys(revision)
+        except v3.Refused as error:
+            if error.code != v3.COMPACTED:
+                raise
+            return False
+        content = await asyncio.to_thread(build_content, revision, keys)
+        # Only the watch changes the tree, and none is open.
+        return await asyncio.to_thread(self.mirror.has_content, content)
+
     async def _reload(self, current: int) -> None:
         """Loads all keys, if possible at an earlier revision, so the watch fills the history."""
         earlier = max(1, current - REPLAYED_REVISIONS)
@@ -338,6 +375,7 @@ class UpstreamWatcher:
         self.mirror.load(await asyncio.to_thread(build_content, revision, keys))
         self.leases.load(keys)
         self._needs_reload = False
+        self._effects.clear()
         self._checked_revision = 0
         self._expected_revision = 0
 
@@ -368,12 +406,16 @@ class UpstreamWatcher:
 
         updates = self._client.watch(self.prefix, self.mirror.index, on_data)
         async with contextlib.aclosing(updates):
-            async for changes, is_large in updates:
-                if is_large:
-                    await self._apply_in_slices(changes)
-                else:
-                    self._apply(changes)
-                self.ready.set()
+            try:
+                async for changes, is_large in updates:
+                    self._is_following = True
+                    if is_large:
+                        await self._apply_in_slices(changes)
+                    else:
+                        self._apply(changes)
+                    self.ready.set()
+            finally:
+                self._is_following = False
         raise Unavailable("the connection was closed")
 
     async def _apply_in_slices(self, changes: Changes) -> None:

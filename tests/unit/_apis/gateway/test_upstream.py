@@ -160,7 +160,7 @@ async def test_an_upstream_restored_from_a_backup_is_reloaded(
     running = asyncio.create_task(watcher.run())
     await asyncio.wait_for(etcd.watched_again.wait(), TIMEOUT_SECONDS)
     running.cancel()
-    assert etcd.watched == [2 + REPLAYED_REVISIONS, 2]
+    assert etcd.watched == [2 + REPLAYED_REVISIONS, 3]
 
 
 class SlowEtcd(FakeEtcd):
