@@ -182,11 +182,14 @@ class ClientHandler(RequestHandler):
     def _send(self, writer: ResponseWriter, response: Response) -> None:
         """Sends the response of a shortcut."""
         if is_streamed(response):
-            self.spawn(send_stream(self._service, response, writer), writer)
-            # A task that is cancelled before its start would not release the body's source.
-            writer.on_disconnect = None
+            self.stream(response, writer)
         else:
             writer.respond(response)
+
+    def stream(self, response: Response, writer: ResponseWriter) -> None:
+        self.spawn(send_stream(self._service, response, writer), writer)
+        # A task that is cancelled before its start would not release the body's source.
+        writer.on_disconnect = None
 
     async def _call_endpoint(
         self, head: Head, route: Route, request: Request, writer: ResponseWriter

@@ -30,7 +30,7 @@ def is_endless(response: Response) -> bool:
 
 def send_timeout_seconds(response: Response) -> float | None:
     """Returns how long a server waits for the client to read a chunk. None means forever."""
-    return None if response.parts is None else SEND_TIMEOUT_SECONDS
+    return SEND_TIMEOUT_SECONDS if response.times_out or response.parts is not None else None
 
 
 async def chunks_of(service: Service, response: Response) -> AsyncGenerator[bytes, None]:

@@ -14,7 +14,7 @@ from vard_http._apis.v2 import keys as keyspace
 from vard_http._apis.v2.authorizer import KeysAuthorizer
 from vard_http._apis.v2.backend import Backend, Outcome
 from vard_http._apis.v2.keys import Get, KeysRequest, Operation, Watch, Write, parse_operation
-from vard_http._apis.v2.listings import ListingQueue, Rendering
+from vard_http._apis.v2.listings import ListingBody, ListingQueue, Rendering
 from vard_http._apis.v2.metering import Caller, KeysMeter, MeteredRequest
 from vard_http._apis.v2.rendered_files import RenderedFiles
 from vard_http._apis.web.accounting.recorder import Accounting
@@ -204,12 +204,29 @@ class KeysService:
         elif type(result) is Listing:
             # A large directory is rendered in slices, and must not change between them.
             request.listed_at = clocks.monotonic()
-            body = bytearray()
-            end = partial(self._respond_with_outcome, method_label, request, False, result, body)
-            if not self._listings.start(Rendering(request, result.render_in_slices(body), end)):
+            body = ListingBody(result)
+            end = partial(self._respond_with_listing, method_label, request, result, body)
+            if not self._listings.start(Rendering(request, body.fill(), end)):
                 self.backend.pin_reads()
         else:
             self._respond_with_outcome(method_label, request, False, result)
+
+    def _respond_with_listing(
+        self, method_label: bytes, request: MeteredRequest, listing: Listing, body: ListingBody
+    ) -> None:
+        """Sends a listing whose first part is rendered. The rest, if any, follows as a stream."""
+        if body.is_complete:
+            self._respond_with_outcome(method_label, request, False, listing, body.part)
+            return
+        headers = self.success_headers(listing.index)
+        durations = self.durations[method_label]
+        if request.is_head:
+            request.respond(Response(200, headers), durations)
+            return
+        self.backend.pin_reads()
+        lines = self._listings.stream(request, body)
+        response = Response(200, headers, lines=lines, finite=True, times_out=True)
+        request.begin_stream(response, durations)
 
     def _respond_with_outcome(
         self,

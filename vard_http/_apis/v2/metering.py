@@ -77,6 +77,10 @@ class MeteredRequest(msgspec.Struct):
         return self.caller is not None and self.caller.disconnected
 
     @property
+    def is_head(self) -> bool:
+        return self._head.method == b"HEAD"
+
+    @property
     def address(self) -> str:
         return self._credentials.address
 
@@ -91,13 +95,29 @@ class MeteredRequest(msgspec.Struct):
         size = self._body_bytes + len(response.body)
         is_slow = now - self._received_at > meter.slow.min_seconds
         if not sampler.countdown or size >= LARGE_BYTES or is_slow:
-            operation = self._operation(response)
+            operation = self._operation(response.status, len(response.body))
             meter.accounting.count(sampler, operation)
             if is_slow:
-                meter.slow.examine(operation, self._timeline(now))
+                meter.slow.examine(operation, self._timeline(now, now))
         self._respond(response)
 
-    def _operation(self, response: Response) -> Operation:
+    def begin_stream(self, response: Response, durations: Histogram) -> None:
+        """Starts a successful streamed response. `end_stream` counts the request."""
+        durations.observe(clocks.monotonic() - (self.authorized_at or self._received_at))
+        self._respond(response)
+
+    def end_stream(self, began_at: float, body_bytes: int) -> None:
+        """Counts a request whose response was streamed from the time `began_at` on."""
+        now = clocks.monotonic()
+        meter = self._meter
+        sampler = meter.samplers[self._head.method]
+        sampler.countdown -= 1
+        operation = self._operation(200, body_bytes)
+        meter.accounting.count(sampler, operation)
+        if now - self._received_at > meter.slow.min_seconds:
+            meter.slow.examine(operation, self._timeline(began_at, now))
+
+    def _operation(self, status: int, body_bytes: int) -> Operation:
         head = self._head
         is_recursive = bool(self.listed_at) or (head.read is not None and head.read.recursive)
         return Operation(
@@ -106,16 +126,16 @@ class MeteredRequest(msgspec.Struct):
             head.method.decode(),
             *range_of(head.key, recursive=is_recursive),
             len(head.path) + len(head.query) + self._body_bytes,
-            len(response.body),
-            str(response.status),
+            body_bytes,
+            str(status),
             # A missing key is a normal result, as it is in v3.
-            failed=response.status >= 400 and response.status != 404,
+            failed=status >= 400 and status != 404,
         )
 
-    def _timeline(self, now: float) -> Timeline:
-        """Returns the request's phases. Sending takes no time, because the response is buffered."""
+    def _timeline(self, responded_at: float, sent_at: float) -> Timeline:
+        """Returns the request's phases. Only a streamed response takes time to send."""
         read = self._head.read
         started_at = self.authorized_at or self._received_at
         is_local = type(read) is Get and not read.quorum
-        decided_at = started_at if is_local else self.listed_at or now
-        return Timeline(self._received_at, started_at, decided_at, now, now)
+        decided_at = started_at if is_local else self.listed_at or responded_at
+        return Timeline(self._received_at, started_at, decided_at, responded_at, sent_at)

@@ -184,6 +184,13 @@ class RequestHandler(ABC):
         """
         raise NotImplementedError
 
+    def stream(self, response: Response, writer: ResponseWriter, /) -> None:
+        """Sends a response with `lines` that was passed to `writer.respond`.
+
+        Only a handler that responds like this has to override it.
+        """
+        raise NotImplementedError
+
     def spawn(self, coroutine: Coroutine[None, None, None], writer: ResponseWriter) -> None:
         """Runs `coroutine` in a task that is cancelled if the client disconnects."""
         task = asyncio.get_running_loop().create_task(coroutine)

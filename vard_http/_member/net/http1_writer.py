@@ -146,6 +146,9 @@ class Http1Writer(ResponseWriter):
             if self._buffer or not self._limiter.outbox.defer(self._id, self._write_success, data):
                 self._write_success(data)
             return
+        if response.lines is not None:
+            handler.stream(response, self)
+            return
         keep_alive = head.fields.keep_alive and not self._must_close
         parts, keep_alive = render(response, head, cors, date, keep_alive=keep_alive)
         if len(parts[1]) > WRITE_SLICE_BYTES:

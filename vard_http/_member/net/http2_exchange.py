@@ -360,6 +360,9 @@ class Http2Exchange:
         if self._closed:
             self._end_departed_write()
             return
+        if response.lines is not None:
+            self._handler.stream(response, self)
+            return
         self._awaits_response = False
         self._release_ticket()
         body = response.body

@@ -66,6 +66,8 @@ class Response(msgspec.Struct):
     """Holds a Content-Type that Go would detect from the body, and write after Content-Length."""
     finite: bool = False
     """True if `lines` ends by itself."""
+    times_out: bool = False
+    """True if `lines` holds on to old data, so that a client which stops reading is cut off."""
 
     @property
     def block(self) -> bytes:

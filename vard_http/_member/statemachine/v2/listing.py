@@ -29,6 +29,8 @@ _FIELDS_PER_SLICE: Final = 512 * _FIELDS_PER_FILE
 """Limits both the size of a batch and the work in one slice."""
 _UNBATCHED_NODE_COST: Final = 16
 """A directory or a file with a TTL counts as this many fields of work."""
+_VALUE_BYTES_PER_SLICE: Final = 128 << 10
+"""A slice also ends once its values have this size."""
 _NAMES_PER_SORT: Final = 8 * 1024
 """Names are sorted in runs of this length. Merging the runs is no slower than one large sort."""
 
@@ -66,6 +68,7 @@ class Listing(Event, kw_only=True, gc=False):
         The walk uses an explicit stack because keys may be nested beyond the recursion limit.
         """
         work = 0
+        value_bytes = 0
         now = self.now
         ancestors: list[tuple[bytes, Directory, Iterator[bytes]]] = []
         directory = self.directory
@@ -81,16 +84,20 @@ class Listing(Event, kw_only=True, gc=False):
                     continue
                 child = children[name]
                 if not isinstance(child, Directory) and not child.expires:
-                    batch += (name, child.value, child.modified, child.created)
-                    if len(batch) == _FIELDS_PER_SLICE:
+                    value = child.value or b""
+                    batch += (name, value, child.modified, child.created)
+                    value_bytes += len(value)
+                    if len(batch) == _FIELDS_PER_SLICE or value_bytes > _VALUE_BYTES_PER_SLICE:
+                        value_bytes = 0
                         parts += (separator, _render_files(prefix, batch))
                         batch = []
                         separator = _BETWEEN_CHILDREN
                         yield
                     continue
                 work += len(batch) + _UNBATCHED_NODE_COST
-                if work > _FIELDS_PER_SLICE:
+                if work > _FIELDS_PER_SLICE or value_bytes > _VALUE_BYTES_PER_SLICE:
                     work = 0
+                    value_bytes = 0
                     yield
                 # The batched files precede this child, so they must be written first.
                 if batch:
@@ -102,6 +109,7 @@ class Listing(Event, kw_only=True, gc=False):
                 separator = _BETWEEN_CHILDREN
                 if not isinstance(child, Directory):
                     parts.append(render_node(key, child, now))
+                    value_bytes += len(parts[-1])
                 elif not self.recursive:
                     parts.append(render_node(key, child.node, now))
                 else:
