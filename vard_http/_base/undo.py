@@ -11,6 +11,9 @@ from typing import Final, NamedTuple
 REGISTRY: Final = b"/registry/"
 """Kubernetes stores its objects below this prefix."""
 
+HIDDEN_NAME_START: Final = b"/_"
+"""A hidden v2 name begins like this. An unknown prefix that ends with it stands for such keys."""
+
 
 class OldKey(NamedTuple):
     """A key as it was. `value` is None if it did not exist."""

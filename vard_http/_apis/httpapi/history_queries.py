@@ -87,6 +87,8 @@ async def stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIt
                 yield change
             elif change.key != query.key and not change.key.startswith(directory):
                 continue  # /ab is in the range of the prefix /a, but is not below it.
+            elif query.omitted_prefix(change.key):
+                continue
             elif change.at < history.expired_before:
                 expired_keys.add(change.key)
             elif change.key not in expired_keys:
@@ -119,6 +121,7 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
     """
     if query.api == V2:
         past = await read_v2_past(replica, query, _require_history(replica, query))
+        past = _without_hidden_keys(past, query)
     elif query.start is None:
         past = await _all_v3_pages(replica, query)
     else:
@@ -137,6 +140,20 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
             _BEGINS_AT.format(oldest.revision if oldest else replica.store.index)
         )
     return past
+
+
+def _without_hidden_keys(past: Past, query: HistoryQuery) -> Past:
+    """Replaces the keys that the client may not list by unknown prefixes that name none of them."""
+    if query.hidden:
+        return past
+    omitted = query.omitted_prefix
+    unknown = {omitted(prefix) or prefix for prefix in past.unknown_prefixes}
+    unknown.update(filter(None, map(omitted, (*past.keys, *past.expired_keys))))
+    return past._replace(
+        keys={key: old for key, old in past.keys.items() if not omitted(key)},
+        expired_keys=tuple(key for key in past.expired_keys if not omitted(key)),
+        unknown_prefixes=tuple(sorted(unknown)),
+    )
 
 
 def _is_unchanged(replica: ServerReplica, query: HistoryQuery) -> bool:

@@ -4,6 +4,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+from vard_http._base.undo import HIDDEN_NAME_START
 from vard_http._member.statemachine.mvcc.bulk_writes import BulkWrite
 from vard_http._member.statemachine.mvcc.keys.key_history import (
     V3,
@@ -86,6 +87,15 @@ class HistoryQuery(msgspec.Struct):
 
     Without it or `start`, a history that lacks any of the keys is an error.
     """
+    hidden: bool = True
+    """Includes v2's hidden keys below `key`. The member clears it unless the client is root."""
+
+    def omitted_prefix(self, key: bytes) -> bytes:
+        """Returns a hidden key up to the underscore that hides it, or b"" for one to be listed."""
+        if self.hidden:
+            return b""
+        position = key.find(HIDDEN_NAME_START, len(self.key.rstrip(b"/")))
+        return b"" if position < 0 else key[: position + len(HIDDEN_NAME_START)]
 
     @property
     def time_ns(self) -> int:

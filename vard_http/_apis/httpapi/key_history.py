@@ -17,6 +17,7 @@ from vard_http._apis.httpapi.object_history import list_object_changes, render_r
 from vard_http._apis.httpapi.service import Service
 from vard_http._apis.httpapi.undo_plan import undo_plan
 from vard_http._apis.httpapi.undo_space import check_space
+from vard_http._apis.v2.admin_access import require_administrator
 from vard_http._apis.web.request import CONTENT_JSON, Request, Response, message_response, not_found
 from vard_http._apis.web.scans import flush_history
 from vard_http._base.undo import OldKey
@@ -60,6 +61,9 @@ async def history(service: Service, request: Request) -> Response:
     status is 404 if the history does not go back far enough. With `undo`, the response is a plan
     (undo_plan.py), and nothing is written. With `start`, it has a Past's gaps and next key, as
     "expired", "deletions_start" and "next". With `partial`, it has the first two of these.
+
+    Only a client that may take a backup gets the hidden v2 keys below `key`. For others, "unknown"
+    has those that have changed, cut off after their underscore.
     """
     query = _parse_query(request.body)
     if query is None:
@@ -84,6 +88,10 @@ async def history(service: Service, request: Request) -> Response:
         rejection = await _check_v3_read(service, request, query)
     if rejection is not None:
         return rejection
+    if query.api == V2 and query.below and query.hidden:
+        # As in the UI's tree: a hidden name can be a secret, and only a backup reveals it.
+        denial = await require_administrator(service.v2_api, request, even_with_auth_off=True)
+        query.hidden = denial is None
     async with service.history_lock.hold(request.address):
         is_stored = await flush_history(service.replica)
         # v2's changes are read only from the disk. Without the latest, values would be wrong.

@@ -23,6 +23,13 @@ function gapsOf(api, { expired, deletions_start: deletionsStart }) {
   ];
 }
 
+// The server cuts the name of a hidden v2 key off after its underscore.
+function describeUnknown(api, prefix) {
+  const hidden = api.name === "v2" && prefix.endsWith("/_");
+  const reason = `${hidden ? "only root may list hidden keys, or " : ""}its history was purged or is not kept`;
+  return `${api.show(prefix)} is left out: ${reason}.`;
+}
+
 // Returns the plan for a query of /ui/history. Each of `writes` has the key as it is `now` and as
 // it is `wanted`, or null for no key. `omissions` has a sentence for all that stays as it is.
 export async function planUndo(api, key, query) {
@@ -37,9 +44,7 @@ export async function planUndo(api, key, query) {
   }));
   const omissions = [
     ...gapsOf(api, plan),
-    ...plan.unknown.map(
-      (prefix) => `${api.show(atob(prefix))} is left out: its history was purged or is not kept.`,
-    ),
+    ...plan.unknown.map((prefix) => describeUnknown(api, atob(prefix))),
     ...plan.skipped.map((each) => `${api.show(atob(each.key))} is skipped: ${each.reason}.`),
   ];
   return { writes, omissions };

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 import click
 
-from vard_http._base.undo import REGISTRY, Past, lacks_only_kubernetes
+from vard_http._base.undo import HIDDEN_NAME_START, REGISTRY, Past, lacks_only_kubernetes
 from vard_http._base.util.formatting import pluralize, printable_path, summarize_paths
 from vard_http._base.util.terminal import Styled, write
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
@@ -175,10 +175,10 @@ def _may_have_registry(keyspace: Keyspace) -> bool:
 
 def report_unknown(prefixes: Iterable[bytes]) -> None:
     for prefix in prefixes:
-        echo_error(
-            f"{printable_path(prefix)}: left out, because its history was purged or is not kept"
-            " (--history-exclude)"
-        )
+        reason = "its history was purged or is not kept (--history-exclude)"
+        if prefix.endswith(HIDDEN_NAME_START):
+            reason = f"only root may list hidden v2 keys, or {reason}"
+        echo_error(f"{printable_path(prefix)}: left out, because {reason}")
 
 
 def report_expired(past: Past) -> None:
