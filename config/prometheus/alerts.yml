@@ -186,6 +186,14 @@ groups:
           runbook: docs/troubleshooting.md#out-of-space
           summary: "{{ $labels.instance }} rejects growth in {{ $labels.prefix }}, where {{ $labels.client }} has filled its {{ $labels.limit }}."
 
+      # It has no `for`, because one client can fill the rest within a minute.
+      - alert: VardKeyMemoryLow
+        expr: vard_key_memory_ratio{job="vard-http"} >= 0.75
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/troubleshooting.md#out-of-space
+          summary: "The keys of {{ $labels.instance }} take {{ $value | humanizePercentage }} of the memory for keys."
+
       - alert: VardDiskLow
         expr: >
           vard_disk_free_bytes{job="vard-http"}

@@ -86,6 +86,27 @@ def test_a_quota_fills(api, tmp_path):
     drill.check_alerts()
 
 
+@each_api
+def test_keys_fill_the_memory(api, tmp_path):
+    with Server(memory_limit_bytes=150_000) as server:
+        drill = Drill([server], tmp_path)
+        drill.expect(silent=["VardKeyMemoryLow"])
+        names = (f"/big/{number:0250}" for number in range(1000))
+        while "space.memory-low" not in drill.findings():
+            assert all(write(server, api, next(names)) for _ in range(4))
+        drill.expect(firing=["VardKeyMemoryLow"])
+        assert not all(write(server, api, name) for name in names)
+        drill.finds("space.memory-full")
+        assert not write(server, other(api), "/new"), "both APIs share the memory"
+        assert write(server, api, f"/big/{0:0250}"), "an update needs no memory"
+
+        drill.vardctl("rm", f"--{api}", "-r", "/big")
+        drill.finds("space.ok", "health.ok")
+        drill.expect(silent=["VardKeyMemoryLow"])
+        assert write(server, other(api), "/new")
+    drill.check_alerts()
+
+
 def test_a_prefix_fills_a_store_that_recovers(tmp_path):
     filling, rejected = (
         f'{name},prefix="/big/",client="127.0.0.1"'

@@ -10,6 +10,7 @@ from vard_http._member.net.render import DateClock
 from vard_http._member.replica import ServerReplica
 from vard_http._member.replica.callbacks import Callback
 from vard_http._member.replica.disk.quota import Quota
+from vard_http._member.replica.key_memory import KeyMemory
 from vard_http._member.replica.requests.reads import ReadCallback
 from vard_http._member.replica.settings import ReplicaSettings
 from vard_http._member.statemachine import ServerMachine
@@ -52,6 +53,7 @@ class Member:
         self.machine = ServerMachine()
         self.store = self.machine.store
         self.quota = Quota(self.machine, 0, lambda: 1 << 40, lambda: FreeSpace(0, 0))
+        self.key_memory = KeyMemory(self.machine, ReplicaSettings("fuzz", (), 1, 1.0))
         self.commands: list[Command] = []
         self._proposed: list[tuple[Command, Callback]] = []
         self._reads: list[ReadCallback] = []

@@ -20,6 +20,7 @@ from vard_http._apis.v2.backend import Outcome, OutcomeCallback, read_failure
 from vard_http._base.pb.messages import AlarmType
 from vard_http._base.util import clocks
 from vard_http._member.replica import MemberConflict, ReplicaError
+from vard_http._member.replica.key_memory import NO_MEMORY, KeyMemory
 from vard_http._member.statemachine import Cluster, Member
 from vard_http._member.statemachine.mvcc.auth.permissions import RangeAccess, UserPermissions
 from vard_http._member.statemachine.v2 import (
@@ -33,7 +34,7 @@ from vard_http._member.statemachine.v2 import (
     apply,
 )
 from vard_http._member.statemachine.v2.auth_store import Accounts
-from vard_http._member.statemachine.v2.errors import UNAUTHORIZED
+from vard_http._member.statemachine.v2.errors import RAFT_INTERNAL, UNAUTHORIZED
 from vard_http.client import ClientError
 from vard_http.client.v3.messages import INVALID_ARGUMENT, PERMISSION_DENIED, Refused
 from vard_http.raft import NOBODY
@@ -62,7 +63,14 @@ class GatewayBackend:
     It lists the gateways as the cluster's members, so that clients never discover the upstream.
     """
 
-    def __init__(self, upstream: UpstreamWatcher, cluster: Cluster, claimed_version: str) -> None:
+    def __init__(
+        self,
+        upstream: UpstreamWatcher,
+        cluster: Cluster,
+        claimed_version: str,
+        memory: KeyMemory | None = None,
+    ) -> None:
+        self._memory = memory
         self.upstream = upstream
         self._mirror = mirror = upstream.mirror
         self.cluster = cluster
@@ -206,6 +214,8 @@ class GatewayBackend:
         """
         assert not isinstance(command, Sync)
         self.check_access(command.path, write=True)
+        if self._memory and self._memory.is_enforced and self._memory.rejects(command):
+            raise StoreError(RAFT_INTERNAL, NO_MEMORY, 0)
         is_current = False
         while True:
             try:

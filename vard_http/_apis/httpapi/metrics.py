@@ -266,6 +266,9 @@ def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:
     yield family("vard_database_size_bytes", replica.storage.file_bytes)
     yield family("vard_disk_free_bytes", replica.quota.free_bytes())
     yield family("vard_disk_stalled_seconds", replica.disk_stalled_seconds())
+    memory = replica.key_memory
+    enforced = "true" if memory.is_enforced else "false"
+    yield family("vard_key_memory_ratio", {(enforced,): memory.level}, "enforced")
     causes = {
         ("disk",): replica.quota.alarm and not replica.quota.is_at_limit,
         ("v2-quota",): replica.quota.is_at_limit,

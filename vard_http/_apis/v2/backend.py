@@ -17,6 +17,7 @@ from vard_http._member.replica import (
     ServerReplica,
 )
 from vard_http._member.replica.cycle.files_gone import FILES_GONE
+from vard_http._member.replica.key_memory import NO_MEMORY
 from vard_http._member.replica.requests.reads import ReadCallback
 from vard_http._member.statemachine import Cluster, Member, count_lookups
 from vard_http._member.statemachine.key_history import AuthoredCommand
@@ -130,6 +131,7 @@ class MemberBackend:
 
     def __init__(self, replica: ServerReplica) -> None:
         self._replica = replica
+        self._memory = replica.key_memory
         store = replica.store
         self.store = store
         self.claimed_version = replica.settings.claimed_version
@@ -149,6 +151,8 @@ class MemberBackend:
             callback(StoreError(errors.RAFT_INTERNAL, STANDBY, 0))
         elif self._replica.quota.rejects(added_bytes(command)):
             callback(StoreError(errors.RAFT_INTERNAL, _NO_SPACE, 0))
+        elif self._memory.is_enforced and self._memory.rejects(command):
+            callback(StoreError(errors.RAFT_INTERNAL, NO_MEMORY, 0))
         else:
             self._replica.propose(AuthoredCommand(by, command), callback)
 

@@ -18,6 +18,14 @@ _REFRESH_SECONDS: Final = 5.0
 KEY_MEMORY_BYTES: Final = 250
 _LEASE_MEMORY_BYTES: Final = 500
 
+_TTL_MEMORY_BYTES: Final = 250
+_TREE_COPIES: Final = 2
+"""A snapshot from the leader is loaded beside the v2 tree, and a listing keeps replaced values."""
+
+_LOG_DIVISOR: Final = 3
+_RETAINED_LOG_DIVISOR: Final = 16
+_MIN_RECEIVED_HISTORY_BYTES: Final = 8 << 20
+
 # docs/internals/quota.md has the measurements behind these.
 _PROCESS_BYTES: Final = 112 << 20
 _KEYS_SHARE: Final = 0.85
@@ -48,6 +56,11 @@ def index_bytes(keys: int, key_bytes: int, leases: int) -> int:
     return keys * KEY_MEMORY_BYTES + key_bytes + leases * _LEASE_MEMORY_BYTES
 
 
+def tree_bytes(stored_bytes: int, ttls: int) -> int:
+    """Estimates the memory that a v2 tree needs, from its size and the number of its TTLs."""
+    return _TREE_COPIES * (stored_bytes + ttls * _TTL_MEMORY_BYTES)
+
+
 class MemoryLimit:
     """Holds the current limit, or 0. Container runtimes change a cgroup's without a restart."""
 
@@ -63,9 +76,21 @@ class MemoryLimit:
             self.limit_bytes = memory_limit_bytes(0)
 
     def for_keys(self) -> int:
-        """Returns how much v3's keys and their readable revisions may take."""
+        """Returns how much the keys of both APIs, and v3's readable revisions, may take."""
         limit = self._available_bytes
         return max(1, int((limit - _PROCESS_BYTES) * _KEYS_SHARE), limit // _MIN_INDEX_DIVISOR)
+
+    def for_new_log(self, key_bytes: int) -> int:
+        """Returns how much the log since the last snapshot may take, beyond its usual size."""
+        return self._spare_bytes(key_bytes) // _LOG_DIVISOR
+
+    def for_received_history(self, key_bytes: int) -> int:
+        """Returns how much of a snapshot's key history may wait in memory for its installation."""
+        return max(_MIN_RECEIVED_HISTORY_BYTES, self._spare_bytes(key_bytes) // 2)
+
+    def for_retained_log(self) -> int:
+        """Returns how much the log before the last snapshot may take."""
+        return self._available_bytes // _RETAINED_LOG_DIVISOR
 
     def for_deleted_keys(self, live_bytes: int, waiting_bytes: int = 0) -> int:
         """Returns how much the history's deleted keys may take, beside the live ones.
@@ -77,6 +102,9 @@ class MemoryLimit:
         unused = max(0, self.for_keys() - live_bytes)
         share = max((unused - waiting_bytes) // 2, unused // _MIN_DELETED_DIVISOR)
         return min(self._available_bytes // _DELETED_DIVISOR, share)
+
+    def _spare_bytes(self, key_bytes: int) -> int:
+        return max(0, self._available_bytes - _PROCESS_BYTES - key_bytes)
 
     @property
     def _available_bytes(self) -> int:

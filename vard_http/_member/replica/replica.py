@@ -116,6 +116,7 @@ class Replica(Generic[M]):
 
         # The assembly passes these to the components that need them.
         self.quota = disk.quota
+        self.key_memory = disk.key_memory
         self.proposals = requests.proposals
         self.reads = requests.reads
         self.reconfiguration = membership.reconfiguration

@@ -173,6 +173,8 @@ class SqliteKeyHistory:
         self.deletion_limits = DeletionLimits()
         self.deleted_bytes_that_fit: int | None = None
         """Lowers `deletion_limits` while the disk is short of space."""
+        self.max_staged_bytes = math.inf
+        """Limits the history of a received snapshot, which is in memory until it is installed."""
         self.replacements = 0
         """Counts the calls of `overwritten`, after which a reader's spans mean other changes."""
         self._load_spans()
@@ -496,7 +498,7 @@ class SqliteKeyHistory:
         """Encodes `changes` for `overwrite`, and drops the oldest batches beyond the limit."""
         batches.extend(batch for batch in _encode_batches(self._visible(changes)) if batch.count)
         size = sum([len(batch.data) for batch in batches])
-        while size > self._max_bytes:
+        while size > min(self._max_bytes, self.max_staged_bytes):
             size -= len(batches.popleft().data)
 
     def overwrite(self, connection: sqlite3.Connection, batches: Iterable[Batch]) -> None:

@@ -24,7 +24,6 @@ from vard_http._apis.v3.rpc.calls import Call
 from vard_http._apis.v3.rpc.long_reads import send_deferred
 from vard_http._base.pb.messages import ResponseHeader
 from vard_http._base.util import clocks
-from vard_http._base.util.memory_limit import MemoryLimit
 from vard_http._member.net.memory import MemoryBudget
 from vard_http._member.replica import ReplicaError, ServerReplica, await_callback
 from vard_http._member.replica.callbacks import run_callback
@@ -76,7 +75,7 @@ class V3Backend:
         request_limit = max_request_bytes - ETCD_PROPOSAL_OVERHEAD_BYTES
         proposer = Proposer(replica, request_limit, memory)
         settings = replica.settings
-        self._memory_limit = MemoryLimit(settings.memory_limit_bytes, settings.follows_cgroup)
+        self._memory_limit = replica.key_memory.limit
         self._quota: SpaceQuota
         self.space_monitors: Sequence[ResourceMonitor] = ()
         if settings.recovers_from_quota:
@@ -86,7 +85,9 @@ class V3Backend:
             self.space_monitors = self._quota.monitors
         else:
             self._quota = SpaceQuota(replica, proposer, quota_bytes, request_limit)
-        self._compactor = Compactor(replica, self.applier, self._memory_limit)
+        self._compactor = Compactor(
+            replica, self.applier, self._memory_limit, lambda: replica.key_memory.v2_bytes
+        )
         self.compaction_hasher = CompactionHasher(replica, self._compactor.wake)
 
         # These are bound methods rather than wrappers, which saves a call for each request.

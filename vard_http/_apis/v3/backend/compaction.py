@@ -52,8 +52,13 @@ class Compactor:
     """Finds and drops compacted rows (a sweep) in slices, between which the event loop runs."""
 
     def __init__(
-        self, replica: ServerReplica, applier: V3Applier, memory_limit: MemoryLimit | None = None
+        self,
+        replica: ServerReplica,
+        applier: V3Applier,
+        memory_limit: MemoryLimit | None = None,
+        v2_bytes: Callable[[], int] = lambda: 0,
     ) -> None:
+        self._v2_bytes = v2_bytes
         self._memory_limit = memory_limit or MemoryLimit(replica.settings.memory_limit_bytes)
         self._replica = replica
         self._applier = applier
@@ -126,7 +131,9 @@ class Compactor:
             replica.when_free(partial(self._sweep, now))
             return
         self._end_slow_readers()
-        fit_deleted_keys_to_memory(replica, self._applier.store, self._memory_limit)
+        fit_deleted_keys_to_memory(
+            replica, self._applier.store, self._memory_limit, self._v2_bytes()
+        )
         next_row = self._applier.store.revisions.next_number
         limit = max(MIN_SLICE_ROWS, SWEPT_ROWS_PER_NEW_ROW * (next_row - self._next_row))
         self._next_row = next_row

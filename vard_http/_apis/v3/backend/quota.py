@@ -21,9 +21,10 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from vard_http._apis.v3.backend.proposals import Proposer, ResponseCallback
+from vard_http._apis.v3.backend.quota_recovery.measuring import puts_of
 from vard_http._apis.v3.backend.write_errors import status_of_failed_write
 from vard_http._apis.v3.rpc.calls import Call
-from vard_http._base.pb.messages import AlarmAction, AlarmRequest, AlarmType
+from vard_http._base.pb.messages import AlarmAction, AlarmRequest, AlarmType, TxnRequest
 from vard_http._base.pb.protobuf import Message, encode
 from vard_http._base.util.logger import Logger
 from vard_http._base.util.sizes import MAX_ACCOUNT_BYTES
@@ -77,6 +78,9 @@ class SpaceQuota:
         self._proposer = proposer
         self._quota_bytes = quota_bytes
         self._max_value_bytes = max_value_bytes
+        settings = replica.settings
+        self._checks_memory = replica.key_memory.is_enforced and not settings.recovers_from_quota
+        """The other quota mode has a finer policy for the same limit."""
         self._in_flight_bytes = 0
         self._waiting: deque[_WaitingWrite] = deque()
         self._has_waiting = False
@@ -110,11 +114,14 @@ class SpaceQuota:
     def has_space(self, request: Message) -> bool:
         """Returns whether `request` may be proposed at once. If not, `confirm_space` must decide.
 
-        Raises StatusError if the disk lacks the space, which raises no alarm.
+        Raises StatusError if the disk lacks the space, or the memory for a new key. Neither raises
+        an alarm.
         """
         size = added_bytes(request)
         if not size:
             return True
+        if self._checks_memory and not self._replica.key_memory.admits(size):
+            self._reject_new_keys(request)
         if not self._allows(request, size):
             return False
         copies = len(copied_keys(request))
@@ -171,6 +178,15 @@ class SpaceQuota:
         obsolete = store.revisions.obsolete
         freed = obsolete.readable_bytes - obsolete.bytes_after(store.revisions.revision)
         return Fit.NEEDS_COMPACTION if excess <= freed else Fit.EXCEEDS_QUOTA
+
+    def _reject_new_keys(self, request: Message) -> None:
+        """Raises StatusError if a write creates a key, unless it is a Txn that also deletes."""
+        if isinstance(request, TxnRequest) and any(
+            operation.request_delete_range for operation in request.success
+        ):
+            return
+        if not all(put.old_size for put in puts_of(self._replica.mvcc.revisions, request)):
+            raise errors.NO_SPACE.error()
 
     def _check_account(self, request: Message) -> None:
         """Raises StatusError if a change makes an account too large, or does not fit on the disk.

@@ -245,6 +245,8 @@ class MemberMetrics(RaftStatus):
     recovers_from_quota: bool = False
     filling: tuple[FillingPrefix, ...] = ()
     disk_stalled_seconds: float | None = None
+    key_memory: Mapping[str, float] = field(default_factory=dict)
+    """The share of the memory for keys in use, by whether its limit is enforced."""
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -298,6 +300,7 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         ),
         recovers_from_quota=bool(metrics.samples("vard_live_data_ratio")),
         filling=_filling_prefixes(metrics),
+        key_memory=metrics.sums_by_label("vard_key_memory_ratio", "enforced"),
         transfers=_transfers(metrics),
         apis=_api_metrics(metrics),
         no_space_causes=tuple(cause for cause, is_active in causes.items() if is_active),

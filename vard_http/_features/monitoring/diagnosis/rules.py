@@ -86,6 +86,8 @@ USAGE_THRESHOLDS: Final = Thresholds(warn=0.8, fail=0.95)
 RESERVE_BYTES: Final = 32 << 20
 """vard_http rejects writes if free disk space is below this plus the size of a snapshot."""
 
+_KEY_MEMORY_WARN_RATIO: Final = 0.75
+
 _DISK_WARN_FACTOR: Final = 4
 """Free disk space below this multiple of the required space is a warning."""
 
@@ -485,6 +487,7 @@ def check_space(observation: Observation) -> Iterator[Finding]:
     problems += _filling_problems(each for _, metrics in members for each in metrics.filling)
     for name, metrics in members:
         problems += (*_quota_problems(metrics, name), *_disk_problems(metrics, name))
+        problems += _memory_problems(metrics, name)
     yield from problems
     if members and not problems:
         sizes = [metrics.stored for _, metrics in members if metrics.stored is not None]
@@ -510,6 +513,17 @@ def _filling_problems(reports: Iterable[FillingPrefix]) -> Iterator[Finding]:
             setting="the memory limit" if is_memory else "--quota-backend-bytes",
             forecast=forecast,
         )
+
+
+def _memory_problems(metrics: MemberMetrics, name: str) -> Iterator[Finding]:
+    """Reports the memory for keys, unless a finding already names the v3 prefix that fills it."""
+    if any(each.limit == "memory" and each.client != "unknown" for each in metrics.filling):
+        return
+    for enforced, usage in metrics.key_memory.items():
+        if usage >= 1 and enforced == "true":
+            yield make_finding("space", "memory-full", name, usage=usage)
+        elif usage >= _KEY_MEMORY_WARN_RATIO:
+            yield make_finding("space", "memory-low", name, usage=usage)
 
 
 def _quota_problems(metrics: MemberMetrics, name: str) -> Iterator[Finding]:

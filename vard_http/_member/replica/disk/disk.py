@@ -11,6 +11,7 @@ from vard_http._member.replica.context import ReplicaContext
 from vard_http._member.replica.disk.quota import Quota, free_bytes
 from vard_http._member.replica.disk.snapshotter import Snapshotter
 from vard_http._member.replica.disk.writer import StorageWriter
+from vard_http._member.replica.key_memory import KeyMemory
 from vard_http._member.storage import Storage
 
 T = TypeVar("T")
@@ -38,7 +39,8 @@ class Disk:
         self.quota = Quota(
             context.machine, settings.quota_bytes, free_disk_bytes, storage.space, bytes_in_flight
         )
-        self.snapshotter = Snapshotter(context, storage, self.quota)
+        self.key_memory = KeyMemory(context.machine, settings)
+        self.snapshotter = Snapshotter(context, storage, self.quota, self.key_memory)
         self._schedule = context.scheduler.schedule
         self._loop = asyncio.get_running_loop()
 

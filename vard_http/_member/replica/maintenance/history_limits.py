@@ -50,12 +50,12 @@ def max_history_rows(config: Config) -> int:
 
 
 def fit_deleted_keys_to_memory(
-    replica: Replica[ServerMachine], store: MvccStore, memory_limit: MemoryLimit
+    replica: Replica[ServerMachine], store: MvccStore, memory_limit: MemoryLimit, v2_bytes: int = 0
 ) -> None:
-    """Divides the memory that the index leaves between the history and a deletion in progress."""
+    """Divides the memory that the keys leave between the history and a deletion in progress."""
     history = replica.storage.history
     obsolete = store.revisions.obsolete
-    live = index_bytes(*store.revisions.live_keys, len(store.leases))
+    live = index_bytes(*store.revisions.live_keys, len(store.leases)) + v2_bytes
     waiting = index_bytes(
         obsolete.deletion_count + obsolete.unswept_deletion_count,
         obsolete.deletion_bytes + obsolete.unswept_deletion_bytes,

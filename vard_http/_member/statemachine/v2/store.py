@@ -48,6 +48,11 @@ class Store(Keyspace):
         return len(self._ttl) > 0
 
     @property
+    def ttl_count(self) -> int:
+        """Returns how many nodes have an expiry time."""
+        return len(self._ttl)
+
+    @property
     def size(self) -> int:
         """Returns the stored bytes: all names and values, plus NODE_BYTES for each node."""
         return self._tree.size

@@ -79,7 +79,10 @@ class ResourceMonitor:
             self._sampling.cancel()
 
     def usage(self) -> Usage:
-        return usage_of(self._replica.mvcc, self.resource, self._capacity())
+        usage = usage_of(self._replica.mvcc, self.resource, self._capacity())
+        if self.resource is Resource.MEMORY:
+            return usage._replace(live=usage.live + self._replica.key_memory.v2_bytes)
+        return usage
 
     @property
     def is_enforced(self) -> bool:

@@ -1,0 +1,147 @@
+"""Tests of members whose v2 keys fill a cgroup, and of listings that exceed the client buffers."""
+
+import http.client
+import json
+import os
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager, suppress
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.cluster.process_stats import memory_bytes
+from tests.harness.clients.v2 import get, put, value_of, write, write_with_retry
+from tests.harness.servers.cluster import Cluster
+from tests.harness.servers.processes import start_server
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
+
+LIMIT_BYTES = 256 << 20
+VALUE = "v" * 4000
+WRITERS = 16
+
+
+def own_memory_cgroup():
+    """Returns this process's group of cgroup v1, or skips the test if it cannot have children."""
+    with suppress(OSError):
+        for line in Path("/proc/self/cgroup").read_text().splitlines():
+            _, controllers, path = line.split(":", 2)
+            group = Path("/sys/fs/cgroup/memory", path.lstrip("/"))
+            if controllers == "memory" and os.access(group, os.W_OK):
+                return group
+    pytest.skip("a memory limit needs root and cgroup v1")
+
+
+@contextmanager
+def cluster_in_cgroups(size, flags):
+    """Runs each member in a cgroup of its own, below this process's."""
+    parent = own_memory_cgroup()
+    with ExitStack() as stack:
+        groups = stack.enter_context(ExitStack())
+        cluster = stack.enter_context(closing(Cluster("vard", size, flags)))
+        for server in cluster.servers:
+            group = parent / f"vard-http-test-{server.port}"
+            group.mkdir()
+            groups.callback(wait_until, group.rmdir, stops_raising=(OSError,))
+            (group / "memory.limit_in_bytes").write_text(str(LIMIT_BYTES))
+            join = ["sh", "-c", f'echo $$ > {group}/cgroup.procs && exec "$@"', "sh"]
+            server.command = lambda join=join, command=server.command: [*join, *command()]
+        cluster.start()
+        yield cluster
+
+
+def write_until_failure(servers, value=VALUE, names=None, **fields):
+    """Writes keys below /big. Returns each writer's last response, or None for a lost member."""
+    names = count() if names is None else names
+
+    def run(number):
+        with suppress(Exception), servers[number % len(servers)].connect() as connection:
+            for name in names:
+                response = put(connection, f"big/{name}", value, **fields)
+                if response.status >= 300 and b"timed out" not in response.body:
+                    return response
+        return None
+
+    with ThreadPoolExecutor(WRITERS) as pool:
+        return list(pool.map(run, range(WRITERS)))
+
+
+def delete_keys(server):
+    def is_deleted():
+        with server.connect() as connection:
+            return connection.request("DELETE", "/v2/keys/big?recursive=true").status in (200, 404)
+
+    wait_until(is_deleted, "the deletion")
+    write_with_retry(server, "after")
+
+
+def read_listing(server, midway=lambda: None):
+    with closing(http.client.HTTPConnection("127.0.0.1", server.port, TIMEOUT_SECONDS)) as client:
+        client.request("GET", "/v2/keys/big?sorted=true")
+        response = client.getresponse()
+        assert response.status == 200
+        start = response.read(1000)
+        midway()
+        return start + response.read()
+
+
+@pytest.mark.parametrize("flags", [(), ("--v2-data=v3:/legacy",)], ids=["own", "in-v3"])
+def test_a_runaway_writer_is_stopped_before_a_member_is_killed(flags):
+    with cluster_in_cgroups(3, [f"--memory-limit-bytes={LIMIT_BYTES}", *flags]) as cluster:
+        first, second, _ = cluster.servers
+        for response in write_until_failure(cluster.servers):
+            assert json.loads(response.body)["errorCode"] == 300
+            assert "memory for keys is full" in json.loads(response.body)["cause"]
+        stored = len(json.loads(read_listing(first))["node"]["nodes"])
+        assert stored > 14_000
+
+        # Updates go on, and a member that has missed them loads a snapshot beside its keys.
+        second.kill()
+        write_with_retry(first, "big/0", VALUE)
+        failures = write_until_failure([first], "w" * len(VALUE), iter(range(stored - 100)))
+        assert not any(failures)
+        second.start()
+        wait_until(lambda: (value_of(second, "big/13000") or "")[:1] == "w", "catching up")
+        with ThreadPoolExecutor(WRITERS) as pool:
+            assert len(set(pool.map(lambda _: len(read_listing(first)), range(WRITERS)))) == 1
+        assert len(cluster.alive()) == 3
+
+        for server in cluster.servers:
+            server.kill()
+        cluster.start()
+        delete_keys(first)
+        assert len(cluster.alive()) == 3
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_members_that_were_killed_at_their_limit_start_under_it(size):
+    with cluster_in_cgroups(size, []) as cluster:
+        write_until_failure(cluster.servers)
+        assert len(cluster.alive()) < size
+        for server in cluster.alive():
+            server.kill()
+        cluster.start()
+        assert value_of(cluster.servers[0], "big/25000", quorum=True) == VALUE
+        delete_keys(cluster.servers[0])
+        assert len(cluster.alive()) == size
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("fields", [{}, {"ttl": 10_000}], ids=["permanent", "ttl"])
+def test_listings_beyond_the_client_buffers_are_whole_and_of_one_moment(fields):
+    value = "v" * 200_000
+    with start_server("vard", ["--max-client-buffer-bytes=16000000"]) as server:
+        assert not any(write_until_failure([server], value, iter(range(100, 200)), **fields))
+        before = memory_bytes(server, "VmHWM")
+        with ThreadPoolExecutor(8) as pool:
+            assert min(pool.map(lambda _: len(read_listing(server)), range(8))) > 100 * len(value)
+        assert memory_bytes(server, "VmHWM") - before < 100 * len(value)
+
+        listing = read_listing(server, midway=lambda: write(server, "big/199", "later"))
+        nodes = [(node["key"], node["value"]) for node in json.loads(listing)["node"]["nodes"]]
+        assert nodes == [(f"/big/{number}", value) for number in range(100, 200)]
+        with server.connect() as connection:
+            assert connection.request("HEAD", "/v2/keys/big").status == 200
+            assert connection.request("GET", "/v2/keys/big/199").status == 200
+        assert get(server, "/health").status == 200
