@@ -6,10 +6,13 @@ from typing import Any
 from vard_http._apis.gateway.backend import GatewayBackend
 from vard_http._apis.gateway.protocol import Upstream
 from vard_http._apis.gateway.upstream import UpstreamWatcher
-from vard_http._apis.gateway.users import GatewayService
+from vard_http._apis.gateway.users import ONLY_V2_AUTH, GatewayService, has_only_v2_auth
 from vard_http._apis.v2.backend import MemberBackend, OutcomeCallback
+from vard_http._base.util.logger import Logger
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.v2 import Command
+
+log = Logger("gateway")
 
 
 class _MirroredMemberBackend(MemberBackend):
@@ -34,14 +37,16 @@ class V2OnV3:
     """Runs the mirror of a member that was started with `--v2-data=v3:PREFIX`."""
 
     def __init__(self, replica: ServerReplica, setting: str, v3: Upstream) -> None:
+        self._replica = replica
         self._upstream = UpstreamWatcher(
             v3,
             setting.removeprefix("v3:").encode(),
             can_fail_over=False,
-            requires_auth=lambda: replica.mvcc.auth.enabled,
+            requires_auth=lambda: replica.mvcc.auth.enabled or replica.store.auth_enabled(),
         )
         version = replica.settings.claimed_version
-        self._keys = GatewayBackend(self._upstream, replica.cluster, version)
+        replica.key_memory.v2_store = self._upstream.mirror
+        self._keys = GatewayBackend(self._upstream, replica.cluster, version, replica.key_memory)
         self._tasks: list[asyncio.Future[None]] = []
 
     def make_service(self, replica: ServerReplica, **options: Any) -> GatewayService:
@@ -51,6 +56,10 @@ class V2OnV3:
 
     async def start(self) -> None:
         """Starts the background tasks and waits until the mirror is up to date."""
+        if has_only_v2_auth(self._replica):
+            log.error(ONLY_V2_AUTH)
+        elif self._replica.store.auth_enabled():
+            log.warning("with --v2-data, v3's users and its role guest apply in place of v2's")
         self._tasks.append(asyncio.ensure_future(self._upstream.run()))
         self._tasks.append(asyncio.ensure_future(self._keys.run_expiry()))
         self._tasks.append(asyncio.ensure_future(self._upstream.leases.run()))

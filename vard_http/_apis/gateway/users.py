@@ -2,6 +2,9 @@
 
 A name and password are verified by the upstream once. The resulting token is cached, but the
 password is not. A client without credentials gets the role `guest`, if that exists.
+
+A member with `--v2-data` may still have auth enabled in its separate v2 store. While v3 has none,
+it serves no v2 keys, because everybody would get them.
 """
 
 import asyncio
@@ -58,6 +61,18 @@ IDENTITY_CACHE_ENTRIES: Final = 4096
 """Limits the cached identities, including the entries for wrong passwords."""
 
 
+ONLY_V2_AUTH: Final = (
+    "v2 is not served: its auth is enabled, but with --v2-data only v3's users apply, and v3's auth"
+    " is disabled. Enable that with `vardctl auth setup`, or start all members with --v2-data=own"
+    " and disable v2's auth before you return to this setting"
+)
+
+
+def has_only_v2_auth(replica: ServerReplica) -> bool:
+    """Returns whether auth is enabled in a member's separate v2 store, but not in v3."""
+    return not replica.mvcc.auth.enabled and replica.store.auth_enabled()
+
+
 class UpstreamIdentity(NamedTuple):
     """Describes an authenticated client.
 
@@ -72,17 +87,32 @@ class UpstreamIdentity(NamedTuple):
 
 
 class UpstreamAuthorizer(KeysAuthorizer):
-    """Looks up clients among the upstream's users."""
+    """Looks up clients among the upstream's users. `replica` is the member, if there is one."""
 
-    def __init__(self, upstream: UpstreamWatcher, accounts: auth_store.Accounts) -> None:
+    def __init__(
+        self,
+        upstream: UpstreamWatcher,
+        accounts: auth_store.Accounts,
+        replica: ServerReplica | None = None,
+    ) -> None:
         super().__init__(accounts)
+        self._replica = replica
+        self._former = KeysAuthorizer(auth_store.Accounts(replica.store)) if replica else None
+        """Knows the users of the separate v2 store."""
         self._upstream = upstream
         self._digest_key = secure_rng.randbytes(32)
         self._cache: dict[bytes, tuple[float, asyncio.Future[UpstreamIdentity | None]]] = {}
         """Maps a keyed digest of the credentials to an expiry time and the lookup's future."""
 
+    @property
+    def refuses_service(self) -> bool:
+        return self._replica is not None and has_only_v2_auth(self._replica)
+
     async def authenticate(self, credentials: Credentials) -> auth_model.User | None:
         """Returns the client as a v2 user, or None for a guest or a wrong password."""
+        if self._former is not None and self.refuses_service:
+            # Backups and membership changes remain possible, and reserved for v2's root.
+            return await self._former.authenticate(credentials)
         try:
             identity = await self.identify(credentials)
         except ClientError as error:
@@ -279,7 +309,7 @@ class GatewayService(Service):
     def __init__(
         self, keys: GatewayBackend, backend: Backend, replica: ServerReplica | None, **options: Any
     ) -> None:
-        self.users = UpstreamAuthorizer(keys.upstream, keys.accounts)
+        self.users = UpstreamAuthorizer(keys.upstream, keys.accounts, replica)
         make_v2_api = partial(_UpstreamV2Service, keys, self.users)
         super().__init__(backend, replica, make_v2_api=make_v2_api, **options)
         self.mount(
@@ -303,6 +333,9 @@ class _UpstreamV2Service(V2Service):
         request: MeteredRequest,
         watch: StartWatch,
     ) -> None:
+        if self.users.refuses_service:
+            raise StoreError(errors.UNAUTHORIZED, ONLY_V2_AUTH.encode(), 0)
+
         async def work() -> None:
             try:
                 identity = await self.users.identify(credentials)
@@ -332,6 +365,8 @@ async def _handle_auth(service: V2Service, request: Request) -> Response:
         if request.method != b"GET":
             return method_not_allowed(b"GET,PUT,DELETE")
         return await endpoints.enable(service, request)
+    if service.users.refuses_service:
+        return message_response(403, ONLY_V2_AUTH)
     kind = request.path[len(PREFIX) :].split(b"/")[1:2]
     if kind not in ([b"users"], [b"roles"]):
         return not_found()
