@@ -1,5 +1,6 @@
 """Issues certificates that follow RFC 5280 as strictly as Python 3.13, Go and Chromium demand."""
 
+import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -21,6 +22,8 @@ Key: TypeAlias = ec.EllipticCurvePrivateKey
 CA_DAYS: Final = 3650
 MAX_SERVER_DAYS: Final = 824
 """Apple's systems reject a server's certificate that spans over 825 days, backdating included."""
+
+_ORGANIZATION: Final = "vard-http"
 
 _BACKDATING: Final = timedelta(hours=1)
 """A machine whose clock is behind must accept a new certificate at once."""
@@ -48,6 +51,21 @@ class Authority:
             raise DeployError(f"{key_file} is not the key of {cert_file}; restore both from a copy")
         return cls(key, certificate)
 
+    @property
+    def is_root(self) -> bool:
+        return self.certificate.issuer == self.certificate.subject
+
+    @property
+    def is_generated(self) -> bool:
+        """Returns whether `create` has made this CA, and not the operator."""
+        names = self.certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
+        return self.is_root and [name.value for name in names] == [_ORGANIZATION]
+
+    def encode_chain(self, certificate: x509.Certificate) -> bytes:
+        """Returns a certificate of this CA in PEM format, followed by an intermediate CA's own."""
+        chain = [certificate] if self.is_root else [certificate, self.certificate]
+        return b"".join(map(encode_certificate, chain))
+
     def renewed(self) -> Self:
         """Returns this CA with a new certificate.
 
@@ -66,7 +84,8 @@ class Authority:
     def issue(self, key: Key, name: str, days: int, hosts: Sequence[str] = ()) -> x509.Certificate:
         """Issues a client's certificate, which with `hosts` is also a server's."""
         if self.certificate.not_valid_after_utc < datetime.now(UTC):
-            raise DeployError("the CA has expired; run `vard-http renew` first")
+            remedy = "run `vard-http renew`" if self.is_generated else "have its issuer renew it"
+            raise DeployError(f"the CA has expired; {remedy} first")
         builder = _builder(key, _subject(name), days, is_ca=False)
         usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
         if hosts:
@@ -77,7 +96,14 @@ class Authority:
             ]
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-        return _sign(builder, self.certificate.subject, self.key)
+        return _sign(builder, self.certificate.subject, self.key, self._key_identifier())
+
+    def _key_identifier(self) -> x509.SubjectKeyIdentifier | None:
+        """Returns the one in the certificate, because other programs compute it in other ways."""
+        with contextlib.suppress(x509.ExtensionNotFound):
+            extensions = self.certificate.extensions
+            return extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        return None
 
     @classmethod
     def _self_signed(cls, key: Key, subject: x509.Name) -> Self:
@@ -113,6 +139,20 @@ def encode_certificate(certificate: x509.Certificate) -> bytes:
     return certificate.public_bytes(Encoding.PEM)
 
 
+def names_in(content: bytes) -> set[str]:
+    """Returns the common name and the hosts of a PEM file's first certificate, if it has one."""
+    try:
+        certificate = x509.load_pem_x509_certificate(pem.certificates(content).encode())
+    except ValueError:
+        return set()
+    common_names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    names = {f"CN={name.value!s}" for name in common_names}
+    with contextlib.suppress(x509.ExtensionNotFound):
+        hosts = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        names.update(str(host.value).lower() for host in hosts)
+    return names
+
+
 def encode_pkcs12(name: str, key: Key, certificate: x509.Certificate, password: bytes) -> bytes:
     """Returns a PKCS #12 file with the key and the certificate.
 
@@ -128,7 +168,7 @@ def encode_pkcs12(name: str, key: Key, certificate: x509.Certificate, password: 
 
 
 def _subject(common_name: str) -> x509.Name:
-    attributes = [x509.NameAttribute(NameOID.ORGANIZATION_NAME, "vard-http")]
+    attributes = [x509.NameAttribute(NameOID.ORGANIZATION_NAME, _ORGANIZATION)]
     if common_name:
         attributes.append(x509.NameAttribute(NameOID.COMMON_NAME, common_name))
     return x509.Name(attributes)
@@ -160,7 +200,13 @@ def _builder(key: Key, subject: x509.Name, days: int, *, is_ca: bool) -> x509.Ce
     )
 
 
-def _sign(builder: x509.CertificateBuilder, issuer: x509.Name, key: Key) -> x509.Certificate:
-    identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())
+def _sign(
+    builder: x509.CertificateBuilder,
+    issuer: x509.Name,
+    key: Key,
+    key_id: x509.SubjectKeyIdentifier | None = None,
+) -> x509.Certificate:
+    key_id = key_id or x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+    identifier = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_id)
     builder = builder.issuer_name(issuer).add_extension(identifier, critical=False)
     return builder.sign(key, hashes.SHA256())

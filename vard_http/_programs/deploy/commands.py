@@ -154,9 +154,12 @@ def add_member(text: str, path: Path, days: int) -> None:
 
 
 @_commands.command()
+@click.option(
+    "--drop-names", is_flag=True, help="Renew even a certificate that loses a host or its user."
+)
 @_site_option
 @_days_option
-def renew(path: Path, days: int) -> None:
+def renew(path: Path, days: int, drop_names: bool = False) -> None:
     """Renew the certificates of the CAs, all members and all clients, even if they have expired.
 
     Old and new certificates work together, so install them in any order. Keys are kept, and a
@@ -164,6 +167,16 @@ def renew(path: Path, days: int) -> None:
     """
     with changing_site(path, days) as site:
         renewed = site.renew()
+        losses = site.lost_names()
+        for file, names in losses.items():
+            write(f"{file} loses {', '.join(names)}.", err=True)
+        if losses and not drop_names:
+            raise DeployError(
+                f"nothing was renewed; correct {path / 'ca' / 'site.yaml'}, or give --drop-names"
+                " if these names are no longer used"
+            )
+    for file in site.kept_authorities():
+        write(f"Note: {file} is your own CA. It has signed, but was not renewed itself.")
     _warn_of_long_validity(days)
     for name, is_renewed in renewed.items():
         if is_renewed:

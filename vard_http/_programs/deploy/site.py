@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from cryptography import x509
 from msgspec.structs import replace
 
 from vard_http._base.dial import pem
@@ -38,6 +39,7 @@ class Site:
         self._authorities = authorities
         self._days = days
         self._pending: dict[Path, bytes] = {}
+        self._issued: set[Path] = set()
 
     def populate(self) -> None:
         for name, authority in self._authorities.items():
@@ -92,12 +94,21 @@ class Site:
     def renew(self) -> dict[str, bool]:
         """Renews the certificates of the CAs, the members and the applications.
 
-        Returns for each name whether it was renewed, which needs its folder. Keys are kept, so that
-        a reader never finds a certificate beside the wrong key.
+        Returns for each name whether it was renewed, which needs its folder. Raises DeployError if
+        that of a member is missing. Keys are kept, so that a reader never finds a certificate
+        beside the wrong key. A CA that the operator has supplied is left as it is.
         """
-        for name in _AUTHORITIES:
-            self._authorities[name] = self._authorities[name].renewed()
-            self._add_trust(self._path / "ca", name)
+        folders = (self._path / member.name for member in self._plan.members)
+        if missing := [f"{folder} is missing" for folder in folders if not folder.is_dir()]:
+            raise DeployError(
+                f"nothing was renewed: {', '.join(missing)}. Put a member's folder back, or create"
+                " it empty for new keys. If the member was removed, delete it from"
+                f" {self._path / _PLAN_FILE}"
+            )
+        for name, authority in self._authorities.items():
+            if authority.is_generated:
+                self._authorities[name] = authority.renewed()
+                self._add_trust(self._path / "ca", name)
         holders: list[PlannedMember | Application] = [
             *self._plan.members,
             ADMIN,
@@ -112,6 +123,20 @@ class Site:
             else:
                 self._certify_application(holder)
         return is_present
+
+    def kept_authorities(self) -> list[Path]:
+        """Returns the files of the CAs that the operator has supplied."""
+        kept = (name for name, each in self._authorities.items() if not each.is_generated)
+        return [self._path / "ca" / f"{name}.pem" for name in kept]
+
+    def lost_names(self) -> dict[Path, list[str]]:
+        """Returns the names that `save` would take out of certificates, by file."""
+        losses = {
+            path: certificates.names_in(path.read_bytes()) - certificates.names_in(content)
+            for path, content in self._pending.items()
+            if path in self._issued and path.exists()
+        }
+        return {path: sorted(names) for path, names in losses.items() if names}
 
     def find_distrust(self, ca: str) -> Path | None:
         """Returns a file in which the operator has replaced the site's CA `ca` by another."""
@@ -171,7 +196,7 @@ class Site:
             self._check_issuer(folder / f"{stem}.pem", ca)
             key = self._key(folder / f"{stem}-key.pem")
             certificate = self._authorities[ca].issue(key, member.name, self._days, names)
-            self._pending[folder / f"{stem}.pem"] = encode_certificate(certificate)
+            self._add_certificate(folder / f"{stem}.pem", ca, certificate)
             self._add_trust(folder, ca)
 
     def _certify_application(self, application: Application) -> None:
@@ -183,12 +208,16 @@ class Site:
         self._check_issuer(folder / f"{name}.pem", "ca")
         key = self._key(folder / f"{name}-key.pem")
         certificate = self._authorities["ca"].issue(key, application.user, self._days)
-        self._pending[folder / f"{name}.pem"] = encode_certificate(certificate)
+        self._add_certificate(folder / f"{name}.pem", "ca", certificate)
         self._add_trust(folder, "ca")
         password = self._password(folder / "p12-password")
         self._pending[folder / f"{name}.p12"] = certificates.encode_pkcs12(
             f"{name} of {self._plan.token}", key, certificate, password
         )
+
+    def _add_certificate(self, path: Path, ca: str, certificate: x509.Certificate) -> None:
+        self._pending[path] = self._authorities[ca].encode_chain(certificate)
+        self._issued.add(path)
 
     def _check_issuer(self, path: Path, ca: str) -> None:
         """Raises DeployError if the certificate at `path` is not from the site's CA `ca`.
@@ -220,7 +249,10 @@ class Site:
         path = folder / f"{name}.pem"
         certificate = self._authorities[name].certificate
         own_key = certificates.encode_public_key(certificate)
-        blocks = pem.parse_blocks(path.read_bytes() if path.exists() else b"")
+        # A new folder also needs the root above an intermediate CA.
+        is_new = not path.exists() and not self._authorities[name].is_root
+        source = self._path / "ca" / path.name if is_new else path
+        blocks = pem.parse_blocks(source.read_bytes() if source.exists() else b"")
         others = "".join(block.encode() for block in blocks if own_key not in block.der)
         self._pending[path] = encode_certificate(certificate) + others.encode()
 

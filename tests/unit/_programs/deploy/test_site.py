@@ -268,3 +268,44 @@ def test_a_near_miss_in_the_plan_is_understood_or_named():
 def test_a_start_in_another_folder_says_so():
     with pytest.raises(TlsError, match="start in its folder"):
         TlsContexts(peer_tls_settings(read_bundle(SITE / "a").config))
+
+
+@pytest.mark.parametrize("moved", [["a"], list(HOSTS)])
+def test_renewal_fails_without_a_members_folder(moved, capsys):
+    for name in moved:
+        (SITE / name).rename(name)
+    before = files()
+    assert main(["renew"]) == 1
+    assert "site/a is missing" in capsys.readouterr().err
+    assert files() == before
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong", "lost"),
+    [("db.example", "db.exmaple", "db.example"), ("user: shop", "user: shpo", "CN=shop")],
+)
+def test_renewal_names_what_a_certificate_would_lose(right, wrong, lost, capsys):
+    plan = SITE / "ca/site.yaml"
+    plan.write_text(plan.read_text().replace(right, wrong))
+    before = files()
+    assert main(["renew"]) == 1
+    assert f"loses {lost}." in capsys.readouterr().err
+    assert files() == before
+    assert main(["renew", "--drop-names"]) == 0
+    assert main(["renew"]) == 0
+
+
+@pytest.mark.parametrize("is_intermediate", [True, False])
+def test_renewal_signs_with_the_operators_ca_and_keeps_it(is_intermediate):
+    root = trustme.CA()
+    own = root.create_child_ca() if is_intermediate else root
+    own.cert_pem.write_to_path(SITE / "ca/ca.pem")
+    own.private_key_pem.write_to_path(SITE / "ca/ca-key.pem")
+    for name in (*HOSTS, "admin", "shop"):
+        (SITE / name / f"{name}.pem").unlink()
+        root.cert_pem.write_to_path(SITE / name / "ca.pem")
+        root.cert_pem.write_to_path(SITE / name / "root.pem")
+    for _ in range(2):
+        assert main(["renew"]) == 0
+        assert (SITE / "ca/ca.pem").read_bytes() == own.cert_pem.bytes()
+        connect("site/a/a", "site/shop/shop", "localhost", "root.pem")
