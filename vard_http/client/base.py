@@ -10,8 +10,9 @@ from typing import Any, Self, TypedDict, TypeVar, Unpack
 
 from vard_http._base.dial.tls import Tls
 from vard_http._base.util.invisible import clean_variables
-from vard_http.client import requests
+from vard_http.client import cluster, requests
 from vard_http.client.key_api import KeyApi
+from vard_http.client.model import Member
 from vard_http.client.recipes.keepalive import AsyncKeepAlive, KeepAlive
 from vard_http.client.recipes.locks import AsyncElection, AsyncLock, Election, Lock
 from vard_http.client.recipes.mirror import AsyncMirror, Mirror
@@ -24,6 +25,7 @@ from vard_http.client.runtime.methods import (
 )
 from vard_http.client.runtime.streams import EventSource, stream_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
+from vard_http.client.transport._cluster_guard import ClusterGuard, OtherCluster, cluster_id_of
 from vard_http.client.transport.authorization import basic_auth_header
 from vard_http.client.transport.connections import Connections
 from vard_http.client.transport.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
@@ -33,6 +35,9 @@ T = TypeVar("T")
 
 _BLOCKING_STREAM_TIMEOUT_SECONDS = 60.0
 _UNLIMITED_SECONDS = 1e6
+
+_SYNC_PROBE_TIMEOUT_SECONDS = 1.0
+"""A member that takes longer stays an endpoint, and is asked again before its first use."""
 
 
 class ClientOptions(TypedDict, total=False):
@@ -75,6 +80,7 @@ class BaseClient(ClientResource):
         and with False when it stops. It must not block.
         """
         self._endpoints = Endpoints(endpoints, tls=tls is not None and unix_socket is None)
+        self._guard = ClusterGuard(self._endpoints)
         context = tls.context() if isinstance(tls, Tls) else tls
         self._connections = Connections(
             context,
@@ -83,6 +89,7 @@ class BaseClient(ClientResource):
             connect_timeout,
             on_connection,
             unix_socket,
+            self._guard,
         )
         self._set_up_api(None if username is None else (username, password or ""))
 
@@ -122,13 +129,37 @@ class BaseClient(ClientResource):
     mirror = factory_method(Mirror, AsyncMirror)
 
     @operation_method
-    def sync(self) -> Operation[tuple[str, ...]]:
+    def sync(self, *, probe: bool = True) -> Operation[tuple[str, ...]]:
         """Replaces the endpoints with the client URLs of all members, and returns them.
+
+        A new URL gets no credentials and no call until it has shown this cluster's ID. It is left
+        out if it shows another. One that does not respond stays, and is asked before its first use,
+        as all are without `probe`. The current endpoint stays while no advertised URL is confirmed.
 
         Open watches use the new endpoints too. Raises ClusterUnavailable, and ValueError if no
         member has a client URL.
         """
-        self._endpoints.replace((yield from self._client_urls()))
+        call = self._members_call()
+        members, cluster_id = yield from self._exchange(
+            Call(call.request, lambda response: (call.read(response), cluster_id_of(response)))
+        )
+        current = self._endpoints.order()[0]
+        advertised = list(map(self._endpoints.normalize, cluster.client_urls(members)))
+        if not advertised:
+            raise ValueError("no member has a client URL")
+        if cluster_id is None:
+            return self._endpoints.urls
+        self._guard.expect(cluster_id, advertised)
+        urls = []
+        for url in advertised:
+            if probe and self._guard.must_check(url):
+                failure = yield from self._guard.check(url, _SYNC_PROBE_TIMEOUT_SECONDS)
+                if isinstance(failure, OtherCluster):
+                    continue
+            urls.append(url)
+        if not any(map(self._guard.is_trusted, urls)):
+            urls.insert(0, current)
+        self._endpoints.replace(urls)
         return self._endpoints.urls
 
     @stream_method
@@ -157,7 +188,7 @@ class BaseClient(ClientResource):
         """Creates the objects that depend on the API. `login` is a name and a password."""
         self._key_api = KeyApi(self._endpoints)
 
-    def _client_urls(self) -> Operation[list[str]]:
+    def _members_call(self) -> Call[Sequence[Member]]:
         raise NotImplementedError
 
     def _exchange(self, call: Call[T]) -> Operation[T]:

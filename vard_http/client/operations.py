@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from vard_http.client import accounts, cluster, keys
 from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClient
+from vard_http.client.model import Member
+from vard_http.client.requests import Call
 from vard_http.client.runtime.methods import call_method
 from vard_http.client.runtime.streams import stream_method
-from vard_http.client.transport.exchange import Operation
 from vard_http.client.watching import OnGap, Watcher
 
 
@@ -71,9 +74,8 @@ class Operations(BaseClient):
             self._endpoints, key, recursive=recursive, after_index=after_index, on_gap=on_gap
         )
 
-    def _client_urls(self) -> Operation[list[str]]:
-        members = yield from self._exchange(cluster.members())
-        return cluster.client_urls(members)
+    def _members_call(self) -> Call[Sequence[Member]]:
+        return cluster.members().returning(tuple)
 
 
 class Client(BlockingBaseClient, Operations):

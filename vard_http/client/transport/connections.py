@@ -17,6 +17,7 @@ from vard_http._base.dial.reloading_context import ReloadingContext
 from vard_http._base.dial.tls import SYSTEM_TLS
 from vard_http.client.model import Response, error_from_response
 from vard_http.client.requests import Request
+from vard_http.client.transport._cluster_guard import ClusterGuard
 from vard_http.client.transport.exchange import (
     Abandon,
     Attempt,
@@ -103,6 +104,7 @@ class Connections:
     connect_timeout: float
     on_connection: Callable[[str, bool], object] | None
     unix_socket: str | None
+    guard: ClusterGuard | None = None
 
     def __post_init__(self) -> None:
         self._reachable: dict[str, bool] = {}
@@ -127,6 +129,8 @@ class Connections:
 
     async def send(self, attempt: Attempt) -> IncomingResponse | Failure:
         """Sends the request and returns the response as soon as its headers have arrived."""
+        if attempt.trusted and (failure := await self._check_cluster(attempt)):
+            return failure
         needs_probe = attempt.probe_first and attempt.endpoint not in self._responsive
         if needs_probe and (reason := await self._probe(attempt)) is not None:
             return Failure(reason, sent=False)
@@ -153,6 +157,14 @@ class Connections:
         transcoder, self._transcoder = self._transcoder, None
         if transcoder is not None and transcoder.loop is asyncio.get_running_loop():
             await transcoder.aclose()
+
+    async def _check_cluster(self, attempt: Attempt) -> Failure | None:
+        """Returns why the attempt's endpoint may not be used, or None if it may."""
+        if self.guard is None or not self.guard.must_check(attempt.endpoint):
+            return None
+        # The attempt's own timeout may allow for minutes of work.
+        timeout = min(self.timeout, self.timeout_for(attempt))
+        return await run_operation(self.guard.check(attempt.endpoint, timeout), Executor(self))
 
     async def _probe(self, attempt: Attempt) -> str | None:
         """Returns why the attempt's endpoint does not respond, or None if it does."""

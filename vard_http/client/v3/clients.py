@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Generic, TypeVar
 
 from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClient
+from vard_http.client.model import Member
 from vard_http.client.requests import Call, Data, Request
 from vard_http.client.runtime.methods import call_method, operation_method
 from vard_http.client.runtime.streams import EventSource, stream_method
@@ -82,9 +83,8 @@ class Operations(BaseClient, Generic[TxnT]):
         self.api = Api(self._endpoints, login)
         self._key_api = V3KeyApi(self.api)
 
-    def _client_urls(self) -> Operation[list[str]]:
-        members = yield from self.api.exchange(maintenance.members())
-        return [url for member in members for url in member.client_urls]
+    def _members_call(self) -> Call[Sequence[Member]]:
+        return maintenance.members().returning(tuple)
 
     def _exchange(self, call: Call[T]) -> Operation[T]:
         return self.api.exchange(call)
