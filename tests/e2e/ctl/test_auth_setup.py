@@ -1,10 +1,17 @@
 """Tests that `vardctl auth setup` ends in the same state from any beginning."""
 
 import json
+from contextlib import ExitStack
 
 import pytest
 
+from tests.harness.clients import vardctl
 from tests.harness.clients.vardctl import run_with_environment
+from tests.harness.servers.processes import Endpoint, start_server
+from tests.harness.servers.processes import Server as Process
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
+from vard_http._programs.ctl.commands.cluster import auth_setup, auth_survey
 from vard_http.embed import Server
 
 
@@ -98,3 +105,98 @@ def test_a_user_reads_and_restores_its_own_directory(api):
         for command in ("ls /shopping/", "history /", "diff /shopping/@1", "diff --prefix /shop@1"):
             result = as_shop(command)
             assert (result.status != 0, result.out) == (True, ""), command
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("api", "other"), [("v2", "v3"), ("v3", "v2")])
+@pytest.mark.parametrize(
+    "command",
+    ["role revoke shop --path /shop/* --rw", "role remove shop", "user revoke shop --roles shop"],
+)
+def test_taking_access_away_names_what_the_other_api_grants(api, other, command):
+    with Server(bcrypt_cost=4) as server:
+        assert run(server, "-u root:pw auth setup --grant shop=/shop/*").status == 0
+        first = run(server, f"-u root:pw --{api} {command}")
+        assert first.status == 0
+        assert f"In {other}, the role shop may read /shop/*, and write /shop/*" in first.err
+        last = run(server, f"-u root:pw --{other} {command}")
+        assert (last.status, last.err) == (0, "")
+
+
+@pytest.mark.parametrize(("api", "other"), [("v2", "v3"), ("v3", "v2")])
+def test_enabling_one_api_names_the_open_one(api, other):
+    with Server(bcrypt_cost=4) as server:
+        assert run(server, f"--{api} user add root:").status == 1
+        assert run(server, f"--{api} user add root:pw").status == 0
+        note = run(server, f"-u root:pw --{api} auth enable").err
+        assert f"In {other}, authentication is disabled" in note
+
+
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+def test_revoking_what_a_role_lacks_shows_what_it_has(api):
+    with Server() as server:
+        for command in ("role add shop", "role grant shop --path /shop/* --rw"):
+            assert run(server, f"{api} {command}").status == 0
+        result = run(server, f"{api} role revoke shop --path /shop/ --rw")
+        assert (result.status, "may read /shop/*" in result.err) == (1, True)
+
+
+@pytest.fixture
+def only_the_second_serves_v2():
+    endpoints = [Endpoint(f"n{number}") for number in (1, 2, 3)]
+    members = ",".join(f"{each.name}={each.peer_url}" for each in endpoints)
+    with ExitStack() as stack:
+        servers = []
+        for each in endpoints:
+            flags = ["--bcrypt-cost=4", f"--enable-v2={each.name == 'n2'}"]
+            server = Process("vard", each, initial_cluster=members, members=3, extra_flags=flags)
+            servers.append(stack.enter_context(server))
+            server.spawn()
+        for server in servers:
+            server.wait_ready(TIMEOUT_SECONDS, fresh=True)
+        yield servers
+
+
+@pytest.mark.ci
+def test_v2_is_protected_although_the_endpoint_does_not_serve_it(only_the_second_serves_v2):
+    first, second, _ = only_the_second_serves_v2
+    result = vardctl.run(first, "-u", "root:pw", "auth", "setup")
+    assert (result.status, result.err) == (0, "")
+    assert "Insufficient credentials" in vardctl.run(second, "set", "/k", "v").err
+
+
+@pytest.mark.ci
+def test_a_member_that_may_still_serve_v2_is_an_error(only_the_second_serves_v2):
+    first, second, _ = only_the_second_serves_v2
+    second.kill()
+    wait_until(lambda: vardctl.run(first, "put", "--v3", "k", "v").status == 0, "a leader serves")
+    result = vardctl.run(first, "-u", "root:pw", "auth", "setup")
+    assert (result.status, "not tried without a login: n2" in result.err) == (5, True)
+
+
+def test_a_member_that_is_still_open_is_an_error(monkeypatch):
+    monkeypatch.setattr(auth_setup, "_revoke_guest_access", lambda _: None)
+    monkeypatch.setattr(auth_survey, "_CATCH_UP_SECONDS", 0)
+    with Server(bcrypt_cost=4) as server:
+        result = run(server, "-u root:pw auth setup")
+        assert (result.status, "still accepts v2 requests" in result.err) == (5, True)
+
+
+@pytest.mark.parametrize("has_started", [False, True])
+def test_a_learner_is_no_obstacle(has_started):
+    endpoint = Endpoint("learner")
+    with start_server("vard", ["--bcrypt-cost=4"]) as first:
+        added = vardctl.run(first, "member", "add", "--learner", "learner", endpoint.peer_url)
+        assert added.status == 0
+        members = f"{first.endpoint.name}={first.endpoint.peer_url},learner={endpoint.peer_url}"
+        with Process(
+            "vard", endpoint, initial_cluster=members, initial_cluster_state="existing"
+        ) as learner:
+            if has_started:
+                learner.spawn()
+                wait_until(
+                    lambda: endpoint.client_url in vardctl.run(first, "member", "list").out,
+                    "the learner has published its URL",
+                )
+            result = vardctl.run(first, "-u", "root:pw", "auth", "setup")
+            assert (result.status, result.err) == (0, "")

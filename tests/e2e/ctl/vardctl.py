@@ -15,6 +15,7 @@ _NO_HEALTH = re.compile(r"(failed to check the health of .* on .*?): .*")
 _NO_RESPONSE = re.compile(r"unavailable or misconfigured|dial tcp|no endpoint responded|code 500")
 _DIAGNOSTICS = re.compile(r"stty: |cURL Command: |start to sync|got endpoints|Cluster-Endpoints")
 _QUORUM_WARNING = re.compile(r"Warning: with this voter|\tvardctl member add --learner")
+_OTHER_API_NOTE = re.compile(r"Note: (this changed only v2|other permissions cover|the role )")
 _VERSION = re.compile(r"\w+ctl version: [\w.]+")
 
 
@@ -40,7 +41,7 @@ def comparable(outcome: Outcome) -> Outcome:
 
     vardctl has its own help pages, version, --debug output and messages for unreachable members. It
     also does not run stty to disable echo, so it never prints stty's errors. Only vardctl warns
-    of a voter that costs the quorum.
+    of a voter that costs the quorum, and of access that remains.
     """
     stdout = [_VERSION.sub("<version>", line) for line in outcome.stdout]
     help_start = next((at for at, line in enumerate(stdout) if _HELP.match(line)), None)
@@ -49,6 +50,7 @@ def comparable(outcome: Outcome) -> Outcome:
     stdout = [_NO_HEALTH.sub(r"\1", line) for line in stdout]
     stderr = [line for line in outcome.stderr if not _DIAGNOSTICS.match(line)]
     stderr = [line for line in stderr if not _QUORUM_WARNING.match(line)]
+    stderr = [line for line in stderr if not _OTHER_API_NOTE.match(line)]
     if any(map(_NO_RESPONSE.search, stderr)):
         stderr = ["<no response>"]
     return replace(outcome, stdout=tuple(stdout), stderr=tuple(stderr))

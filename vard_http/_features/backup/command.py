@@ -1,6 +1,5 @@
 """The commands `vard-http backup`, `salvage`, `restore`, `inspect` and `import`."""
 
-import getpass
 import json
 import sys
 from collections.abc import Sequence
@@ -27,7 +26,7 @@ from vard_http._features.backup.new_cluster import (
     plan_cluster,
 )
 from vard_http._features.backup.online import import_online
-from vard_http._features.backup.options import ConnectionOptions
+from vard_http._features.backup.options import ConnectionOptions, read_password
 from vard_http._features.backup.places.address import is_url, locate, require_no_hidden_place
 from vard_http._features.backup.places.encryption import Identities, Recipients
 from vard_http._features.backup.places.place import Place, StoredFile
@@ -136,10 +135,8 @@ def backup(
     if reset_root:
         if data_dir is None:
             raise TransferError("--reset-root needs access to the member's disk: give --data-dir")
-        password = getpass.getpass("New password for root: ")
-        if not password:
-            raise TransferError("the new password of root is empty")
-        if sys.stdin.isatty() and getpass.getpass("Repeat the new password: ") != password:
+        password = read_password("New password for root")
+        if sys.stdin.isatty() and read_password("Repeat the new password") != password:
             raise TransferError("the passwords differ")
     if data_dir is not None:
         # The location of an encrypted backup must not see plaintext, even for a moment.

@@ -1,5 +1,6 @@
 """The click options that backup, restore, import and move share."""
 
+import contextlib
 import functools
 import getpass
 from collections.abc import Callable, Sequence
@@ -110,6 +111,14 @@ class GoFlagsCommand(click.Command):
         return super().parse_args(ctx, plain)
 
 
+def read_password(label: str) -> str:
+    """Prompts for a password. Raises TransferError if it is empty, or the input has ended."""
+    with contextlib.suppress(EOFError):
+        if password := getpass.getpass(f"{label}: "):
+            return password
+    raise TransferError("the password is empty")
+
+
 class Login(NamedTuple):
     """Holds a user's name and password."""
 
@@ -132,7 +141,7 @@ class ConnectionOptions:
         if not name:
             return None
         if not colon:
-            password = getpass.getpass(f"Password for {name}: ")
+            password = read_password(f"Password for {name}")
         return Login(name, password)
 
     def make_client(

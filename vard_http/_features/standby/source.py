@@ -261,6 +261,18 @@ class SourceConnection:
         request = pb.RangeRequest(ALL_KEYS, count_only=True)
         return header_of(await self.call("KV/Range", request, pb.RangeResponse))
 
+    async def anonymous_cluster_id(self) -> int:
+        """Returns the member's cluster ID, without sending credentials.
+
+        With auth enabled, only the rejection of a watch still has a header.
+        """
+        path = "/etcdserverpb.Watch/Watch"
+        async with self._channel.stream(path, pb.WatchResponse, timeout=TIMEOUT_SECONDS) as watch:
+            await watch.send(pb.WatchRequest(pb.WatchCreateRequest(ALL_KEYS)))
+            async for response in watch:
+                return header_of(response).cluster_id
+        raise Interrupted(f"{self.url} does not show its cluster ID")
+
     async def status(self) -> pb.StatusResponse:
         return await self.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse)
 

@@ -1,6 +1,7 @@
 """`vardctl context`, which saves connection options under a name."""
 
 import json  # orjson rejects the surrogates in file names that are not UTF-8
+import os
 from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Final
@@ -11,11 +12,14 @@ from click.core import ParameterSource
 from vard_http._base.util.files import atomic_write
 from vard_http._programs.ctl.api import api_flags, flagged_api
 from vard_http._programs.ctl.goflags import GoGroup
-from vard_http._programs.ctl.output.console import ExitCode, command_error, echo
+from vard_http._programs.ctl.output.console import ExitCode, command_error, echo, echo_error
 from vard_http._programs.ctl.session import DEFAULT_ENDPOINTS, Options, Session, pass_session
 
 _FILE_OPTIONS: Final = ("cert_file", "key_file", "ca_file")
 _CLUSTER_OPTIONS: Final = ("endpoints", "discovery_srv", "discovery_srv_name", "insecure_discovery")
+
+_CHOOSING_OPTIONS: Final = ("context", "discovery_srv", "endpoints")
+"""A flag or variable for any of these makes a command ignore the default context."""
 
 _SPARSE_OPTIONS: Final = ("api", "insecure_skip_tls_verify")
 """These are saved only if they are set, because earlier releases reject a context that has them."""
@@ -106,6 +110,23 @@ def resolve_options(ctx: click.Context) -> Options:
     return Options(**{**ctx.params, **overrides})
 
 
+def _warn_of_variables(in_use: str) -> None:
+    """Names the variables that win over the default context `in_use`.
+
+    It leaves out their values, because a URL may contain a password.
+    """
+    if not in_use:
+        return
+    for option in click.get_current_context().find_root().command.params:
+        if option.name in _CHOOSING_OPTIONS and option.envvar:
+            variables = [option.envvar] if isinstance(option.envvar, str) else option.envvar
+            for variable in filter(os.environ.get, variables):
+                echo_error(
+                    f"Warning: {variable} is set, and wins over the default context {in_use}:"
+                    f" run `unset {variable}`, or give --context {in_use}"
+                )
+
+
 context = GoGroup(
     "context",
     help="Save connection settings under a name, for --context NAME or as the default.",
@@ -147,6 +168,7 @@ def use(name: str) -> None:
         contexts.find(name)
     contexts.in_use = name
     contexts.write()
+    _warn_of_variables(name)
 
 
 @context.command("list")
@@ -159,6 +181,7 @@ def list_contexts() -> None:
         user = f"  as {saved['username']}" if saved.get("username") else ""
         api = f"  v{saved['api']}" if saved.get("api") else ""
         echo(f"{marker} {name}  {cluster}{user}{api}")
+    _warn_of_variables(contexts.in_use)
 
 
 @context.command("remove")

@@ -3,8 +3,9 @@
 import errno
 import math
 import os
+import re
 from collections.abc import Callable, Container, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
@@ -41,7 +42,11 @@ _OS_ERROR_MESSAGES: Final = frozenset(map(os.strerror, errno.errorcode))
 _SRV_SERVICES: Final = (("etcd-client-ssl", "https"), ("etcd-client", "http"))
 """Pairs each DNS SRV service with the URL scheme of its endpoints."""
 
+_PASSWORD_FIELD: Final = re.compile(r'"password": ?"(?:[^"\\]|\\.)*"')
+"""Matches the password in the JSON of a login, or of a change to a user, in either API."""
+
 T = TypeVar("T")
+C = TypeVar("C", bound=BaseClient)
 
 
 @dataclass(frozen=True)
@@ -83,7 +88,9 @@ class Options:
 class Session:
     """Gives a command its options and clients.
 
-    DNS lookups, password prompts and connections happen only when a command needs them.
+    DNS lookups, password prompts and connections happen only when a command needs them. A client
+    that has credentials uses a URL other than the endpoints only after it has seen their cluster ID
+    there, so a command may pass it whatever a member advertises.
     """
 
     def __init__(self, options: Options) -> None:
@@ -127,11 +134,15 @@ class Session:
     @cached_property
     def cluster(self) -> Client:
         """Returns the v2 client after syncing its endpoints with the member list, like etcdctl."""
+        return self.synced_client(probe=False)
+
+    def synced_client(self, *, probe: bool) -> Client:
+        """Syncs the v2 client and returns it. With `probe`, it contacts every member at once."""
         # Members advertise their own listeners, not the application in which they are mounted.
         is_mounted = any(urlsplit(endpoint).path for endpoint in self.client.endpoints)
         if not (self.options.no_sync or is_mounted):
             try:
-                self.client.sync()
+                self.client.sync(probe=probe)
             except ClusterUnavailable as error:
                 # etcdctl exits here only if it cannot connect. Other failures are left to the
                 # command's own request.
@@ -142,6 +153,12 @@ class Session:
             except ClientError:
                 pass  # a server without a member list may still serve keys
         return self.client
+
+    def at(self, url: str) -> "Session":
+        """Returns a session for `url` alone, which this session's client must have reached."""
+        session = Session(replace(self.options, endpoints=url, discovery_srv="", no_sync=True))
+        session.credentials = self.credentials
+        return session
 
     def close(self) -> None:
         """Closes the connections of the clients that have been used."""
@@ -183,11 +200,26 @@ class Session:
                 reason = f"unexpected status code {error.status}"
             raise CommandError(ExitCode.BAD_ARGUMENTS, error_prefix + reason) from error
 
-    def new_client(self, client_class: Callable[..., T]) -> T:
+    def new_client(self, client_class: Callable[..., C]) -> C:
         """Builds a client with this run's endpoints, credentials and TLS. Raises CommandError."""
-        endpoints = self.endpoints
+        client = self._build_client(client_class, self.tls, self.credentials)
+        client._guard.checks_any_url = True
+        return client
+
+    def new_anonymous_client(
+        self, client_class: Callable[..., C], *, certificate: bool = True
+    ) -> C:
+        """Builds a client without a password, which reads from any URL. Raises CommandError."""
         tls = self.tls
-        username, password = self.credentials or (None, None)
+        if tls and not certificate:
+            tls = replace(tls, cert=None, key=None)
+        return self._build_client(client_class, tls, None)
+
+    def _build_client(
+        self, client_class: Callable[..., C], tls: Tls | None, credentials: tuple[str, str] | None
+    ) -> C:
+        endpoints = self.endpoints
+        username, password = credentials or (None, None)
         # Every endpoint may have to be tried within the total timeout.
         timeout = min(self.options.timeout or math.inf, self.options.total_timeout / len(endpoints))
         try:
@@ -207,10 +239,11 @@ class Session:
 
 
 def print_request(endpoint: str, request: Request) -> None:
-    """Prints a request as a cURL command, for `--debug`."""
+    """Prints a request as a cURL command, for `--debug`. A password is left out."""
     line = f"cURL Command: curl -X {request.method} {quote(endpoint + request.target)}"
     if request.body is not None:
-        line += f" -d {quote(request.body.decode(errors='replace'))}"
+        body = _PASSWORD_FIELD.sub('"password": "***"', request.body.decode(errors="replace"))
+        line += f" -d {quote(body)}"
     echo_error(line)
 
 

@@ -144,7 +144,8 @@ def _sorted_member_list(cluster_id: str, listed: Iterable[Member]) -> MemberList
 class Observer:
     """Polls the cluster behind `endpoints` repeatedly, and remembers its members between polls.
 
-    It queries both `endpoints` and the client URLs that the members advertise.
+    It queries both `endpoints` and the client URLs that the members advertise. Another cluster may
+    respond at the latter, so only the endpoints decide which cluster is polled.
     """
 
     def __init__(self, prober: Prober, endpoints: Sequence[str]) -> None:
@@ -159,8 +160,7 @@ class Observer:
         started = clocks.monotonic()
         known_urls = _client_urls(self._member_list.members)
         by_url = await self._prober.samples([*self._endpoints, *known_urls])
-        with_list = [sample for sample in _successful(by_url) if sample.member_list]
-        if with_list:
+        if with_list := self._with_own_member_list(_successful(by_url)):
             newest = max(with_list, key=lambda sample: sample.metrics.commit)
             self._member_list = newest.member_list or self._member_list
             new_urls = [url for url in _client_urls(self._member_list.members) if url not in by_url]
@@ -179,6 +179,12 @@ class Observer:
             endpoint_errors = dict(zip(by_url, reasons, strict=True))
         cluster_id = self._member_list.cluster_id
         return ClusterSnapshot(started, cluster_id, members, results, endpoint_errors)
+
+    def _with_own_member_list(self, samples: Sequence[Sample]) -> list[Sample]:
+        """Returns the samples with a member list of the cluster that the endpoints belong to."""
+        ids = {each.address: each.member_list.cluster_id for each in samples if each.member_list}
+        own = {ids[url] for url in self._endpoints if url in ids} or {self._member_list.cluster_id}
+        return [sample for sample in samples if ids.get(sample.address) in own]
 
     async def _explain_endpoint(self, url: str) -> str:
         """Returns why an endpoint has given no member list.

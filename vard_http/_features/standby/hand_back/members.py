@@ -3,7 +3,7 @@
 import asyncio
 import ssl
 import tempfile
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Container, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import lru_cache
@@ -76,7 +76,9 @@ class Members:
             url for endpoint in found for member in endpoint.members for url in member.client_urls
         )
         cluster_ids = {0, *(endpoint.cluster_id for endpoint in found)}
-        others = await all_of(map(self._visit, self._unvisited(advertised, found)))
+        others = await all_of(
+            self._visit(url, cluster_ids) for url in self._unvisited(advertised, found)
+        )
         return found + [endpoint for endpoint in others if endpoint.cluster_id in cluster_ids]
 
     def _unvisited(self, urls: Iterable[str], found: list[Endpoint]) -> list[str]:
@@ -111,11 +113,16 @@ class Members:
         """
         return replace(self._source, tokens={})
 
-    async def _visit(self, url: str) -> Endpoint:
+    async def _visit(self, url: str, cluster_ids: Container[int] | None = None) -> Endpoint:
+        """Finds out what serves at `url`. With `cluster_ids`, only those get the password."""
         side = Side.NOBODY
         try:
             async with self._without_tokens().connect(url) as connection:
                 side = await self._program_at(url)
+                if cluster_ids is not None and self._source.user:
+                    cluster_id = await connection.anonymous_cluster_id()
+                    if cluster_id not in cluster_ids:
+                        return Endpoint(url, side, cluster_id=cluster_id)
                 side = await self._side_of(connection, side)
                 if side is Side.UNKNOWN:
                     return Endpoint(url, side, _SAME_ID)

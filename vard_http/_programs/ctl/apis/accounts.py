@@ -1,7 +1,7 @@
 """`Accounts`, through which vardctl manages either API's users and roles."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import ClassVar, Literal, NamedTuple
 
 from vard_http._programs.ctl.session import Session
@@ -30,6 +30,10 @@ class Accounts(ABC):
     def __init__(self, session: Session) -> None:
         self._session = session
 
+    @property
+    def session(self) -> Session:
+        return self._session
+
     def absence_hint(self, kind: Literal["user", "role", "auth"]) -> str:
         """Returns a hint if the other API has what this one lacks, or an empty string."""
         return ""
@@ -37,6 +41,14 @@ class Accounts(ABC):
     def namesake_hint(self, user: str) -> str:
         """Returns a hint if the other API has a user of this name, or an empty string."""
         return ""
+
+    def holders(self, role: str) -> Sequence[str]:
+        """Returns the names of the users that have a role."""
+        return [user for user, roles in self.roles_by_user().items() if role in roles]
+
+    def roles_by_user(self, only: Container[str] | None = None) -> dict[str, Sequence[str]]:
+        """Returns the roles of all users, or of those that exist among `only`."""
+        return {user: self.roles_of(user) for user in self.users() if only is None or user in only}
 
     @abstractmethod
     def is_enabled(self) -> bool: ...

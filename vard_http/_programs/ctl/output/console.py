@@ -110,13 +110,25 @@ def prompt_password(label: str, user: str) -> str:
     """Reads a password from the terminal without echoing it, or as a line of standard input.
 
     On a terminal the prompt names the user, because one command can need two passwords. Otherwise
-    the prompt is part of the output, and is the same as etcdctl's.
+    the prompt is part of the output, and is the same as etcdctl's. Raises CommandError for an empty
+    password, which is what an unset variable or the end of the input gives.
     """
+    password = ""
     if sys.stdin.isatty():
-        return getpass.getpass(escape_controls(f"{label} for {user}: "))
-    echo(f"{label}: ", end="")
-    password = sys.stdin.readline().removesuffix("\n").strip(INVISIBLE)
-    echo()
+        with contextlib.suppress(EOFError):
+            password = getpass.getpass(escape_controls(f"{label} for {user}: "))
+    else:
+        echo(f"{label}: ", end="")
+        password = sys.stdin.readline().removesuffix("\n").strip(INVISIBLE)
+        echo()
+    return require_password(user, password)
+
+
+def require_password(user: str, password: str) -> str:
+    """Returns `password`. Raises CommandError if it is empty."""
+    if not password:
+        reason = f"{user} needs a password, but got an empty one, so nothing was changed"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     return password
 
 
@@ -135,9 +147,30 @@ def confirm(action: str) -> None:
     """Prompts for permission to do `action`, a verb phrase. Raises CommandError without it."""
     if not sys.stdin.isatty():
         reason = f"cannot prompt for confirmation without a terminal: use --yes to {action}"
-        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
-    if not click.confirm(f"{action[0].upper()}{action[1:]}?", err=True):
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason + _endpoints_note())
+    if not ask(f"{action[0].upper()}{action[1:]}?"):
         raise command_error(ExitCode.BAD_ARGUMENTS, "not confirmed, so nothing was changed")
+
+
+def ask(question: str) -> bool:
+    """Asks a yes-or-no question, below a line with the endpoints that the command acts on.
+
+    A variable or a context may have chosen another cluster than the user has in mind.
+    """
+    if endpoints := _current_endpoints():
+        echo_error(f"Cluster: {endpoints}")
+    return click.confirm(question, err=True)
+
+
+def _endpoints_note() -> str:
+    endpoints = _current_endpoints()
+    return f" (cluster: {endpoints})" if endpoints else ""
+
+
+def _current_endpoints() -> str:
+    """Returns the endpoints of the running command's Session, if there is one."""
+    context = click.get_current_context(silent=True)
+    return ",".join(context.obj.endpoints) if context and context.obj else ""
 
 
 def ignore_unstarted_requests() -> None:

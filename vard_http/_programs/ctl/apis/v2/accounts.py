@@ -1,6 +1,6 @@
 """`Accounts` with the v2 API, with the requests and messages of etcdctl."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from http import HTTPStatus
 from typing import Literal, TypeVar
 
@@ -39,6 +39,11 @@ class V2Accounts(Accounts):
 
     def users(self) -> Sequence[str]:
         return [user.name for user in self._session.admin_call(accounts.users())]
+
+    def roles_by_user(self, only: Container[str] | None = None) -> dict[str, Sequence[str]]:
+        """Reads the list of users, because reading one fails if a role of it has been removed."""
+        users = self._session.admin_call(accounts.users())
+        return {user.name: user.roles for user in users if only is None or user.name in only}
 
     def roles_of(self, user: str) -> Sequence[str]:
         return self._call_about("user", user, accounts.user(user)).roles

@@ -100,6 +100,9 @@ class V3Accounts(Accounts):
     def revoke(self, role: str, pattern: str, *, read: bool, write: bool) -> bool:
         before = self._permission(role, pattern)
         after = before._replace(read=before.read and not read, write=before.write and not write)
+        if after == before:
+            reason = "etcdserver: permission is not granted to the role"  # etcd's own message
+            raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
         return self._replace_permission(role, before, after)
 
     def access(self, user: str, key: str) -> tuple[Sequence[str], list[Grant]] | None:

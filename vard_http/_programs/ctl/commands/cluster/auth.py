@@ -8,12 +8,25 @@ from vard_http._base.util.terminal import escape_name
 from vard_http._programs.ctl.api import api_flags, pass_backend
 from vard_http._programs.ctl.apis.accounts import Accounts
 from vard_http._programs.ctl.apis.hints import print_hint
+from vard_http._programs.ctl.apis.remaining_access import (
+    describe_role,
+    has_overlap,
+    holders_of,
+    report_other_api,
+)
 from vard_http._programs.ctl.apis.v2.accounts import V2Accounts
 from vard_http._programs.ctl.apis.v3.accounts import V3Accounts
 from vard_http._programs.ctl.commands.cluster.auth_setup import setup
 from vard_http._programs.ctl.goflags import GoGroup
 from vard_http._programs.ctl.options import exact_arguments, no_arguments, positional
-from vard_http._programs.ctl.output.console import CommandError, ExitCode, echo, prompt_new_password
+from vard_http._programs.ctl.output.console import (
+    CommandError,
+    ExitCode,
+    echo,
+    prompt_new_password,
+    require_password,
+)
+from vard_http.client import Role
 
 _pass_accounts = pass_backend(V2Accounts, V3Accounts)
 _parse_user_name = exact_arguments("Please provide a username")
@@ -44,6 +57,7 @@ def enable_auth(accounts: Accounts) -> None:
     """Enable authentication. The user root must exist."""
     accounts.enable()
     echo("Authentication Enabled")
+    report_other_api(accounts)
 
 
 @auth.command("disable")
@@ -96,7 +110,7 @@ def add_user(accounts: Accounts, credentials: str) -> None:
     name, colon, password = credentials.partition(":")
     if not colon:
         password = prompt_new_password(name)
-    accounts.add_user(name, password)
+    accounts.add_user(name, require_password(name, password))
     echo(f"User {name} created")
 
 
@@ -127,6 +141,7 @@ def _warn_of_namesake(accounts: Accounts, name: str) -> None:
     """
     if hint := accounts.namesake_hint(name):
         print_hint(f"This changed only {accounts.name}, and {hint} too")
+    report_other_api(accounts)
 
 
 @user.command("grant")
@@ -145,6 +160,7 @@ def grant_roles(accounts: Accounts, roles: tuple[str, ...], arguments: Sequence[
 def revoke_roles(accounts: Accounts, roles: tuple[str, ...], arguments: Sequence[str]) -> None:
     """Revoke roles from a user."""
     _change_roles(accounts.revoke_roles, roles, arguments)
+    report_other_api(accounts, users=arguments)
 
 
 def _change_roles(
@@ -195,8 +211,10 @@ def add_role(accounts: Accounts, name: str) -> None:
 @_pass_accounts
 def remove_role(accounts: Accounts, name: str) -> None:
     """Remove a role."""
+    holders = holders_of(accounts, name)
     accounts.remove_role(name)
     echo(f"Role {name} removed")
+    report_other_api(accounts, role=name, users=holders)
 
 
 @role.command("grant")
@@ -239,8 +257,23 @@ def revoke_permission(
     """Revoke a role's permission to read or write keys."""
     read, write = _parse_permission(accounts, path, read, write, readwrite)
     name = _parse_role_name(arguments)
-    changed = accounts.revoke(name, path, read=read, write=write)
+    # The command may take away the caller's own right to read this.
+    before = accounts.role(name)
+    holders = holders_of(accounts, name)
+    try:
+        changed = accounts.revoke(name, path, read=read, write=write)
+    except CommandError as error:
+        error.message = f"{error.message}\nNote: {describe_role(before)}"
+        raise
     _report_permission_change(name, changed, "revoked")
+    after = Role(
+        name,
+        tuple(each for each in before.read if not (read and each == path)),
+        tuple(each for each in before.write if not (write and each == path)),
+    )
+    if has_overlap(after, path, read=read, write=write):
+        print_hint(f"Note: other permissions cover these keys: {describe_role(after)}")
+    report_other_api(accounts, role=name, users=holders)
 
 
 def _parse_permission(

@@ -16,6 +16,7 @@ import click
 from vard_http._programs.ctl.apis.accounts import Accounts
 from vard_http._programs.ctl.apis.v2.accounts import V2Accounts
 from vard_http._programs.ctl.apis.v3.accounts import V3Accounts
+from vard_http._programs.ctl.commands.cluster.auth_survey import Survey
 from vard_http._programs.ctl.goflags import GoCommand
 from vard_http._programs.ctl.output.console import (
     CommandError,
@@ -25,6 +26,7 @@ from vard_http._programs.ctl.output.console import (
     echo_error,
     is_v2_disabled,
     prompt_new_password,
+    require_password,
 )
 from vard_http._programs.ctl.session import Session, pass_session
 from vard_http.client import ApiError
@@ -54,13 +56,17 @@ def setup(session: Session, texts: Sequence[str]) -> None:
 
     It sets the password of root, for which it prompts, wherever authentication is still disabled.
     --grant creates a user and a role of the same name. The user logs in with a client certificate,
-    or with a password after `user passwd`. Repeat the command to add more users.
+    or with a password after `user passwd`. Repeat the command to add more users. At the end it
+    tries each member without a login, and fails if one is still open.
     """
     grants = [_parse_grant(text) for text in texts]
     timeout = max(session.options.timeout, _MIN_TIMEOUT_SECONDS)
     total = max(session.options.total_timeout, timeout * len(session.endpoints))
     session.options = replace(session.options, timeout=timeout, total_timeout=total)
-    v2 = V2Accounts(session)
+    survey = Survey(session)
+    v2_session = session.at(survey.v2_url or survey.first_url)
+    click.get_current_context().call_on_close(v2_session.close)
+    v2 = V2Accounts(v2_session)
     v3 = V3Accounts(session)
     v2_grants = [grant for grant in grants if grant.pattern.startswith("/")]  # as all v2 keys do
     for grant in v2_grants:
@@ -91,6 +97,7 @@ def setup(session: Session, texts: Sequence[str]) -> None:
             " see `vardctl role remove --v3 guest`"
         )
     _protect(v3, grants, password)
+    survey.check_closed()
 
 
 def _parse_grant(text: str) -> _Grant:
@@ -103,18 +110,13 @@ def _parse_grant(text: str) -> _Grant:
 
 def _root_password(session: Session) -> str:
     name, password = session.credentials or ("", "")
-    if name != _ROOT:
-        password = prompt_new_password(_ROOT)
-    if not password:
-        reason = "root needs a password: type it, pipe it in, or use --user root:PASSWORD"
-        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
-    return password
+    return require_password(_ROOT, password) if name == _ROOT else prompt_new_password(_ROOT)
 
 
 def _check_roles(accounts: Accounts, grants: Sequence[_Grant]) -> None:
     """Rejects a grant that would take over a role with other permissions or other users."""
     for name in sorted({grant.user for grant in grants}.intersection(accounts.roles())):
-        holders = [user for user in accounts.users() if name in accounts.roles_of(user)]
+        holders = accounts.holders(name)
         role = accounts.role(name)
         wanted = {grant.pattern for grant in grants if grant.user == name}
         if name not in holders and (holders or {*role.read, *role.write} - wanted):

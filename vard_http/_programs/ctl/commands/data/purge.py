@@ -10,7 +10,7 @@ from typing import Any, Final
 import click
 
 from vard_http._base.util.formatting import printable_path
-from vard_http._programs.ctl.output.console import ExitCode, command_error, echo, echo_error
+from vard_http._programs.ctl.output.console import ExitCode, ask, command_error, echo, echo_error
 from vard_http._programs.ctl.session import Session, pass_session
 from vard_http.client import Client, ClientError, Response
 from vard_http.client.requests import Call, get_request, json_request
@@ -71,7 +71,7 @@ def _confirm(scope: str) -> None:
             f"add --yes to purge the history of {scope};"
             " `vardctl history -- purge` shows the key of that name",
         )
-    if not click.confirm(f"Permanently purge the history of {scope}?"):
+    if not ask(f"Permanently purge the history of {scope}?"):
         raise command_error(ExitCode.BAD_ARGUMENTS, "nothing was purged")
 
 

@@ -39,7 +39,13 @@ from vard_http._programs.ctl.options import (
     subtree_option,
     yes_option,
 )
-from vard_http._programs.ctl.output.console import CommandError, ExitCode, command_error, echo_error
+from vard_http._programs.ctl.output.console import (
+    CommandError,
+    ExitCode,
+    ask,
+    command_error,
+    echo_error,
+)
 from vard_http._programs.ctl.output.objects import decodes_by_default, is_kubernetes_object
 from vard_http._programs.ctl.output.progress import progress_bar
 from vard_http._programs.ctl.session import V3, Session, pass_session
@@ -196,7 +202,8 @@ def _confirm(plan: UndoPlan) -> None:
     if not sys.stdin.isatty():
         reason = "cannot prompt for confirmation without a terminal: use --yes or --dry-run"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
-    click.confirm(f"Restore {pluralize(len(plan.writes), 'key', 'keys')}?", abort=True, err=True)
+    if not ask(f"Restore {pluralize(len(plan.writes), 'key', 'keys')}?"):
+        raise click.Abort
 
 
 def _apply(

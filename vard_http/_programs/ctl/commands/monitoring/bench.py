@@ -188,7 +188,7 @@ def bench(
 def _reachable_endpoints(session: Session) -> list[str]:
     """Returns the client URLs that respond. Raises CommandError if there are none."""
     targets = []
-    with session.cluster as client:
+    with session.synced_client(probe=True) as client:
         for url in client.endpoints:
             try:
                 client.request("GET", "/version", endpoint=url)
@@ -210,7 +210,7 @@ async def _run(session: Session, load: Load, targets: Sequence[str]) -> Results:
     async with contextlib.AsyncExitStack() as stack:
         workers = []
         for url in islice(cycle(targets), load.connections):
-            client = await stack.enter_async_context(session.new_client(AsyncClient))
+            client = await stack.enter_async_context(session.at(url).new_client(AsyncClient))
             workers.append(Worker(client, url, load, stop))
         await stack.enter_async_context(_temporary_directory(workers[0].client, load.directory))
         key_numbers = iter(range(load.keys))
