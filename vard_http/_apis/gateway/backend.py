@@ -12,7 +12,7 @@ from collections.abc import Callable, Container, Coroutine
 from copy import copy
 from typing import Any, Final, Self
 
-from vard_http._apis.gateway.layout import KEYS_ROOT, subtree_end
+from vard_http._apis.gateway.layout import KEYS_ROOT, in_order_number, subtree_end
 from vard_http._apis.gateway.leases import UnusedLease
 from vard_http._apis.gateway.planning import PlannedWrite
 from vard_http._apis.gateway.upstream import UpstreamWatcher
@@ -234,6 +234,9 @@ class GatewayBackend:
                 if begin.startswith(key) and not self._allows(begin, end, True):
                     raise unauthorized_error()
             if isinstance(command, Create) and command.in_order:
+                self._mirror.name_in_order(planned)
+            elif planned.prev is None and in_order_number(key) > self._mirror.last_name:
+                # The key is copied from another server's queue, so later names must sort after it.
                 self._mirror.name_in_order(planned)
             revision, event = await self._commit(planned)
             if revision:

@@ -5,7 +5,7 @@
 | `/legacy/a/b` | the file `/a/b` with its plain value; a TTL is a lease |
 | `/legacy/a/` | a directory that is empty or has a TTL; other directories are implicit |
 | `/legacy//last` | the v2 action of a transaction, if its changes alone do not show it |
-| `/legacy//name` | the highest name of a key that was created in order |
+| `/legacy//name` | the highest in-order name that POST has given, or that a new key had |
 | `/legacy//sync` | a key that is written to find out how far the watch has got |
 
 If a key is both a file and a prefix of other keys, v2 shows the file and hides the others.
@@ -32,6 +32,10 @@ _DIRECTORY_VALUE: Final = re.compile(rb"(\d{1,19})(?: (\d{1,19}))?")
 """Matches a directory's createdIndex, optionally followed by its expiry time."""
 _V2_KEY: Final = re.compile(rb"(?:/(?!\.{1,2}(?:/|\Z))[^/]+)+/?")
 """Matches a path without empty, `.` or `..` segments. A final slash marks a directory."""
+
+_IN_ORDER_NAME_DIGITS: Final = 20
+_MAX_IN_ORDER_NUMBER: Final = 1 << 53
+"""No index gets this high, so a higher name is a client's own, such as a time in nanoseconds."""
 
 _LEASE_ID_MARKER: Final = 0b1010110011010110
 """A lease ID that encodes its expiry has these upper 16 bits, then the time, then a number.
@@ -64,6 +68,14 @@ class ActionRecord(NamedTuple):
 def is_v2_key(key: bytes) -> bool:
     """Returns whether a key, given without the prefix, corresponds to a v2 path."""
     return key.count(b"/") <= MAX_KEY_SEGMENTS and _V2_KEY.fullmatch(key) is not None
+
+
+def in_order_number(path: bytes) -> int:
+    """Returns the number in a path's last name if POST could have given that name, or else 0."""
+    name = path[path.rfind(b"/") + 1 :]
+    if len(name) != _IN_ORDER_NAME_DIGITS or not name.isdigit():
+        return 0
+    return int(name) if int(name) <= _MAX_IN_ORDER_NUMBER else 0
 
 
 def encode_record(record: ActionRecord) -> bytes:

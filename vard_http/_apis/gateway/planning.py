@@ -38,6 +38,11 @@ class PlanningStore(Store):
         self.newest_name = 0
         self._last_planned_name = 0
 
+    @property
+    def last_name(self) -> int:
+        """Returns a number that every gateway's next in-order name exceeds."""
+        return max(self.index, self.newest_name)
+
     def name_in_order(self, planned: PlannedWrite) -> None:
         """Makes an in-order create succeed only if its name is above all earlier ones."""
         name = planned.path.rpartition(b"/")[2]
@@ -46,7 +51,7 @@ class PlanningStore(Store):
 
     def next_in_order_name(self) -> int:
         """Returns a name above all that this gateway has seen or has tried to use."""
-        self._last_planned_name = max(self.index, self.newest_name, self._last_planned_name) + 1
+        self._last_planned_name = max(self.last_name, self._last_planned_name) + 1
         return self._last_planned_name
 
     def _put_node(
