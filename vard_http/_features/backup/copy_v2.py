@@ -1,18 +1,16 @@
 """Copies the v2 keys of one running server into another over HTTP.
 
-It lists both trees, plans the differences (plan.py), writes them (execution.py), and repeats until
-nothing differs. follow.py uses the same copier to keep up with later changes.
-
-Throughout, `wanted` is the source's tree and `found` is the target's.
+It reads both trees (versions.py), asks the ledger what to write (ledger.py), writes that
+(execution.py), and repeats until nothing is left. follow.py uses the same copier to keep up with
+later changes.
 """
 
-import posixpath
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass
-from functools import partial
 from http import HTTPStatus
 from typing import Final
 
+from vard_http._apis.gateway.layout import in_order_number
 from vard_http._base.util import clocks, threads
 from vard_http._base.util.formatting import (
     pluralize,
@@ -21,15 +19,29 @@ from vard_http._base.util.formatting import (
     summarize_paths,
 )
 from vard_http._features.backup.errors import TransferError
-from vard_http._features.backup.execution import WORKER_THREADS, StepResult, execute_phases
-from vard_http._features.backup.plan import CopyState, Plan, make_plan
+from vard_http._features.backup.execution import (
+    WORKER_THREADS,
+    StepResult,
+    execute_phases,
+    execute_step,
+)
+from vard_http._features.backup.ledger import MIN_COPY_TTL_SECONDS, Ledger, Problem
+from vard_http._features.backup.plan import Plan, Step
+from vard_http._features.backup.queues import MAX_FILLER_WRITES, raise_next_name, unordered_queues
 from vard_http._features.backup.tree import (
-    Tree,
+    TreeEntry,
+    is_within,
     parents,
     possibly_mangled_paths,
-    read_listing,
     text_of,
-    tree_of,
+)
+from vard_http._features.backup.versions import (
+    Subtree,
+    Version,
+    Versions,
+    is_alike,
+    is_unchanged,
+    read_subtree,
 )
 from vard_http.client import ApiError, Client, errors
 
@@ -47,6 +59,9 @@ _CONCURRENT_WRITE_ERRORS: Final = (
 
 _LISTED_NODES_PER_REQUEST: Final = 20
 """Reading one node by itself costs about as much as this many nodes in a full listing."""
+
+_HIDDEN_NAME: Final = b"/_"
+"""Listings omit a node whose name begins with an underscore, and all below it."""
 
 _STEPS_PER_PROGRESS_CALL: Final = 100
 
@@ -67,11 +82,10 @@ class V2Missing(TransferError):
 
 @dataclass(eq=False)
 class V2Copier:
-    """Writes the keys of `source`, with their TTLs, to `target`.
+    """Writes the keys of `source`, with their TTLs, to `target`, by the rule in ledger.py.
 
-    It changes a key that differs in the target only with `overwrite`, or if no other client has
-    changed it there since it was last equal. Every change is a compare-and-swap, so concurrent
-    writes are never lost. `hidden` names hidden nodes to copy, because servers do not list them.
+    Every change of a key is a compare-and-swap, so concurrent writes are never lost. `hidden` names
+    hidden nodes to copy, because servers do not list them.
     """
 
     source: Client
@@ -84,125 +98,218 @@ class V2Copier:
 
     def __post_init__(self) -> None:
         self.written = 0
-        self._copied: CopyState = {}
-        self._ttl_check_times: dict[bytes, float] = {}
-        """Maps each path with a TTL to the clocks.monotonic() at which to compare it again."""
+        self._ledger = Ledger()
+        self._has_read = False
+        self._source_index = 0
+        self._highest_name = 0
+        """The highest in-order name that the target was asked to exceed."""
+        self._names_exceed = 0
+        """The target's next in-order name is known to be above this number."""
+
+    @property
+    def problems(self) -> dict[bytes, Problem]:
+        """Returns the nodes that may not have their last value in the target."""
+        return self._ledger.problems
+
+    def start_following(self) -> None:
+        """Prepares for a target whose clients need every key at all times."""
+        self._ledger.is_following = True
+        self._ledger.min_ttl = MIN_COPY_TTL_SECONDS
+
+    def mark_synced(self, index: int) -> None:
+        """Notes that clients whose last write to the source is at most `index` may now move."""
+        self._ledger.synced_index = max(index, 1)
+        # A difference may now be their write, and their watchers expect an event for each key.
+        self.overwrite = False
+        self.bulk_writer = None
 
     def copy(self, *, following: bool = False) -> Iterator[str]:
-        """Copies until a comparison finds nothing to write, then yields the lines of a report.
+        """Copies until a comparison finds at most TTLs to write, then yields the lines of a report.
 
         Keys that are already equal are skipped, so an interrupted import can be resumed. With
-        `following`, conflicts count as writes of clients that have moved to the target.
+        `following`, a node that was written only in the target is no error.
 
-        Raises V2Missing, ClusterUnavailable, and TransferError for conflicts or if the source
+        Raises V2Missing, ClusterUnavailable, and TransferError for problems or if the source
         changes faster than it can be copied.
         """
-        source = self.source.endpoints[0]
-        target = self.target.endpoints[0]
+        self._ledger.is_following = following
         for _ in range(MAX_PASSES):
-            wanted, found, index = self._read_all()
-            if not following:
-                # Forget what has disappeared from the target, so that it is created again.
-                self._copied = {path: at for path, at in self._copied.items() if path in found}
-            plan = self._write(wanted, found)[0]
-            if not any(plan.phases):
+            tops, source, target = self._read({b"/"})
+            plan, contended = self._write(tops, source, target)
+            left = contended | {step.path for step in plan.steps if not _is_renewal(step)}
+            if not left:
                 break
         else:
-            differences = pluralize(sum(map(len, plan.phases)), "difference is", "differences are")
             raise TransferError(
-                f"{source} changes faster than it can be copied: {differences}"
-                " left; stop its writers, then run this again"
+                f"{self.source.endpoints[0]} changes faster than it can be copied:"
+                f" {pluralize(len(left), 'difference is', 'differences are')} left; stop its"
+                " writers, then run this again"
             )
-        if plan.conflicts and not following:
-            paths = [conflict.path for conflict in plan.conflicts]
-            raise TransferError(
-                f"{pluralize(len(paths), 'node is', 'nodes are')} different in {target}, and left"
-                f" unchanged: {summarize_paths(paths)}; all others were copied. --overwrite gives"
-                " keys the source's values; a directory in place of a key, or a key in place of a"
-                " directory, has to be removed first"
-            )
-        yield (
-            f"{target} has {pluralize_all(len(wanted), 'node', 'nodes')} that {source} lists at"
-            f" index {index}; {pluralize(self.written, 'was', 'were')} written"
-        )
-        if plan.extra:
-            yield f"{pluralize(plan.extra, 'more node is', 'more nodes are')} only in {target}"
-        if plan.conflicts:
-            yield (
-                f"{pluralize(len(plan.conflicts), 'of them was', 'of them were')} changed or"
-                " removed there, and left unchanged"
-            )
-        if mangled := possibly_mangled_paths(wanted):
-            yield (
-                f"{pluralize(len(mangled), 'node has', 'nodes have')} U+FFFD in name or value:"
-                " etcd returns it for bytes that are not UTF-8; to preserve those bytes,"
-                " import the data directory"
-            )
-        yield (
-            "v2's users, roles and hidden nodes not named by --hidden cannot be read, and were not"
-            " copied"
-        )
+        index = self._source_index
+        self._ledger.min_ttl = 0
+        if extended := self._ledger.extended_paths():
+            self.copy_paths(extended)
+
+        def is_copy(path: bytes) -> bool:
+            return path in source
+
+        # Without clients, the target's own in-order keys are not part of the same queue's history.
+        queued = target if following else {path: target[path] for path in source.keys() & target}
+        unordered = unordered_queues(queued, self._names_exceed, is_copy)
+        taken = [path for path in source if self._ledger.is_taken(path)]
+        different = [path for path in taken if not is_alike(source[path], target.get(path))]
+        if following:
+            self._require_no_problems(unordered)
+        else:
+            self._require_equality({*different, *self.problems.keys() & taken}, unordered)
+        yield from self._report(source, target, index, different)
 
     def copy_paths(self, paths: Collection[bytes]) -> set[bytes]:
         """Copies the subtrees at `paths`. Returns the paths where another client wrote first.
 
         Raises TransferError and ClusterUnavailable, after which all of `paths` must be retried.
         """
-        if b"/" in paths or len(paths) * _LISTED_NODES_PER_REQUEST > len(self._copied):
-            wanted, found, _ = self._read_all()
-        else:
-            with threads.ThreadPoolExecutor(WORKER_THREADS) as pool:
-                wanted = _merge(pool.map(partial(_read_subtree, self.source, quorum=True), paths))
-                # A stale read of the target is harmless, because every write is conditional.
-                found = _merge(pool.map(partial(_read_subtree, self.target), paths))
-        return self._write(wanted, found)[1]
+        return self._write(*self._read(paths))[1]
 
     def paths_due_for_ttl_check(self) -> set[bytes]:
         """Returns the paths whose TTL is half over. They are polled, as refreshes have no event."""
-        now = clocks.monotonic()
-        paths = {path for path, due in self._ttl_check_times.items() if due <= now}
-        for path in paths:
-            del self._ttl_check_times[path]
-        return paths
+        return self._ledger.take_due(clocks.monotonic())
 
-    def _read_all(self) -> tuple[Tree, Tree, int]:
-        """Returns the source's tree, the target's tree, and the source's etcd index."""
-        wanted, index = _list_tree(self.source, self.hidden)
-        missing = [printable_path(path) for path in self.hidden if path not in wanted]
+    def _require_no_problems(self, unordered: set[bytes]) -> None:
+        problems = self.problems | dict.fromkeys(unordered, Problem.UNORDERED)
+        if not problems:
+            return
+        sentences = list(describe_problems(problems))
+        if not {Problem.DIFFERENT, Problem.ONLY_IN_SOURCE}.isdisjoint(problems.values()):
+            sentences.append("If no client has moved yet, run this again with --overwrite")
+        raise TransferError(
+            f"check {pluralize(len(problems), 'node', 'nodes')} in {self.target.endpoints[0]};"
+            f" all others were copied. {'. '.join(sentences)}"
+        )
+
+    def _require_equality(self, different: set[bytes], unordered: set[bytes]) -> None:
+        target = self.target.endpoints[0]
+        reasons = []
+        if different:
+            reasons.append(
+                f"{pluralize(len(different), 'node is', 'nodes are')} different in {target}, and"
+                f" left unchanged: {summarize_paths(sorted(different))}; all others were copied."
+                " --overwrite gives keys the source's values; a directory in place of a key, or a"
+                " key in place of a directory, has to be removed first"
+            )
+        if unordered:
+            reasons.append(
+                f"new in-order keys in {target} would sort before those that were copied to"
+                f" {summarize_paths(sorted(unordered))}: its index is more than"
+                f" {MAX_FILLER_WRITES} behind, or the user may not write below /. Let the"
+                " consumers empty these queues before the producers start"
+            )
+        if reasons:
+            raise TransferError(". ".join(reasons))
+
+    def _report(
+        self, source: Versions, target: Versions, index: int, different: Sequence[bytes]
+    ) -> Iterator[str]:
+        url = self.target.endpoints[0]
+        yield (
+            f"{url} has {pluralize_all(len(source), 'node', 'nodes')} that"
+            f" {self.source.endpoints[0]} lists at index {index};"
+            f" {pluralize(self.written, 'was', 'were')} written"
+        )
+        if extra := sorted(filter(self._ledger.is_taken, target.keys() - source.keys())):
+            count = pluralize(len(extra), "more node is", "more nodes are")
+            yield f"{count} only in {url}: {summarize_paths(extra)}"
+        if different:
+            yield (
+                f"{pluralize(len(different), 'of them was', 'of them were')} changed or removed"
+                f" there, and left unchanged: {summarize_paths(sorted(different))}"
+            )
+        entries = {path: TreeEntry(version.value) for path, version in source.items()}
+        if mangled := possibly_mangled_paths(entries):
+            yield (
+                f"{pluralize(len(mangled), 'node has', 'nodes have')} U+FFFD in name or value:"
+                " etcd returns it for bytes that are not UTF-8; to preserve those bytes,"
+                f" import the data directory: {summarize_paths(sorted(mangled))}"
+            )
+        yield (
+            "v2's users, roles and hidden nodes not named by --hidden cannot be read, and were not"
+            " copied"
+        )
+
+    def _read(self, paths: Collection[bytes]) -> tuple[list[bytes], Versions, Versions]:
+        """Returns the tops of subtrees that include `paths`, and their nodes on both sides.
+
+        The hidden nodes are always included, since their watches may lag behind that of the root.
+        """
+        source: Versions = {}
+        target: Versions = {}
+        tops = set(paths)
+        # They come first, so that the later reads show it if one has expired with its directory.
+        for path in self.hidden:
+            for client, nodes in ((self.source, source), (self.target, target)):
+                subtree = _list(client, path)
+                nodes.update(item for item in subtree.nodes.items() if is_within(item[0], path))
+                tops.add(subtree.top)
+
+        tops = {top for top in tops if _HIDDEN_NAME not in top}
+        if b"/" in tops or len(tops) * _LISTED_NODES_PER_REQUEST > len(self._ledger):
+            tops = {b"/"}
+        with threads.ThreadPoolExecutor(WORKER_THREADS) as pool:
+            subtrees = {pair[0].top: pair for pair in pool.map(self._read_both, sorted(tops))}
+        for top, (originals, copies) in subtrees.items():
+            if subtrees.keys().isdisjoint(_above(top)):
+                source |= originals.nodes
+                target |= copies.nodes
+
+        missing = [printable_path(path) for path in self.hidden if path not in source]
         # At the start a missing hidden node is probably a typo. Later it may have been deleted.
-        if missing and not self._copied:
+        if missing and not self._has_read:
             raise TransferError(f"{self.source.endpoints[0]} has no {', '.join(missing)}")
-        found = _list_tree(self.target, self.hidden)[0] if wanted or self._copied else {}
-        return wanted, found, index
+        self._has_read = True
+        return [*subtrees, *self.hidden], source, target
 
-    def _write(self, wanted: Tree, found: Tree) -> tuple[Plan, set[bytes]]:
+    def _read_both(self, path: bytes) -> tuple[Subtree, Subtree]:
+        """Reads the same subtree from the source and from the target. It includes `path`."""
+        originals = _list(self.source, path)
+        if path == b"/":
+            self._source_index = originals.etcd_index
+            if not (originals.nodes or self._ledger or self.hidden or self._ledger.is_following):
+                return originals, originals  # with nothing to copy, the target needs no v2 API
+        copies = _list(self.target, originals.top)
+        self._names_exceed = max(self._names_exceed, copies.etcd_index)
+        return (originals, copies) if copies.top == originals.top else self._read_both(copies.top)
+
+    def _write(
+        self, tops: Collection[bytes], source: Versions, target: Versions
+    ) -> tuple[Plan, set[bytes]]:
         """Writes the differences. Returns the plan, and the paths where another client won."""
-        plan = make_plan(wanted, found, "overwrite" if self.overwrite else "create", self._copied)
-        for path in plan.unchanged:
-            self._copied[path] = (wanted[path].modified, found[path].modified)
-        now = clocks.monotonic()
-        for path, entry in wanted.items():
-            if entry.ttl is not None:
-                self._ttl_check_times[path] = now + entry.ttl / 2
+        ledger = self._ledger
+        ledger.overwrite = self.overwrite
+        highest_name = max(map(in_order_number, source), default=0)
+        if highest_name > max(self._highest_name, self._names_exceed):
+            reached = raise_next_name(self.target, highest_name)
+            self._names_exceed = max(self._names_exceed, reached)
+            self._highest_name = highest_name
+        plan = ledger.plan(tops, source, target, clocks.monotonic())
 
         total = sum(map(len, plan.phases))
-        contended = set()
+        contended: set[bytes] = set()
         failure: StepResult | None = None
-        for done, result in enumerate(self._execute(plan), 1):
+        for done, (result, copy) in enumerate(self._execute(plan), 1):
             if done % _STEPS_PER_PROGRESS_CALL == 0:
                 self.progress(done, total)
             path = result.step.path
-            entry = result.step.entry
             if result.error is None:
-                self._record_success(result)
+                self.written += 1
+                ledger.succeeded(result.step, copy, clocks.monotonic())
             elif isinstance(result.error, _CONCURRENT_WRITE_ERRORS):
+                ledger.rejected(result.step)
+                is_full = isinstance(result.error, errors.DirectoryNotEmpty)
+                if is_full and not any(is_within(other, path) for other in contended):
+                    ledger.give_up(path)  # what is in it may be hidden, so no listing would show it
                 contended.add(path)
             else:
                 failure = result
-                if isinstance(result.error, errors.OutcomeUnknown) and entry.value is not None:
-                    # Remember both possible states, so that either is later recognized as ours.
-                    previous_index = (found[path].modified,) if path in found else ()
-                    self._copied[path] = (entry.modified, entry.value, *previous_index)
         if failure is not None:
             raise TransferError(
                 f"{self.target.endpoints[0]}: {printable_path(failure.step.path)}: {failure.error};"
@@ -210,51 +317,101 @@ class V2Copier:
             ) from failure.error
         return plan, contended
 
-    def _record_success(self, result: StepResult) -> None:
-        step = result.step
-        self.written += 1
-        if step.action == "remove":
-            self._copied.pop(step.path, None)
-            return
-        self._copied[step.path] = (step.entry.modified, result.modified)
-        for parent in parents(step.path):
-            self._copied.setdefault(parent, (0, 0))  # the write has created it implicitly
+    def _execute(self, plan: Plan) -> Iterator[tuple[StepResult, Version | None]]:
+        """Executes a plan, first by the bulk writer and then the remaining steps one by one.
 
-    def _execute(self, plan: Plan) -> Iterator[StepResult]:
-        """Executes a plan, first by the bulk writer and then the remaining steps one by one."""
+        It yields each result with the node that the step has written.
+        """
         done = set()
         has_failed = False
         if self.bulk_writer is not None:
             for result in self.bulk_writer(plan):
                 done.add(result.step.path)
                 has_failed = result.error is not None
-                yield result
-        if not has_failed:
-            remaining = [[step for step in phase if step.path not in done] for phase in plan.phases]
-            yield from execute_phases(self.target, remaining)
+                yield result, Version(result.step.entry.value, result.modified, result.modified)
+        if has_failed:
+            return
+        copies: Versions = {}
+
+        def execute(client: Client, step: Step) -> int:
+            if step.action == "remove":
+                return execute_step(client, step)
+            copy = copies[step.path] = self._put(step)
+            return copy.modified
+
+        remaining = [[step for step in phase if step.path not in done] for phase in plan.phases]
+        for result in execute_phases(self.target, remaining, execute):
+            yield result, copies.pop(result.step.path, None)
+
+    def _put(self, step: Step) -> Version:
+        """Creates or changes a node, with the TTL that is left now. Raises ClientError."""
+        key = text_of(step.path)
+        asked = clocks.monotonic()
+        ttl = self._ledger.ttl_to_write(step.path, asked)
+        value = step.entry.value
+        existing = step.existing
+        if value is None and existing is not None:
+            return self._set_directory_ttl(step, ttl)
+        if value is None:
+            result = self.target.make_directory(key, ttl=ttl, prev_exist=False)
+        elif existing is None:
+            result = self.target.set(key, text_of(value), ttl=ttl, prev_exist=False)
+        elif _is_renewal(step):
+            result = self.target.set(key, None, ttl=ttl, prev_index=existing.modified, refresh=True)
+        else:
+            result = self.target.set(key, text_of(value), ttl=ttl, prev_index=existing.modified)
+        return Version.of(result.node, asked, clocks.monotonic())
+
+    def _set_directory_ttl(self, step: Step, ttl: int | None) -> Version:
+        """Changes a directory's TTL, unless another client has. Raises ClientError.
+
+        v2 has no compare-and-swap for directories. So if the response shows that this write has
+        replaced another client's TTL, that TTL is put back.
+        """
+        key = text_of(step.path)
+        asked = clocks.monotonic()
+        if _is_renewal(step):
+            result = self.target.set(key, None, ttl=ttl, prev_exist=True, refresh=True)
+        else:
+            result = self.target.make_directory(key, ttl=ttl, prev_exist=True)
+        answered = clocks.monotonic()
+        replaced = result.prev_node
+        assert replaced is not None
+        if is_unchanged(self._ledger.copy_of(step.path), Version.of(replaced, asked, answered)):
+            return Version.of(result.node, asked, answered)
+        their_ttl = None if replaced.expiration is None else max(replaced.ttl or 0, 1)
+        value = None if replaced.dir else replaced.value
+        self.target.set(key, value, ttl=their_ttl, prev_exist=True)
+        raise errors.CompareFailed(101, "Compare failed", key, result.etcd_index)
 
 
-def _list_tree(client: Client, hidden: Sequence[bytes]) -> tuple[Tree, int]:
-    """Returns a server's whole tree and its etcd index. Raises TransferError or V2Missing."""
+def describe_problems(problems: dict[bytes, Problem]) -> Iterator[str]:
+    """Yields one sentence, with the paths, for each kind of problem."""
+    for kind in Problem:
+        if paths := sorted(path for path, problem in problems.items() if problem is kind):
+            yield f"{kind.value.capitalize()}: {', '.join(map(printable_path, paths))}"
+
+
+def _is_renewal(step: Step) -> bool:
+    """Returns whether a step only replaces one TTL by another."""
+    existing = step.existing
+    if step.action != "change" or existing is None or existing.value != step.entry.value:
+        return False
+    return existing.ttl is not None and step.entry.ttl is not None
+
+
+def _above(path: bytes) -> tuple[bytes, ...]:
+    """Returns the directories above a path, including the root."""
+    return () if path == b"/" else (*parents(path), b"/")
+
+
+def _list(client: Client, path: bytes) -> Subtree:
+    """Reads a subtree. Raises TransferError or V2Missing if the server rejects that."""
     try:
-        return read_listing(client, b"/", hidden)
+        return read_subtree(client, path)
     except (ApiError, errors.EtcdError) as error:
         reason = f"{client.endpoints[0]} rejected the request to list its keys: {error}"
         if isinstance(error, ApiError) and error.status == HTTPStatus.NOT_FOUND:
             advice = "etcd 3.4 and 3.5 serve the v2 API only with --enable-v2, 3.6 never"
             raise V2Missing(f"{reason}; {advice}", client.endpoints[0]) from error
         raise TransferError(reason) from error
-
-
-def _read_subtree(client: Client, path: bytes, *, quorum: bool = False) -> Tree:
-    """Returns the subtree at `path`. If one of its ancestors is a key, returns that key."""
-    try:
-        return tree_of(client.get(text_of(path), recursive=True, quorum=quorum).node)
-    except errors.KeyNotFound:
-        return {}
-    except errors.NotDirectory:
-        return _read_subtree(client, posixpath.dirname(path), quorum=quorum)
-
-
-def _merge(trees: Iterator[Tree]) -> Tree:
-    return {path: entry for tree in trees for path, entry in tree.items()}

@@ -1,7 +1,7 @@
 """Executes the steps of a plan (plan.py) on a cluster, by concurrent v2 requests."""
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 import msgspec
@@ -28,10 +28,15 @@ class StepResult(msgspec.Struct, frozen=True):
     modified: int = 0
 
 
-def execute_phases(client: Client, phases: Sequence[Sequence[Step]]) -> Iterator[StepResult]:
+def execute_phases(
+    client: Client,
+    phases: Sequence[Sequence[Step]],
+    execute: Callable[[Client, Step], int] | None = None,
+) -> Iterator[StepResult]:
     """Executes the steps phase by phase, and yields the result of each attempted step.
 
     A failed step does not stop the others, unless the cluster is unavailable or rejects all writes.
+    `execute` replaces the function that sends a step and returns the node's modifiedIndex.
     """
     aborted = threads.Event()
 
@@ -39,7 +44,7 @@ def execute_phases(client: Client, phases: Sequence[Sequence[Step]]) -> Iterator
         if aborted.is_set():
             return None
         try:
-            return StepResult(step, None, _execute_step(client, step))
+            return StepResult(step, None, (execute or execute_step)(client, step))
         except ClientError as error:
             if isinstance(error, _FATAL_ERRORS):
                 aborted.set()
@@ -50,7 +55,7 @@ def execute_phases(client: Client, phases: Sequence[Sequence[Step]]) -> Iterator
             yield from filter(None, pool.map(attempt, phase))
 
 
-def _execute_step(client: Client, step: Step) -> int:
+def execute_step(client: Client, step: Step) -> int:
     """Returns the node's new modifiedIndex, or 0 if it was removed. Raises ClientError."""
     path = text_of(step.path)
     entry = step.entry

@@ -4,7 +4,9 @@ Watches report only which paths have changed. The copier then reads and compares
 lost event costs a full comparison but never loses data.
 """
 
+import math
 import signal
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from queue import Empty
@@ -12,8 +14,9 @@ from typing import Final, TypeVar
 
 from vard_http._base.util import clocks, threads
 from vard_http._base.util.formatting import pluralize
-from vard_http._features.backup.copy_v2 import V2Copier
+from vard_http._features.backup.copy_v2 import V2Copier, describe_problems
 from vard_http._features.backup.errors import TransferError
+from vard_http._features.backup.ledger import Problem
 from vard_http._features.backup.status import print_status
 from vard_http._features.backup.tree import is_within, text_of
 from vard_http.client import Client, ClientError, Item, Result, Watch, errors
@@ -83,11 +86,48 @@ class ChangedPaths:
             self._queue.put(error)
 
 
+class _StatusLines:
+    """Prints each new problem, and the index up to which the changes are copied.
+
+    A terminal shows the index in one line that changes. A file gets at most a line per second.
+    """
+
+    def __init__(self, copier: V2Copier) -> None:
+        self._copier = copier
+        self._problems: dict[bytes, Problem] = {}
+        self._shown: tuple[int, int] | None = None
+        self._next_line_time = -math.inf
+
+    def show_problems(self) -> None:
+        problems = self._copier.problems
+        if problems != self._problems:
+            for line in describe_problems(dict(problems.items() - self._problems.items())):
+                print_status(line)
+            self._problems = dict(problems)
+
+    def show_index(self, index: int) -> None:
+        problems = self._problems
+        now = clocks.monotonic()
+        is_transient = self._shown is not None and sys.stderr.isatty()
+        if self._shown == (index, len(problems)):
+            return
+        if not is_transient and now < self._next_line_time:
+            return
+        exception = f"except for {pluralize(len(problems), 'node', 'nodes')}, " if problems else ""
+        print_status(
+            f"{exception}in sync up to index {index};"
+            f" {pluralize(self._copier.written, 'node was', 'nodes were')} written",
+            transient=is_transient,
+        )
+        self._shown = (index, len(problems))
+        self._next_line_time = now + _POLL_INTERVAL_SECONDS
+
+
 def follow_changes(copier: V2Copier) -> list[str]:
     """Copies all keys and then their changes until Ctrl-C. Returns the report of a final pass.
 
-    It prints a line when the target has caught up for the first time and when an outage begins.
-    Repetitions of these lines are transient. Raises TransferError and ClientError.
+    It prints how far the target has caught up, and when an outage begins. Raises TransferError,
+    also if a node may not have its last value, and ClientError.
     """
     stopping = threads.Event()
 
@@ -96,26 +136,22 @@ def follow_changes(copier: V2Copier) -> list[str]:
         stopping.set()
 
     signal.signal(signal.SIGINT, stop)
+    copier.start_following()
+    status = _StatusLines(copier)
     with closing(ChangedPaths(copier.source, copier.hidden)) as changes:
-        pending = changes.take(0)
-        has_caught_up = False
+        pending = _retry_while_unavailable(copier.copy_paths, changes.take(0))
+        status.show_problems()
         while not stopping.is_set():
+            # Even the first status comes after this check, as copies can expire during a long pass.
+            pending |= copier.paths_due_for_ttl_check()
             if pending:
                 pending = _retry_while_unavailable(copier.copy_paths, pending)
-                if not pending:
-                    print_status(
-                        f"in sync up to index {changes.index};"
-                        f" {pluralize(copier.written, 'node was', 'nodes were')} written",
-                        transient=has_caught_up,
-                    )
-                    has_caught_up = True
-                    # Clients may now move to the target. A difference may be their write, and
-                    # their watchers expect a separate event for each key.
-                    copier.overwrite = False
-                    copier.bulk_writer = None
+            status.show_problems()
+            if not pending:
+                copier.mark_synced(changes.index)
+                status.show_index(changes.index)
             timeout = 0 if pending else _POLL_INTERVAL_SECONDS
             pending |= _retry_while_unavailable(changes.take, timeout)
-            pending |= copier.paths_due_for_ttl_check()
     print_status("comparing both sides once more")
     return _retry_while_unavailable(lambda: list(copier.copy(following=True)))
 

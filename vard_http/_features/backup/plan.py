@@ -1,6 +1,7 @@
 """Computes the writes that make a v2 subtree in a cluster match a desired tree.
 
-It does no I/O; execution.py performs the writes. `vardctl load` and the v2 import both use it.
+It does no I/O; execution.py performs the writes. `vardctl load` uses `make_plan`. The v2 import
+decides its steps in ledger.py, and only has them ordered here.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -66,10 +67,10 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: CopyState | None = 
     The mode `create` only adds nodes, `overwrite` also changes values and TTLs, and `replace` also
     removes the nodes that are not in `wanted`.
 
-    `copied` is given when the source is a live cluster. Then, in every mode, a copied node that no
-    other client has touched is changed or removed to follow the source. A copied node that another
-    client has removed is recreated only if it has also changed in the source. TTLs are always
-    compared.
+    `copied` is a frozen parameter, which no command passes. With it, in every mode, a copied node
+    that no other client has touched is changed or removed to follow the source. A copied node that
+    another client has removed is recreated only if it has also changed in the source. TTLs are
+    always compared.
     """
 
     def is_ours(path: bytes) -> bool:
@@ -138,6 +139,24 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: CopyState | None = 
         *_removal_phases(remove_last, found),
     ]
     return Plan(phases, conflicts, unchanged, len(extra) - len(remove_last))
+
+
+def order_steps(steps: Sequence[Step]) -> list[list[Step]]:
+    """Groups steps into phases, with the removals first.
+
+    It omits the creation of a directory without a TTL if a step below creates that implicitly.
+    """
+    removed = {step.path: step.entry for step in steps if step.action == "remove"}
+    changes = [step for step in steps if step.action == "change"]
+    creations = [step for step in steps if step.action == "create"]
+    implicit = _ancestors([step.path for step in creations])
+    creations = [
+        step for step in creations if step.entry.ttl is not None or step.path not in implicit
+    ]
+    # A directory that is about to expire must be renewed before anything is written into it.
+    renewals = [step for step in changes if step.entry.is_directory]
+    changes = [step for step in changes if not step.entry.is_directory]
+    return [renewals, *_removal_phases(removed, removed), *_write_phases(creations, changes)]
 
 
 def _ancestors(paths: Collection[bytes]) -> set[bytes]:
