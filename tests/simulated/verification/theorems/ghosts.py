@@ -51,7 +51,7 @@ def advance(before: View, servers: tuple[Server, ...], in_flight: tuple[Packet, 
 def _stored(ghost: Ghost, before: Server | None, server: Server) -> Ghost:
     """Records the votes that a server granted or received, and the entries that it accepted."""
     if before is None or before.incarnation != server.incarnation:
-        ghost = replace(ghost, pending=frozenset(), pending_votes=frozenset())
+        ghost = replace(ghost, pending_votes=frozenset())
     ghost = _voted(ghost, server)
     if server.role in (Role.CANDIDATE, Role.LEADER) and server.votes_received:
         # Its own vote may not be durable yet, and then a crash would undo it.
@@ -84,7 +84,9 @@ def is_given(vote: tuple[int, int], server: Server) -> bool:
 
 def _accepted(ghost: Ghost, before: Server | None, server: Server) -> Ghost:
     crashed = before is None or before.incarnation != server.incarnation
-    pending = frozenset() if crashed else ghost.pending
+    pending = ghost.pending
+    if crashed:  # That may be after an entry's write, but before its report.
+        pending = frozenset(each for each in pending if server.log.at(each[1].index) == each[1])
     pending |= {
         (server.term, entry) for entry in added(before.log if before else Log(), server.log)
     }

@@ -253,8 +253,7 @@ class Commits:
         pending = self._pending[server.node]
         log = server.log
         first = self._logs.fresh[server.node]
-        if before is not None and before.incarnation != server.incarnation:
-            pending.clear()
+        # This also covers a crash, which may come after an entry's write but before its report.
         for index in [index for index in pending if index >= first]:
             del pending[index]
         for entry in log.entries[first - log.start_index - 1 :]:
