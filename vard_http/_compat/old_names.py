@@ -97,6 +97,12 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "SURVEY_TIMEOUT_SECONDS": "_features.rejoin.detection:INSTALLATION_TIMEOUT_SECONDS",
         "check_no_other_cluster": "_compat.legacy.start_checks:check_no_other_cluster",
     },
+    "_features.resize.service": {
+        "ACKNOWLEDGEMENT_ELECTION_TIMEOUTS": (
+            "_member.replica.cluster.acknowledgements:ELECTION_TIMEOUTS"
+        ),
+        "POLL_SECONDS": "_member.replica.cluster.quorum_check:POLL_SECONDS",
+    },
     "_features.standby.liveness": {"Verdict": "_features.standby.liveness:LivenessFinding"},
     "_features.standby.preconditions": {
         "sees_peer_ports": "_compat.legacy.standby:sees_peer_ports",
@@ -136,6 +142,14 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "_member.replica.cluster.incarnation": {
         "HistoryGuard": "_member.replica.cluster.incarnation:IncarnationGuard"
+    },
+    "_member.replica.cluster.membership": {
+        "IsConnected": "_compat.legacy.membership:IsConnected",
+        "check_add": "_compat.legacy.membership:check_add",
+        "check_remove": "_compat.legacy.membership:check_remove",
+    },
+    "_member.replica.cluster.reconfiguration": {
+        "HEALTH_INTERVAL_SECONDS": "_compat.legacy.membership:HEALTH_INTERVAL_SECONDS"
     },
     "_member.replica.cycle.loop": {
         "STALL_THRESHOLD_SECONDS": "_compat.legacy.constants:STALL_THRESHOLD_SECONDS",

@@ -15,7 +15,7 @@ from tests.harness.servers.processes import Endpoint, Kind, Server
 from tests.harness.waiting import wait_until
 
 NO_RECONFIG_CHECK = "--strict-reconfig-check=false"
-"""Without this flag, a membership change requires five seconds of connection to the peers."""
+"""Without this flag, a membership change requires that a majority responds afterwards."""
 
 
 def members(server: Server) -> list[Mapping[str, Any]]:

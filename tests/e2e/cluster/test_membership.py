@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -272,18 +271,19 @@ def test_the_strict_reconfig_check_rejects_changes_that_lose_the_quorum(single: 
     assert (rejected.status, rejected.body) == (500, b'{"message":"Internal Server Error"}')
 
 
-def test_the_strict_reconfig_check_requires_members_to_be_connected_for_five_seconds() -> None:
-    started = time.monotonic()
+def test_the_strict_reconfig_check_lets_only_the_dead_member_of_three_leave() -> None:
     with stable_cluster() as cluster:
         leader, healthy, dead = leader_first(cluster)
         never_started = add_member(leader, Endpoint("n4"))
-        assert time.monotonic() - started >= 5
         remove_member(leader, never_started)
 
         dead.kill()
         active = ("etcd_network_active_peers", link_labels(leader, dead))
         wait_until(lambda: metric_samples(leader)[active] == 0, "the leader notices the failure")
-        assert request_change(leader, "DELETE", f"/{healthy.endpoint.member_id}").status == 500
+        for asked in (leader, healthy):
+            rejected = request_change(asked, "DELETE", f"/{healthy.endpoint.member_id}")
+            assert rejected.status == 500
+            assert f"no response from {dead.endpoint.name}," in rejected.body.decode()
         assert request_change(leader, "POST", "", "http://127.0.0.1:7").status == 500
         assert request_change(leader, "DELETE", f"/{dead.endpoint.member_id}").status == 204
 

@@ -62,10 +62,7 @@ def test_a_member_is_replaced(cluster):
     cluster.stop(3)
     change, wipe, start = command_blocks("operations.md", "Replace a member")
     old_id = re.search(r"(\w+): name=node3", cluster.type("vardctl member list"))[1]
-    *remove, add = change.replace(" ID", f" {old_id}").splitlines()
-    cluster.type("\n".join(remove))
-    # A cluster accepts a new member only after its members have been connected for five seconds.
-    cluster.type(f"for _ in $(seq 20); do {add} && exit; sleep 0.5; done; exit 1")
+    cluster.type(change.replace(" ID", f" {old_id}"))
     cluster.type(wipe + start, 3)
     cluster.wait_until_ready()
     assert old_id not in cluster.type("vardctl member list")

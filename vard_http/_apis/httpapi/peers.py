@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
+import msgspec
 import orjson
 
 from vard_http._apis.httpapi.diagnostics import version_response
@@ -19,6 +20,7 @@ from vard_http._apis.web.scans import scan
 from vard_http._base.config.identity import format_id
 from vard_http._member.net import BrokenBody, Cors, Head, RequestHandler, ResponseWriter
 from vard_http._member.replica import ServerReplica
+from vard_http._member.replica.cluster.quorum_check import CHECK_CHANGE, CheckReply
 from vard_http._member.replica.peer_calls import (
     CONFIRM_PATH,
 )
@@ -37,6 +39,15 @@ async def confirm(replica: ServerReplica, body: bytes) -> Response:
     return Response(200, ())
 
 
+async def check_change(replica: ServerReplica, body: bytes) -> Response:
+    """Serves CHECK_CHANGE."""
+    request = CHECK_CHANGE.decode_query(body)
+    if request is None:
+        return plain_error(400, b"Bad Request")
+    reply = CheckReply(replica.quorum_check.judge(request))
+    return Response(200, (CONTENT_JSON,), msgspec.json.encode(reply))
+
+
 class PeerHandler(RequestHandler):
     """Serves /members, /version, /vard/state and mounted POST handlers. A route is a path."""
 
@@ -49,7 +60,10 @@ class PeerHandler(RequestHandler):
             b"/version": self._version,
             b"/vard/state": self._state,
         }
-        self._post_handlers: dict[bytes, PostHandler] = {CONFIRM_PATH: partial(confirm, replica)}
+        self._post_handlers: dict[bytes, PostHandler] = {
+            CONFIRM_PATH: partial(confirm, replica),
+            CHECK_CHANGE.path: partial(check_change, replica),
+        }
 
     def mount(self, path: bytes, handler: PostHandler) -> None:
         """Registers `handler` for POST requests to `path`."""

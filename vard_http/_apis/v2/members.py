@@ -21,7 +21,13 @@ from vard_http._base.config.identity import format_id
 from vard_http._base.config.urls import parse_peer_urls
 from vard_http._base.gocompat.gojson import read_peer_urls
 from vard_http._base.util.logger import Logger
-from vard_http._member.replica import MemberConflict, MemberRemoved, MembershipError, MemberUnknown
+from vard_http._member.replica import (
+    MemberConflict,
+    MemberRemoved,
+    MembershipError,
+    MemberUnknown,
+    QuorumAtRisk,
+)
 from vard_http._member.statemachine import Member
 
 PREFIX: Final = b"/v2/members"
@@ -89,7 +95,8 @@ async def _change_membership(service: V2Service, request: Request, member: int) 
         if isinstance(error, MemberRemoved) and method == b"DELETE":
             return message_response(410, f"Member permanently removed: {format_id(member)}")
         log.warning("membership change failed", method=method.decode(), error=str(error))
-        return message_response(500, "Internal Server Error")
+        is_explained = isinstance(error, QuorumAtRisk)
+        return message_response(500, str(error) if is_explained else "Internal Server Error")
     return Response(204, ())
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
@@ -21,9 +20,6 @@ from vard_http._features.resize.messages import RESIZE, Add, Remove, Reply
 from vard_http._member.replica import MembershipError, ReplicaError, ServerReplica
 from vard_http._member.replica.cluster.logged import read_logged
 from vard_http.raft import Raft
-
-ACKNOWLEDGEMENT_ELECTION_TIMEOUTS: Final = 2
-POLL_SECONDS: Final = 0.05
 
 
 class ResizeService:
@@ -98,7 +94,7 @@ class ResizeService:
     async def _remove(self, change: Remove) -> None:
         replica = self._replica
         term = replica.term
-        healthy = await self._healthy_members()
+        healthy = await replica.quorum_check.caught_up_members()
         if not replica.is_leader or replica.term != term:
             raise MembershipError("the leader has changed")
         members = replica.cluster.members.values()
@@ -109,20 +105,3 @@ class ResizeService:
                 await replica.transfer_leadership(member)
             case Refuse(reason):
                 raise MembershipError(reason)
-
-    async def _healthy_members(self) -> set[int]:
-        """Returns who stores a new entry. A connection also survives a pause or a full disk."""
-        replica = self._replica
-        state = self._raft.state
-        index = state.log.last_index + 1
-        replica.presence.publish()  # This entry changes nothing.
-        seconds = ACKNOWLEDGEMENT_ELECTION_TIMEOUTS * replica.settings.election_timeout
-        deadline = replica.clock.monotonic() + seconds
-        while True:
-            await asyncio.sleep(POLL_SECONDS)
-            healthy = {
-                member for member, peer in state.progress.items() if peer.match_index >= index
-            }
-            healthy.add(replica.me)
-            if healthy >= replica.cluster.members.keys() or replica.clock.monotonic() >= deadline:
-                return healthy

@@ -17,6 +17,7 @@ from vard_http._member.replica.errors import MemberRemoved as MemberRemoved
 from vard_http._member.replica.errors import MembershipError as MembershipError
 from vard_http._member.replica.errors import MemberUnknown as MemberUnknown
 from vard_http._member.replica.errors import NotLeader as NotLeader
+from vard_http._member.replica.errors import QuorumAtRisk as QuorumAtRisk
 from vard_http._member.replica.errors import ReplicaError as ReplicaError
 from vard_http._member.replica.errors import StartError as StartError
 from vard_http._member.replica.metrics import REQUEST_BUCKETS_SECONDS as REQUEST_BUCKETS_SECONDS

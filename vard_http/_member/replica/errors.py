@@ -114,3 +114,7 @@ class MemberRemoved(MembershipError):
 
 class MemberUnknown(MembershipError):
     """No member has this id."""
+
+
+class QuorumAtRisk(MembershipError):
+    """Too few members respond for a quorum after the change. The message names the silent ones."""

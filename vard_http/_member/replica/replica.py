@@ -120,6 +120,7 @@ class Replica(Generic[M]):
         self.proposals = requests.proposals
         self.reads = requests.reads
         self.reconfiguration = membership.reconfiguration
+        self.quorum_check = membership.admission.quorum_check
         self.presence = membership.presence
         self.published = membership.presence.published
 

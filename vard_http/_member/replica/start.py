@@ -171,6 +171,7 @@ class ServerReplica(Replica[ServerMachine]):
 
     def start(self) -> None:
         self.transport.register_claim(self.history_guard.claim)
+        self.quorum_check.register_calls(self.calls)
         super().start()
 
     async def stop(self) -> None:

@@ -354,7 +354,7 @@ def test_no_membership_change_makes_the_quorum_depend_on_a_hung_disk(change, ask
 
         async def operate():
             await asyncio.sleep(8)
-            with pytest.raises(Failed, match="unhealthy cluster" if asks_leader else "timed out"):
+            with pytest.raises(Failed, match=f"unhealthy cluster: no response from {hung.name},"):
                 await world.api.call(asked, *calls[change])
             assert len(leader.replica.raft.configuration.voters) == 3
             request = MemberRemoveRequest(hung.replica.me)

@@ -9,9 +9,10 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from vard_http._base.util.logger import Logger
-from vard_http._member.replica.cluster.membership import check_add, check_remove, filter_admissible
+from vard_http._member.replica.cluster.membership import filter_admissible
+from vard_http._member.replica.cluster.quorum_check import QuorumCheck
+from vard_http._member.replica.cluster.quorum_rule import request_of
 from vard_http._member.replica.context import ReplicaContext
-from vard_http._member.replica.errors import MembershipError
 from vard_http._member.statemachine import (
     REQUEST_NUMBER_BYTES,
     UnknownCommand,
@@ -31,7 +32,7 @@ log = Logger("node")
 
 
 class Admission:
-    """Admits only commands that every member can apply, and membership changes that are not stale.
+    """Admits only commands that every member can apply, and only current, approved member changes.
 
     Proposals that peers forward during an election, or while the leader's disk is far behind, are
     held for the request timeout, like this member's own. By then the member that forwarded them has
@@ -50,10 +51,10 @@ class Admission:
         self._raft = context.raft
         self._machine = context.machine
         self._leadership = context.leadership
-        self._settings = context.settings
-        self._transport = context.transport
+        self._is_strict = context.settings.strict_reconfig_check
         self._schedule = context.scheduler.schedule
         self._hold_seconds = context.settings.request_timeout
+        self.quorum_check = QuorumCheck(context)
         self.changes: list[Proposal] = []
         """This member's own membership changes wait here for the next `flush`."""
         self.forwarded: deque[tuple[float, Propose]] = deque()
@@ -71,35 +72,6 @@ class Admission:
         """Queues a membership change. It is dropped if no leader can accept it right away."""
         self.changes.append(Proposal(CONFIGURATION, encode_change(change)))
         self._schedule()
-
-    def check_disks(self, change: Change) -> None:
-        """Raises MembershipError if the quorum after `change` would need a disk that hangs.
-
-        Such a member stays connected, and so passes the strict reconfiguration check. Only the
-        leader learns of another member's hang. Its own disk counts too, as it may have to stay.
-        """
-        state = self._raft.state
-        disks = {member: (each.status, each.match_index) for member, each in state.progress.items()}
-        disks[self._me] = (state.status, state.log.durable_index)
-        hung = {
-            member
-            for member, (status, stored_index) in disks.items()
-            if status is not None
-            and status.write_ms > self._settings.request_timeout * 1000
-            and stored_index < state.commit_index
-        }
-        if not (self._settings.strict_reconfig_check and hung):
-            return
-
-        def is_working(member: int) -> bool:
-            is_connected = member == self._me or self._transport.active_since(member) is not None
-            return is_connected and member not in hung
-
-        cluster = self._machine.cluster
-        if change.operation == "remove":
-            check_remove(cluster, change.node, is_working, reachable=is_working(change.node))
-        elif change.operation == "learn":
-            check_add(cluster, is_working, learner=decode_change_context(change.context).learner)
 
     def receive(self, source: int, message: Propose, now: float) -> None:
         """Handles proposals that the peer `source` has forwarded, and drops the invalid ones."""
@@ -150,12 +122,12 @@ class Admission:
         # Raft allows one membership change at a time.
         basis = None if self.has_unapplied_change else self._machine.cluster.changed_at
         admissible = filter_admissible(proposals, basis, self._raft.is_in_sync)
-        return [proposal for proposal in admissible if not self._needs_hung_disk(proposal)]
+        return [proposal for proposal in admissible if self._keeps_quorum(proposal)]
 
-    def _needs_hung_disk(self, proposal: Proposal) -> bool:
-        if proposal.kind == CONFIGURATION:
-            try:
-                self.check_disks(decode_change(proposal.data))
-            except MembershipError:
-                return True
-        return False
+    def _keeps_quorum(self, proposal: Proposal) -> bool:
+        """Returns false for a change that is not approved yet. Its proposer repeats it."""
+        if proposal.kind != CONFIGURATION:
+            return True
+        request = request_of(decode_change(proposal.data), is_strict=self._is_strict)
+        verdict = self.quorum_check.judge(request)
+        return verdict is not None and verdict.is_approved

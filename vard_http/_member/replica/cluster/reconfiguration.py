@@ -9,12 +9,9 @@ from vard_http._base.util.logger import Logger
 from vard_http._base.util.randomness import rng
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._member.replica.cluster.admission import Admission
-from vard_http._member.replica.cluster.membership import (
-    check_add,
-    check_remove,
-    missing_promotion,
-    validate,
-)
+from vard_http._member.replica.cluster.membership import missing_promotion, validate
+from vard_http._member.replica.cluster.quorum_check import NOT_IN_SYNC
+from vard_http._member.replica.cluster.quorum_rule import ChangeRequest
 from vard_http._member.replica.cluster.succession import rejoining, successor_id
 from vard_http._member.replica.context import ReplicaContext
 from vard_http._member.replica.errors import MembershipError, MemberUnknown, ReplicaError, Withdrawn
@@ -28,16 +25,13 @@ from vard_http.raft import Change, ChangeRejected, Configuration, Operation
 
 log = Logger("membership")
 
-HEALTH_INTERVAL_SECONDS: Final = 5.0
-"""A member counts as healthy once it has been connected for this long (etcd's HealthInterval)."""
-
 RETRY_SECONDS: Final = 0.2
 """A change that is not applied within this time is validated and proposed again."""
 
 PROMOTE_TIMEOUT_SECONDS: Final = 3.0
-"""A promotion fails after this long: a remote leader silently drops it while the learner lags."""
+"""A promotion fails after this long: the leader silently drops it while the learner lags."""
 
-_NOT_IN_SYNC: Final = "etcdserver: can only promote a learner member which is in sync with leader"
+_TIMED_OUT: Final = "etcdserver: request timed out"
 _REQUEST_ID_BITS: Final = 63
 
 
@@ -52,10 +46,10 @@ class Reconfiguration:
     which membership that was. The leader drops the change if the membership has changed since, or
     if another change is in progress. It is then validated and proposed again.
 
-    `add`, `remove`, `update` and `promote` raise MemberConflict, MemberRemoved or MemberUnknown.
-    They raise a plain MembershipError after a timeout, or if the strict reconfiguration check
-    rejects the change (v2 contract 13.2, step 3). They propose nothing more once `is_withdrawn`
-    returns true, and raise a MembershipError then too.
+    `add`, `remove`, `update` and `promote` raise MemberConflict, MemberRemoved or MemberUnknown, or
+    QuorumAtRisk if too few members respond. They raise a plain MembershipError after a timeout, or
+    if too few members have started (v2 contract 13.2, step 3). They propose nothing more once
+    `is_withdrawn` returns true, and raise a MembershipError then too.
     """
 
     def __init__(
@@ -94,16 +88,11 @@ class Reconfiguration:
         """
         seconds = self._clock.time_ns() // NANOSECONDS_PER_SECOND
         added = Member(member_id(peer_urls, str(seconds)), peer_urls, learner=learner)
-        if self._strict:
-            check_add(self._machine.cluster, self._connected, learner=learner)
         await self._change("learn", added.id, peer_urls, learner, is_withdrawn)
         return added
 
     async def remove(self, member: int, *, is_withdrawn: Callable[[], bool] = _never) -> None:
         """Removes a member permanently. It may be this member."""
-        if self._strict:
-            reachable = self._transport.active_since(member) is not None or member == self._me
-            check_remove(self._machine.cluster, member, self._connected, reachable=reachable)
         await self._change("remove", member, (), is_withdrawn=is_withdrawn)
 
     async def add_successor(self, lost: int) -> None:
@@ -119,10 +108,7 @@ class Reconfiguration:
         await self._change("learn", successor, old.peer_urls, learner=True)
 
     async def remove_predecessor(self, member: int) -> None:
-        """Removes a member that a successor replaces.
-
-        This needs no strict check: a quorum without `member` has just added its successor.
-        """
+        """Removes a member that a successor replaces."""
         await self._change("remove", member, ())
 
     async def update(
@@ -132,7 +118,7 @@ class Reconfiguration:
         await self._change("update", member, peer_urls, is_withdrawn=is_withdrawn)
 
     async def promote(self, member: int, *, is_withdrawn: Callable[[], bool] = _never) -> None:
-        """Makes a learner a voter, if it catches up with the leader in PROMOTE_TIMEOUT_SECONDS."""
+        """Makes a learner a voter, if it has caught up with the leader."""
         await self._change("add", member, (), is_withdrawn=is_withdrawn)
 
     def on_applied(self, change: Change) -> None:
@@ -172,12 +158,16 @@ class Reconfiguration:
             return False
         return True
 
-    def _connected(self, member: int) -> bool:
-        """Returns whether `member` has been connected for long enough to count as healthy."""
-        if member == self._me:
-            return True
-        since = self._transport.active_since(member)
-        return since is not None and self._clock.monotonic() - since > HEALTH_INTERVAL_SECONDS
+    def _situation(self) -> tuple[int, int]:
+        """Identifies the leader and the members. An approval holds only while both stay."""
+        return self._raft.term, self._machine.cluster.changed_at
+
+    async def _check_quorum(self, request: ChangeRequest) -> None:
+        try:
+            async with asyncio.timeout(self._settings.request_timeout):
+                await self._admission.quorum_check.check(request)
+        except TimeoutError:
+            raise MembershipError(_TIMED_OUT) from None
 
     async def _change(
         self,
@@ -191,6 +181,10 @@ class Reconfiguration:
         is_promotion = operation == "add"  # Raft's "add" makes a voter, and "learn" a learner.
         timeout = PROMOTE_TIMEOUT_SECONDS if is_promotion else self._settings.request_timeout
         request_id = rng.getrandbits(_REQUEST_ID_BITS) + 1  # 0 means that there is no request.
+        request = ChangeRequest(request_id, operation, member, learner, self._strict)
+        # As in etcd, this comes before the validation. It also needs no quorum to reject a change.
+        checked_for = self._situation()
+        await self._check_quorum(request)
         applied: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting[request_id] = applied
         if operation == "remove" and member == self._me:
@@ -211,17 +205,17 @@ class Reconfiguration:
                     context = ChangeContext(peer_urls, cluster.changed_at, request_id, learner)
                     change = Change(operation, member, encode_change_context(context))
                     validate(cluster, change, self._settings.max_learners)
-                    self._admission.check_disks(change)
-                    lags = self._raft.is_leader and not self._raft.is_in_sync(member)
-                    if is_promotion and lags:
-                        raise MembershipError(_NOT_IN_SYNC)
+                    if checked_for != self._situation():
+                        checked_for = self._situation()
+                        await self._check_quorum(request)
+                        continue
                     self._admission.propose_change(change)
                     await asyncio.wait((applied,), timeout=RETRY_SECONDS)
                 applied.result()
         except TimeoutError:
             if is_promotion:
-                raise MembershipError(_NOT_IN_SYNC) from None
-            raise MembershipError("etcdserver: request timed out") from None
+                raise MembershipError(NOT_IN_SYNC) from None
+            raise MembershipError(_TIMED_OUT) from None
         except ReplicaError as error:
             raise MembershipError(str(error)) from None
         finally:

@@ -6,12 +6,14 @@ is repeated through v3.
 
 from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, Final, TypeVar
 
 from vard_http._programs.ctl.output.console import CommandError, ExitCode, explain, is_v2_disabled
 from vard_http._programs.ctl.session import V2, V3, Session
-from vard_http.client import Client, ClientError, Member, cluster
+from vard_http.client import ApiError, Client, ClientError, Member, cluster
+from vard_http.client._error_texts import ErrorText
 from vard_http.client.requests import Call
 from vard_http.client.v3 import maintenance
 from vard_http.client.v3.messages import rpc_call
@@ -75,8 +77,8 @@ class Membership:
 
     def add(self, peer_urls: Sequence[str]) -> Member:
         return self._call(
-            lambda: cluster.add_member(peer_urls),
-            lambda: maintenance.add_member(peer_urls),
+            lambda: self._with_total_timeout(cluster.add_member(peer_urls)),
+            lambda: self._with_total_timeout(maintenance.add_member(peer_urls)),
             _DETAILED_STATUSES,
         )
 
@@ -85,25 +87,31 @@ class Membership:
 
         Uses v3 whatever was chosen, because v2 has no learners.
         """
-        return self._call(None, lambda: maintenance.add_member(peer_urls, learner=True))
+        return self._call(
+            None, lambda: self._with_total_timeout(maintenance.add_member(peer_urls, learner=True))
+        )
 
     def promote(self, id: str) -> None:
-        self._call(None, lambda: maintenance.promote_member(id))
+        self._call(None, lambda: self._with_total_timeout(maintenance.promote_member(id)))
 
     def update(self, id: str, peer_urls: Sequence[str]) -> None:
         """Changes a member's peer URLs."""
         self._call(
-            lambda: cluster.update_member(id, peer_urls),
-            lambda: maintenance.update_member(id, peer_urls),
+            lambda: self._with_total_timeout(cluster.update_member(id, peer_urls)),
+            lambda: self._with_total_timeout(maintenance.update_member(id, peer_urls)),
             _DETAILED_STATUSES,
         )
 
     def remove(self, id: str) -> None:
         self._call(
-            lambda: cluster.remove_member(id),
-            lambda: maintenance.remove_member(id),
+            lambda: self._with_total_timeout(cluster.remove_member(id)),
+            lambda: self._with_total_timeout(maintenance.remove_member(id)),
             error_prefix=f"Received an error trying to remove member {id}: ",
         )
+
+    def _with_total_timeout(self, change: Call[T]) -> Call[T]:
+        """Gives one member all the time, as it waits for silent ones before it rejects a change."""
+        return replace(change, timeout=self._session.options.total_timeout)
 
     def _call(
         self,
@@ -119,7 +127,15 @@ class Membership:
                 try:
                     return session.admin_call(v2_call(), detailed_statuses, error_prefix)
                 except CommandError as error:
-                    if session.options.api == V2 or not is_v2_disabled(error.__cause__):
+                    cause = error.__cause__
+                    # etcdctl would show only the status, and not which members are silent.
+                    if isinstance(cause, ApiError) and ErrorText.UNHEALTHY_CLUSTER.matches(
+                        cause.message
+                    ):
+                        raise CommandError(
+                            ExitCode.BAD_ARGUMENTS, error_prefix + cause.message
+                        ) from cause
+                    if session.options.api == V2 or not is_v2_disabled(cause):
                         raise
                 self._uses_v3 = True
             return session.v3.call(v3_call())

@@ -7,9 +7,8 @@ from contextlib import nullcontext
 
 import pytest
 
+from vard_http._compat.legacy.membership import check_add, check_remove
 from vard_http._member.replica.cluster.membership import (
-    check_add,
-    check_remove,
     filter_admissible,
     validate,
 )

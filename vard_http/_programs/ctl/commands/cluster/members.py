@@ -21,12 +21,13 @@ from vard_http.client._error_texts import ErrorText
 _RETRY_SECONDS: Final = 0.5
 
 _HEALTH_WAIT_SECONDS: Final = 12.0
-"""A member that has just joined or restarted counts as healthy only after five seconds."""
+"""A member may just be starting. etcd counts it as healthy only after five more seconds."""
 
 _TEMPORARY_REJECTIONS: Final = (
     ErrorText.LEARNER_LAGS,
     ErrorText.SENT_TO_LEARNER,
     ErrorText.NO_STABLE_LEADER,
+    ErrorText.UNHEALTHY_CLUSTER,
 )
 
 _pass_membership = pass_backend(Membership, Membership)
