@@ -62,6 +62,7 @@ FOLLOWED_BY = {
     "vard-http salvage": "test_the_only_copy_is_salvaged",
     "vard-http import": "test_a_directory_of_etcd_is_imported",
     "correct the URL with": "test_a_wrong_peer_url_is_updated",
+    "Correct the list with": "test_a_member_is_listed_with_a_mistyped_peer_url",
     "or remove it from the cluster": "test_an_added_member_never_starts",
     "the majority can be wrong": "test_data_differs_while_the_deciding_member_is_down",
     "compares the members again": "test_a_corrupt_alarm_is_raised",

@@ -5,7 +5,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from vard_http._apis.httpapi.metrics import certificate_metrics, peer_certificate_metrics
+from vard_http._apis.httpapi.metrics import (
+    certificate_metrics,
+    peer_certificate_metrics,
+    server_certificate_metrics,
+)
 from vard_http._apis.httpapi.peers import PostHandler
 from vard_http._apis.httpapi.service import Service
 from vard_http._apis.v3.assembly import V3Api
@@ -18,6 +22,7 @@ from vard_http._base.config import Config
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._features.backup.continuous.service import ContinuousBackup
 from vard_http._features.monitoring.reports.endpoints import ReportEndpoints
+from vard_http._features.monitoring.reports.membership import MembershipReport
 from vard_http._features.monitoring.reports.peers import PATH as REPORTS_PATH
 from vard_http._features.monitoring.reports.peers import PartCollector
 from vard_http._features.monitoring.reports.statistics import ApiStatistics
@@ -116,13 +121,21 @@ def hash_check(replica: ServerReplica, config: Config) -> Feature:
 
 def certificate_expiry(client_tls: TlsContexts, peer_tls: TlsContexts) -> Feature:
     return Feature(
-        metrics=[partial(certificate_metrics, client_tls, peer_tls)],
+        metrics=[
+            partial(certificate_metrics, client_tls, peer_tls),
+            partial(server_certificate_metrics, client_tls),
+        ],
         jobs=[client_tls.watch_expiry, peer_tls.watch_expiry],
     )
 
 
 def peer_certificate_test(replica: ServerReplica, peer_tls: TlsContexts) -> Feature:
     return Feature(metrics=[partial(peer_certificate_metrics, replica, SelfTest(peer_tls))])
+
+
+def membership_report(replica: ServerReplica, config: Config) -> Feature:
+    report = MembershipReport(replica, config.initial_advertise_peer_urls)
+    return Feature(metrics=[report.metrics], jobs=[report.watch_urls])
 
 
 def stall_detection() -> Feature:

@@ -408,6 +408,7 @@ class Member:
         self._install(features.hash_check(replica, config))
         self._install(features.certificate_expiry(self.client_tls, self.peer_tls))
         self._install(features.peer_certificate_test(replica, self.peer_tls))
+        self._install(features.membership_report(replica, config))
         self._install(features.stall_detection())
         self._install(features.backups(replica, config, self._standby))
         self._install(features.rejoin(replica, config, self.peer_tls, self._loss_detector))

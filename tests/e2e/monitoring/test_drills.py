@@ -293,9 +293,8 @@ def test_an_added_member_never_starts(cluster, tmp_path):
     with Server() as absent:
         absent.stop()
         drill = Drill(cluster, tmp_path)
-        # A cluster accepts a new member only once all others have been connected for a while.
         body = json.dumps({"peerURLs": list(absent.config.listen_peer_urls), "isLearner": True})
-        wait_until(lambda: send(cluster.leader, "POST", "/v3/cluster/member/add", body)[0] == 200)
+        assert send(cluster.leader, "POST", "/v3/cluster/member/add", body)[0] == 200
         drill.finds("health.not-started")
         (id,) = re.findall(r"^(\w+)\[unstarted\]", drill.vardctl("member", "list"), re.MULTILINE)
         drill.vardctl("member", "remove", id)
@@ -782,6 +781,43 @@ def test_a_peer_certificate_is_replaced_by_an_unusable_one(tmp_path):
             drill.finds("tls.ok")
 
 
+@pytest.mark.ci
+def test_half_of_a_renewal_is_installed(tmp_path):
+    ca = trustme.CA()
+    good = ca.issue_cert("127.0.0.1")
+    good.cert_chain_pems[0].write_to_path(tmp_path / "server.pem")
+    key = tmp_path / "server.key"
+    good.private_key_pem.write_to_path(key)
+    with Server(
+        listen_client_urls="http://127.0.0.1:0,https://127.0.0.1:0",
+        cert_file=tmp_path / "server.pem",
+        key_file=key,
+    ) as server:
+        drill = Drill([server], tmp_path)
+        other_keys = (ca.issue_cert("127.0.0.1", key_type=kind) for kind in trustme.KeyType)
+        for content in (*(each.private_key_pem.bytes() for each in other_keys), b"", None):
+            if content is None:
+                key.unlink()
+            else:
+                key.write_bytes(content)
+            assert {"tls.unloadable", "tls.ok"} & drill.findings() == {"tls.unloadable"}
+            good.private_key_pem.write_to_path(key)
+            assert {"tls.unloadable", "tls.ok"} & drill.findings() == {"tls.ok"}
+
+
+@pytest.mark.ci
+def test_a_member_is_listed_with_a_mistyped_peer_url(cluster, tmp_path):
+    drill = Drill(cluster, tmp_path)
+    id = json.loads(send(cluster[0], "GET", "/ui/status")[1])["id"]
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        drill.vardctl("member", "update", id, f"http://127.0.0.1:{refusing.getsockname()[1]}")
+        drill.finds("urls.peer-differs")
+        (command,) = drill.advised_commands("urls")
+        drill.vardctl(*command)
+    drill.finds("urls.ok")
+
+
 def test_a_handshake_fails(tmp_path):
     with Server(auto_tls=True, listen_client_urls="https://127.0.0.1:0") as server:
         assert Drill([server], tmp_path).findings() == {"health.tls"}
@@ -819,5 +855,9 @@ def test_each_alert_and_each_finding_has_a_test():
     mentioned = set(re.findall(r"Vard\w+|\b\w+\.[\w-]+", source)) | {
         "space.v2-quota",
         "space.v3-quota",
+        # tests/simulated/simulator/members/test_quorum.py causes these.
+        "quorum.no-leader",
+        "quorum.stalled",
+        "quorum.unseen",
     }
     assert (problems | ALERTS.keys()) - mentioned == set()

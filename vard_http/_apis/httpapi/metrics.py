@@ -251,6 +251,13 @@ def certificate_metrics(*sides: TlsContexts) -> Iterator[Metric]:
     yield family("vard_certificate_expires_in_seconds", remaining, "file", "subject")
 
 
+def server_certificate_metrics(tls: TlsContexts) -> Iterator[Metric]:
+    """Yields why the client port keeps a certificate that its files no longer hold."""
+    tls.server_context()  # This reads the files if they have changed.
+    reason = escape_name(tls.reload_error)
+    yield family("vard_server_certificate_unusable", {(reason,): int(bool(reason))}, "reason")
+
+
 def peer_certificate_metrics(replica: ServerReplica, test: SelfTest) -> Iterator[Metric]:
     members = replica.cluster.members
     has_peers = replica.me in members and len(members) > 1

@@ -247,6 +247,11 @@ class MemberMetrics(RaftStatus):
     disk_stalled_seconds: float | None = None
     key_memory: Mapping[str, float] = field(default_factory=dict)
     """The share of the memory for keys in use, by whether its limit is enforced."""
+    responding_voters: Mapping[str, bool] = field(default_factory=dict)
+    """Has the IDs of all voters. It is empty for etcd and versions before 0.13.0."""
+    unlisted_peer_urls: str = ""
+    """The peer URLs that the member advertises, if the member list has others."""
+    server_certificate_problem: str = ""
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -259,6 +264,7 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
     all_fsyncs = metrics.buckets("etcd_disk_wal_fsync_duration_seconds")
     causes = metrics.sums_by_label("vard_nospace_cause", "cause")
     one_way = metrics.sums_by_label("vard_peer_one_way", "Remote")
+    voters = metrics.sums_by_label("vard_voter_responding", "member")
     return MemberMetrics(
         **vars(raft),
         leader_changes=metrics.value("etcd_server_leader_changes_seen_total"),
@@ -294,6 +300,9 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
             for labels, is_unusable in metrics.samples("vard_peer_certificate_unusable")
             if is_unusable
         ),
+        server_certificate_problem=metrics.label("vard_server_certificate_unusable", "reason"),
+        responding_voters={id: bool(responds) for id, responds in voters.items()},
+        unlisted_peer_urls=_unlisted_peer_urls(metrics),
         reached_shares=tuple(
             (labels.get("budget", ""), labels.get("address", ""))
             for labels, _ in metrics.samples("vard_client_share_reached")
@@ -307,6 +316,11 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         recent_leader_changes=metrics.value("vard_recent_leader_changes"),
         fsync_buckets=all_fsyncs if recent_fsync is None else {},
     )
+
+
+def _unlisted_peer_urls(metrics: Exposition) -> str:
+    name = "vard_peer_urls_differ"
+    return metrics.label(name, "advertised") if metrics.value(name) else ""
 
 
 def _filling_prefixes(metrics: Exposition) -> tuple[FillingPrefix, ...]:

@@ -33,6 +33,7 @@ from vard_http._features.monitoring.diagnosis.metrics import (
     MemberMetrics,
     p99_between,
 )
+from vard_http._features.monitoring.diagnosis.quorum import QuorumCount, count_quorum
 from vard_http._features.monitoring.diagnosis.snapshot import (
     NOT_SERVING,
     ClusterSnapshot,
@@ -153,32 +154,30 @@ def _known_cause(reason: str) -> str | None:
 
 def check_quorum(observation: Observation) -> Iterator[Finding]:
     """Checks how many more voters can fail before the cluster loses its quorum."""
-    snapshot = observation.after
-    samples = snapshot.samples()
-    learners = {id for id, sample in samples.items() if sample.metrics.role == "learner"}
-    voters = [member.id for member in snapshot.members if member.id not in learners]
-    if not voters:
+    count = count_quorum(observation.after, _hung_disks(observation.after))
+    if not count.voters:
         return
-    needed = len(voters) // 2 + 1
-    # A member that responds to us but does not follow the leader may be partitioned from it.
-    followed = [samples[id].metrics.leader for id in voters if id in samples]
-    active = sum(snapshot.leader in (NO_LEADER, leader) for leader in followed)
-    margin = active - needed
-    if margin < 0:
-        outcome = "lost"
-    elif margin == 0 and len(voters) > 1:  # a single member is not expected to have a margin
-        # Adding a voter while one is down raises the quorum, so that case has other advice.
-        outcome = "no-margin" if active < len(voters) else "two-voters"
-    else:
-        outcome = "ok"
-    of_voters = f"of {pluralize(len(voters), 'voter', 'voters')}"
+    of_voters = f"of {pluralize(count.voters, 'voter', 'voters')}"
     yield make_finding(
         "quorum",
-        outcome,
-        active=pluralize(active, f"{of_voters} is active", f"{of_voters} are active"),
-        needed=pluralize(needed, "is needed", "are needed"),
-        margin=margin,
+        _quorum_outcome(count),
+        active=pluralize(count.active, f"{of_voters} is active", f"{of_voters} are active"),
+        needed=pluralize(count.needed, "is needed", "are needed"),
+        margin=count.active - count.needed,
     )
+
+
+def _quorum_outcome(count: QuorumCount) -> str:
+    """Chooses the finding. Only "lost" advises a restore, and no leader must be left for that."""
+    margin = count.active - count.needed
+    if not count.has_leader:
+        return "lost" if margin < 0 else "no-leader"
+    if margin < 0:
+        return "stalled" if count.is_certain else "unseen"
+    if margin == 0 and count.voters > 1:  # a single member is not expected to have a margin
+        # Adding a voter while one is down raises the quorum, so that case has other advice.
+        return "no-margin" if count.active < count.voters else "two-voters"
+    return "ok"
 
 
 def check_leader(observation: Observation) -> Iterator[Finding]:
@@ -344,12 +343,19 @@ def check_member_lists(observation: Observation) -> Iterator[Finding]:
 
 
 def check_urls(observation: Observation) -> Iterator[Finding]:
-    """Checks that each advertised client URL reaches its member, and each endpoint a member."""
+    """Checks that each listed URL is that of its member, and each endpoint that of a member."""
     snapshot = observation.after
     problems = []
     for member in snapshot.members:
         name = snapshot.name(member.id)
         sample = snapshot.samples().get(member.id)
+        if sample is not None and (advertised := sample.metrics.unlisted_peer_urls):
+            listed = ",".join(member.peer_urls)
+            problems.append(
+                make_finding(
+                    "urls", "peer-differs", name, id=member.id, listed=listed, advertised=advertised
+                )
+            )
         for url in member.client_urls:
             result = observation.urls.get(url)
             if isinstance(result, Sample) and result.metrics.id != member.id:
@@ -442,11 +448,7 @@ def check_clocks(observation: Observation) -> Iterator[Finding]:
 
 def check_disk(observation: Observation) -> Iterator[Finding]:
     """Checks each member's recent p99 fsync latency. An idle member has none."""
-    hung = {
-        id: stalled
-        for id, sample in observation.after.samples().items()
-        if (stalled := sample.metrics.disk_stalled_seconds or 0.0) > HUNG_DISK_SECONDS
-    }
+    hung = _hung_disks(observation.after)
     for id, stalled in hung.items():
         yield make_finding("disk", "hangs", observation.after.name(id), age=format_seconds(stalled))
     latencies = sorted(
@@ -462,6 +464,15 @@ def check_disk(observation: Observation) -> Iterator[Finding]:
     p99, name = latencies[-1]
     if FSYNC_THRESHOLDS_SECONDS.level(p99) is Level.OK and not hung:
         yield make_finding("disk", "ok", latency=format_seconds(p99), name=name)
+
+
+def _hung_disks(snapshot: ClusterSnapshot) -> dict[str, float]:
+    """Maps the ID of each member whose disk hangs to the age of its write in seconds."""
+    return {
+        id: stalled
+        for id, sample in snapshot.samples().items()
+        if (stalled := sample.metrics.disk_stalled_seconds or 0.0) > HUNG_DISK_SECONDS
+    }
 
 
 def _recent_fsync_seconds(observation: Observation, id: str) -> float | None:
@@ -595,6 +606,9 @@ def check_certificates(observation: Observation) -> Iterator[Finding]:
         for reason in metrics.peer_certificate_problems:
             are_usable = False
             yield make_finding("tls", "unusable", name, reason=reason)
+        if reason := metrics.server_certificate_problem:
+            are_usable = False
+            yield make_finding("tls", "unloadable", name, reason=reason)
     if are_usable and remaining and min(remaining) >= EXPIRY_WARNING_SECONDS:
         yield make_finding("tls", "ok", time=format_age(min(remaining)))
 

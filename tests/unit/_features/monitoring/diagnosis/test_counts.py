@@ -24,7 +24,7 @@ def test_several_members_are_counted_in_the_plural() -> None:
 
 
 def test_each_verb_follows_its_own_count() -> None:
-    found = texts(observed(healthy_metrics(1), "refused", "refused"))
+    found = texts(observed(healthy_metrics(1, role="candidate", leader=""), "refused", "refused"))
     assert "1 of 3 voters is active, 2 are needed: nothing can be written" in found
 
 
