@@ -11,11 +11,13 @@ if TYPE_CHECKING:
     from vard_http._apis.web.request import Response
     from vard_http._compat.legacy.demand import Demand
     from vard_http._features.monitoring.reports.peers import PartCollector
+    from vard_http._member.replica.cluster.admission import Admission
     from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
     from vard_http._member.statemachine.mvcc.keys.rows import Row
     from vard_http._member.statemachine.mvcc.log.apply import V3Applier
     from vard_http._programs.ctl.apis.keyspace import Keyspace, Moment
     from vard_http._server.member import Member
+    from vard_http.raft import Change
 
 
 async def close_nothing(self: object) -> None:
@@ -72,3 +74,13 @@ def _demand(self: object) -> Demand:
 demand = property(_demand)
 grpc_urls = property(_grpc_urls)
 is_sweep_blocked = property(_is_sweep_blocked)
+
+
+def check_disks(self: Admission, change: Change) -> None:
+    """Raises MembershipError if the leader knows already that `change` would cost the quorum."""
+    from vard_http._member.replica.cluster.quorum_rule import request_of
+    from vard_http._member.replica.errors import MembershipError
+
+    verdict = self.quorum_check.judge(request_of(change, is_strict=self._is_strict))
+    if verdict is not None and verdict.rejection:
+        raise MembershipError(verdict.rejection)

@@ -15,6 +15,7 @@ OLD_METHODS: Final = {
         "FairScheduler.demand": "demand",
         "FairScheduler.set_exclusive": "set_exclusive",
     },
+    "_member.replica.cluster.admission": {"Admission.check_disks": "check_disks"},
     "_member.statemachine.mvcc.keys.revisions": {"Revisions.before": "value_before"},
     "_member.statemachine.mvcc.log.apply": {"V3Applier.is_sweep_blocked": "is_sweep_blocked"},
     "_programs.ctl.apis.keyspace": {"Keyspace.values_at": "values_at"},
