@@ -180,4 +180,6 @@ class QuorumCheck:
         # To Raft, a new voter is a learner until the leader has promoted it.
         listed = {member.id for member in self._context.machine.cluster.voters}
         voters = {*configuration.voters, *listed.intersection(configuration.learners)}
+        if request.operation == "add" and request.member not in configuration.learners:
+            return voters  # There is nobody to promote, which the validation reports.
         return required_voters(voters, request)
