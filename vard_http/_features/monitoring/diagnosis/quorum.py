@@ -17,6 +17,7 @@ class QuorumCount(NamedTuple):
     voters: int
     active: int
     has_leader: bool
+    """False also if the leader is about to lose its role."""
     is_certain: bool
     """If false, more voters may be active, or fewer members may vote."""
 
@@ -33,17 +34,22 @@ def count_quorum(snapshot: ClusterSnapshot, hung: Collection[str]) -> QuorumCoun
         return QuorumCount(len(snapshot.members), 0, has_leader=False, is_certain=False)
     reported = witness.responding_voters
     if reported and witness.role == "leader":
-        return QuorumCount(len(reported), sum(reported.values()), has_leader=True, is_certain=True)
+        # A leader stays for an election timeout after most voters have gone.
+        present = sum(responds or id in members for id, responds in reported.items())
+        has_leader = 2 * present > len(reported)
+        return QuorumCount(len(reported), sum(reported.values()), has_leader, is_certain=True)
     voters = list(reported) or _presumed_voters(snapshot, has_leader=bool(witness.leader))
 
     def is_active(id: str) -> bool:
         if id not in members:
-            return id == witness.leader or reported.get(id, False)
+            return reported.get(id, id == witness.leader)
         # A member that responds to us but does not follow the leader may be partitioned from it.
         return members[id].leader == witness.leader and id not in hung
 
+    # A follower names its leader until the election timeout, even if it no longer hears it.
+    has_leader = witness.leader in members or (bool(witness.leader) and is_active(witness.leader))
     is_certain = 2 * sum(id in hung for id in voters) >= len(voters)
-    return QuorumCount(len(voters), sum(map(is_active, voters)), bool(witness.leader), is_certain)
+    return QuorumCount(len(voters), sum(map(is_active, voters)), has_leader, is_certain)
 
 
 def _authority(member: MemberMetrics) -> tuple[bool, int, bool, bool]:
