@@ -33,6 +33,8 @@ _BACKDATING: Final = timedelta(hours=1)
 class Authority:
     key: Key
     certificate: x509.Certificate
+    issuers: tuple[x509.Certificate, ...] = ()
+    """The CAs above an intermediate one, as far as its file has them."""
 
     @classmethod
     def create(cls, name: str) -> Self:
@@ -49,7 +51,7 @@ class Authority:
             raise DeployError(f"{cert_file} has no certificate; restore it from a copy") from None
         if certificate.public_key() != key.public_key():
             raise DeployError(f"{key_file} is not the key of {cert_file}; restore both from a copy")
-        return cls(key, certificate)
+        return cls(key, certificate, _find_issuers(certificate, text))
 
     @property
     def is_root(self) -> bool:
@@ -60,6 +62,12 @@ class Authority:
         """Returns whether `create` has made this CA, and not the operator."""
         names = self.certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)
         return self.is_root and [name.value for name in names] == [_ORGANIZATION]
+
+    @property
+    def days_left(self) -> int:
+        """Returns in how many days this CA or one above it expires, and with it what it signs."""
+        end = min(each.not_valid_after_utc for each in (self.certificate, *self.issuers))
+        return max(0, round((end - datetime.now(UTC)) / timedelta(days=1)))
 
     def encode_chain(self, certificate: x509.Certificate) -> bytes:
         """Returns a certificate of this CA in PEM format, followed by an intermediate CA's own."""
@@ -165,6 +173,21 @@ def encode_pkcs12(name: str, key: Key, certificate: x509.Certificate, password: 
         .build(password)
     )
     return pkcs12.serialize_key_and_certificates(name.encode(), key, certificate, None, encryption)
+
+
+def _find_issuers(certificate: x509.Certificate, bundle: str) -> tuple[x509.Certificate, ...]:
+    """Returns the certificates in a PEM bundle that lead from `certificate` towards its root."""
+    by_subject: dict[x509.Name, x509.Certificate] = {}
+    for block in pem.parse_blocks(bundle.encode()):
+        with contextlib.suppress(ValueError):
+            candidate = x509.load_der_x509_certificate(block.der)
+            by_subject.setdefault(candidate.subject, candidate)
+    by_subject.pop(certificate.subject, None)
+    issuers = []
+    while certificate.issuer in by_subject:
+        certificate = by_subject.pop(certificate.issuer)
+        issuers.append(certificate)
+    return tuple(issuers)
 
 
 def _subject(common_name: str) -> x509.Name:

@@ -180,7 +180,9 @@ def renew(path: Path, days: int, drop_names: bool = False) -> None:
     _warn_of_long_validity(days)
     for name, is_renewed in renewed.items():
         if is_renewed:
-            write(f"Renewed {path / name} for {pluralize(days, 'day', 'days')}.")
+            valid_days = site.valid_days(name)
+            limit = ", until its CA expires" if valid_days < days else ""
+            write(f"Renewed {path / name} for {pluralize(valid_days, 'day', 'days')}{limit}.")
         else:
             remedy = "If it is in use, put it back, or create it empty for new keys, and repeat."
             write(f"Not renewed: {path / name} is missing. {remedy}", err=True)

@@ -74,7 +74,8 @@ class Site:
                 # `install` then fails until the operator has supplied the missing certificate.
                 stem = member.name + ("-peer" if ca == "peer-ca" else "")
                 del self._pending[self._path / member.name / f"{stem}.pem"]
-                self._pending[self._path / member.name / trusted.name] = trusted.read_bytes()
+                text = pem.certificates(trusted.read_bytes())  # The file may also have a key.
+                self._pending[self._path / member.name / trusted.name] = text.encode()
         lines = {
             self._path / other.name / templates.CONFIG_FILE: templates.cluster_line
             for other in others
@@ -123,6 +124,12 @@ class Site:
             else:
                 self._certify_application(holder)
         return is_present
+
+    def valid_days(self, name: str) -> int:
+        """Returns how long the new certificates in the folder `name` work, given their CAs."""
+        is_member = any(member.name == name for member in self._plan.members)
+        signers = _AUTHORITIES if is_member else ("ca",)
+        return min(self._days, *(self._authorities[ca].days_left for ca in signers))
 
     def kept_authorities(self) -> list[Path]:
         """Returns the files of the CAs that the operator has supplied."""
@@ -245,16 +252,17 @@ class Site:
         return password.encode()
 
     def _add_trust(self, folder: Path, name: str) -> None:
-        """Writes a CA's certificate, and keeps other CAs that the operator has added."""
+        """Writes the certificates of a CA and its issuers, and keeps what the operator has added.
+
+        Nothing else is taken from the CA's own file, which may be a bundle with its private key.
+        """
         path = folder / f"{name}.pem"
-        certificate = self._authorities[name].certificate
-        own_key = certificates.encode_public_key(certificate)
-        # A new folder also needs the root above an intermediate CA.
-        is_new = not path.exists() and not self._authorities[name].is_root
-        source = self._path / "ca" / path.name if is_new else path
-        blocks = pem.parse_blocks(source.read_bytes() if source.exists() else b"")
-        others = "".join(block.encode() for block in blocks if own_key not in block.der)
-        self._pending[path] = encode_certificate(certificate) + others.encode()
+        authority = self._authorities[name]
+        own_key = certificates.encode_public_key(authority.certificate)
+        chain = list(map(encode_certificate, (authority.certificate, *authority.issuers)))
+        blocks = pem.parse_blocks(path.read_bytes() if path.exists() else b"")
+        others = [block.encode().encode() for block in blocks if own_key not in block.der]
+        self._pending[path] = b"".join(dict.fromkeys(chain + others))
 
 
 def create_site(path: Path, members: Sequence[PlannedMember], days: int) -> None:

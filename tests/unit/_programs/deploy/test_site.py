@@ -6,6 +6,7 @@ import re
 import shutil
 import ssl
 import subprocess
+from datetime import datetime, timedelta
 from pathlib import Path
 from unittest import mock
 
@@ -309,3 +310,43 @@ def test_renewal_signs_with_the_operators_ca_and_keeps_it(is_intermediate):
         assert main(["renew"]) == 0
         assert (SITE / "ca/ca.pem").read_bytes() == own.cert_pem.bytes()
         connect("site/a/a", "site/shop/shop", "localhost", "root.pem")
+
+
+def use_intermediate_ca():
+    """Puts a bundle with an intermediate CA, its root and its key into the site."""
+    root = trustme.CA()
+    own = root.create_child_ca()
+    bundle = own.cert_pem.bytes() + root.cert_pem.bytes() + own.private_key_pem.bytes()
+    for file in ("ca.pem", "ca-key.pem"):
+        (SITE / "ca" / file).write_bytes(bundle)
+    for name in (*HOSTS, "admin", "shop"):
+        (SITE / name / f"{name}.pem").unlink()
+
+
+def test_only_certificates_are_copied_from_a_bundle():
+    use_intermediate_ca()
+    for command in (["renew"], ["issue", "web"], ["add-member", "d=10.0.0.4"]):
+        assert main(command) == 0
+    with (SITE / "a/peer-ca.pem").open("wb") as file:
+        foreign = trustme.CA()
+        file.write(foreign.cert_pem.bytes() + foreign.private_key_pem.bytes())
+    assert main(["add-member", "e=10.0.0.5"]) == 0
+    with_key = {path for path in SITE.glob("*/*ca.pem") if b"PRIVATE" in path.read_bytes()}
+    assert with_key == {SITE / "ca/ca.pem", SITE / "a/peer-ca.pem"}
+
+
+def test_renewal_gives_existing_folders_the_root_once():
+    use_intermediate_ca()
+    for _ in range(2):
+        assert main(["renew"]) == 0
+        connect("site/a/a", "site/shop/shop", "localhost")
+        assert (SITE / "shop/ca.pem").read_text().count("BEGIN") == 3  # with the site's first CA
+
+
+def test_renewal_says_that_the_ca_expires_sooner(capsys):
+    use_intermediate_ca()
+    own = x509.load_pem_x509_certificate((SITE / "ca/ca.pem").read_bytes())
+    with mock.patch.object(certificates, "datetime", wraps=datetime) as clock:
+        clock.now.return_value = own.not_valid_after_utc - timedelta(days=10)
+        assert main(["renew"]) == 0
+    assert "Renewed site/a for 10 days, until its CA expires." in capsys.readouterr().out
