@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.clients import v3
+from tests.harness.clients.v2 import write
 from tests.harness.paths import ROOT
 from tests.harness.servers.gateway import PREFIX, running_gateways
 from tests.harness.servers.processes import start_server
@@ -184,6 +186,18 @@ def test_an_imported_queue_keeps_its_order(kind) -> None:
         import_keys(old, new)
         target.create_in_order("/queue", "last")
         assert queue(target) == ["first", "second", "last"]
+
+
+def test_an_import_copies_the_v3_keys_before_it_fails_for_v2_keys() -> None:
+    with start_server("etcd") as old, start_server("etcd") as new:
+        write(old, f"queue/{10**7:020d}", "too far ahead")
+        write(old, "differs", "old")
+        write(new, "differs", "new")
+        v3.put(old, "key", "1")
+        error = import_keys(old, new, status=1).splitlines()[-1]
+        assert "left unchanged: /differs;" in error
+        assert "copied to /queue:" in error
+        assert v3.get(new, "key") == "1"
 
 
 def test_a_gateway_names_keys_after_a_copied_one_however_high_that_is() -> None:

@@ -80,6 +80,10 @@ class V2Missing(TransferError):
         self.url = url
 
 
+class V2Incomplete(TransferError):
+    """All v2 nodes were copied, except for those that the message names."""
+
+
 @dataclass(eq=False)
 class V2Copier:
     """Writes the keys of `source`, with their TTLs, to `target`, by the rule in ledger.py.
@@ -129,8 +133,8 @@ class V2Copier:
         Keys that are already equal are skipped, so an interrupted import can be resumed. With
         `following`, a node that was written only in the target is no error.
 
-        Raises V2Missing, ClusterUnavailable, and TransferError for problems or if the source
-        changes faster than it can be copied.
+        Raises V2Missing, V2Incomplete, ClusterUnavailable, and TransferError if the source changes
+        faster than it can be copied.
         """
         self._ledger.is_following = following
         for _ in range(MAX_PASSES):
@@ -182,7 +186,7 @@ class V2Copier:
         sentences = list(describe_problems(problems))
         if not {Problem.DIFFERENT, Problem.ONLY_IN_SOURCE}.isdisjoint(problems.values()):
             sentences.append("If no client has moved yet, run this again with --overwrite")
-        raise TransferError(
+        raise V2Incomplete(
             f"check {pluralize(len(problems), 'node', 'nodes')} in {self.target.endpoints[0]};"
             f" all others were copied. {'. '.join(sentences)}"
         )
@@ -205,7 +209,7 @@ class V2Copier:
                 " consumers empty these queues before the producers start"
             )
         if reasons:
-            raise TransferError(". ".join(reasons))
+            raise V2Incomplete(". ".join(reasons))
 
     def _report(
         self, source: Versions, target: Versions, index: int, different: Sequence[bytes]

@@ -9,7 +9,7 @@ from contextlib import suppress
 from vard_http._base.util.formatting import pluralize
 from vard_http._features.backup.copy_accounts import copy_accounts
 from vard_http._features.backup.copy_leases import LeaseCopier
-from vard_http._features.backup.copy_v2 import BulkWriter, V2Copier, V2Missing
+from vard_http._features.backup.copy_v2 import BulkWriter, V2Copier, V2Incomplete, V2Missing
 from vard_http._features.backup.copy_v3 import V3Copier
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.etcd.apply_rules import (
@@ -39,7 +39,7 @@ def import_online(
     """Copies the data of both APIs, or with `follow` only the v2 keys and their changes.
 
     Either server may lack either API. Raises TransferError if the source has data for an API that
-    the target lacks, but only after it has copied everything else.
+    the target lacks, or if v2 nodes need a check, but only after it has copied everything else.
     """
     source_login = source_options.read_login()
     target_login = target_options.read_login()
@@ -54,13 +54,18 @@ def import_online(
         import_v2(source, target, hidden=hidden, overwrite=overwrite)
         return
 
-    v2_copier = None
-    target_lacks_v2 = False
+    v2_copier = _make_v2_copier(source, target, hidden, overwrite=overwrite)
+    v2_problem = ""
     try:
-        v2_copier = import_v2(source, target, hidden=hidden, overwrite=overwrite)
+        for line in v2_copier.copy():
+            print_status(line)
+    except V2Incomplete as incomplete:
+        v2_problem = str(incomplete)
+        print_status(v2_problem)  # an error in the v3 part would hide it
     except V2Missing as missing:
         print_status(str(missing))
-        target_lacks_v2 = missing.url == target.endpoints[0]
+        if missing.url == target.endpoints[0]:
+            v2_problem = f"v2's keys were left out: {target_url} does not serve the v2 API"
 
     try:
         # The import copies the source's users, so their login also works when it is repeated.
@@ -76,14 +81,17 @@ def import_online(
         with LeaseCopier(source_v3, target_v3) as leases:
             for line in V3Copier(source_v3, target_v3, leases, overwrite=overwrite).copy():
                 print_status(line)
-            if v2_copier is not None and v2_copier.paths_due_for_ttl_check():
+            if v2_copier.paths_due_for_ttl_check():
                 # These v2 keys may have been refreshed in the source, and expired in the target.
-                list(v2_copier.copy())
+                try:
+                    list(v2_copier.copy())
+                except V2Incomplete as incomplete:
+                    v2_problem = str(incomplete)
             _import_accounts(source_v3, target_v3, overwrite=overwrite)
         _report_alarms(source_v3)
         _report_open_rpcs(source_v3)
-    if target_lacks_v2:
-        raise TransferError(f"v2's keys were left out: {target_url} does not serve the v2 API")
+    if v2_problem:
+        raise TransferError(v2_problem)
 
 
 def import_v2(
@@ -94,20 +102,25 @@ def import_v2(
     overwrite: bool,
     follow: bool = False,
     bulk_writer: BulkWriter | None = None,
+) -> None:
+    """Copies the v2 keys. With `follow` it also copies their changes, until Ctrl-C."""
+    copier = _make_v2_copier(source, target, hidden, overwrite=overwrite)
+    copier.bulk_writer = bulk_writer
+    report = follow_changes(copier) if follow else copier.copy()
+    for line in report:
+        print_status(line)
+
+
+def _make_v2_copier(
+    source: Client, target: Client, hidden: Sequence[str], *, overwrite: bool
 ) -> V2Copier:
-    """Copies the v2 keys, and returns the copier. With `follow` it copies changes until Ctrl-C."""
+    """Returns a copier that prints its progress."""
 
     def show_progress(done: int, total: int) -> None:
         print_status(f"{done} of {pluralize(total, 'node', 'nodes')}", transient=True)
 
     hidden_paths = [path_of(key) for key in hidden]
-    copier = V2Copier(
-        source, target, hidden_paths, show_progress, overwrite=overwrite, bulk_writer=bulk_writer
-    )
-    report = follow_changes(copier) if follow else copier.copy()
-    for line in report:
-        print_status(line)
-    return copier
+    return V2Copier(source, target, hidden_paths, show_progress, overwrite=overwrite)
 
 
 def _report_alarms(source: V3Server) -> None:
