@@ -27,7 +27,12 @@ from vard_http._features.backup.execution import (
 )
 from vard_http._features.backup.ledger import MIN_COPY_TTL_SECONDS, Ledger, Problem
 from vard_http._features.backup.plan import Plan, Step
-from vard_http._features.backup.queues import MAX_FILLER_WRITES, raise_next_name, unordered_queues
+from vard_http._features.backup.queues import (
+    MAX_FILLER_WRITES,
+    raise_next_name,
+    serialize_queues,
+    unordered_queues,
+)
 from vard_http._features.backup.tree import (
     TreeEntry,
     is_within,
@@ -64,6 +69,8 @@ _HIDDEN_NAME: Final = b"/_"
 """Listings omit a node whose name begins with an underscore, and all below it."""
 
 _STEPS_PER_PROGRESS_CALL: Final = 100
+
+_PATHS_PER_LINE: Final = 10
 
 Progress = Callable[[int, int], None]
 """A Progress callback receives the number of finished steps and the total."""
@@ -154,12 +161,9 @@ class V2Copier:
         if extended := self._ledger.extended_paths():
             self.copy_paths(extended)
 
-        def is_copy(path: bytes) -> bool:
-            return path in source
-
         # Without clients, the target's own in-order keys are not part of the same queue's history.
         queued = target if following else {path: target[path] for path in source.keys() & target}
-        unordered = unordered_queues(queued, self._names_exceed, is_copy)
+        unordered = unordered_queues(queued, self._names_exceed, self._ledger.was_in_source)
         taken = [path for path in source if self._ledger.is_taken(path)]
         different = [path for path in taken if not is_alike(source[path], target.get(path))]
         if following:
@@ -180,12 +184,12 @@ class V2Copier:
         return self._ledger.take_due(clocks.monotonic())
 
     def _require_no_problems(self, unordered: set[bytes]) -> None:
-        problems = self.problems | dict.fromkeys(unordered, Problem.UNORDERED)
+        problems = self.problems
+        problems.update(dict.fromkeys(unordered, Problem.UNORDERED))
         if not problems:
             return
-        sentences = list(describe_problems(problems))
-        if not {Problem.DIFFERENT, Problem.ONLY_IN_SOURCE}.isdisjoint(problems.values()):
-            sentences.append("If no client has moved yet, run this again with --overwrite")
+        sentences = [f"{title}: {summarize_paths(paths)}" for title, paths in _by_kind(problems)]
+        sentences += _advice(problems)
         raise V2Incomplete(
             f"check {pluralize(len(problems), 'node', 'nodes')} in {self.target.endpoints[0]};"
             f" all others were copied. {'. '.join(sentences)}"
@@ -295,6 +299,9 @@ class V2Copier:
             self._names_exceed = max(self._names_exceed, reached)
             self._highest_name = highest_name
         plan = ledger.plan(tops, source, target, clocks.monotonic())
+        # Consumers can have moved only if the target has had keys, or was reported to be in sync.
+        if ledger.is_following and (target or ledger.synced_index):
+            plan = serialize_queues(plan)
 
         total = sum(map(len, plan.phases))
         contended: set[bytes] = set()
@@ -370,14 +377,19 @@ class V2Copier:
         """Changes a directory's TTL, unless another client has. Raises ClientError.
 
         v2 has no compare-and-swap for directories. So if the response shows that this write has
-        replaced another client's TTL, that TTL is put back.
+        replaced another client's TTL, that TTL is put back. If there is no response, or putting it
+        back fails, the directory is named.
         """
         key = text_of(step.path)
         asked = clocks.monotonic()
-        if _is_renewal(step):
-            result = self.target.set(key, None, ttl=ttl, prev_exist=True, refresh=True)
-        else:
-            result = self.target.make_directory(key, ttl=ttl, prev_exist=True)
+        try:
+            if _is_renewal(step):
+                result = self.target.set(key, None, ttl=ttl, prev_exist=True, refresh=True)
+            else:
+                result = self.target.make_directory(key, ttl=ttl, prev_exist=True)
+        except (errors.OutcomeUnknown, errors.RaftInternal):
+            self.problems[step.path] = Problem.TTL_REPLACED
+            raise
         answered = clocks.monotonic()
         replaced = result.prev_node
         assert replaced is not None
@@ -385,15 +397,33 @@ class V2Copier:
             return Version.of(result.node, asked, answered)
         their_ttl = None if replaced.expiration is None else max(replaced.ttl or 0, 1)
         value = None if replaced.dir else replaced.value
-        self.target.set(key, value, ttl=their_ttl, prev_exist=True)
+        try:
+            self.target.set(key, value, ttl=their_ttl, prev_exist=True)
+        except errors.ClientError:
+            self.problems[step.path] = Problem.TTL_REPLACED
+            raise
         raise errors.CompareFailed(101, "Compare failed", key, result.etcd_index)
 
 
 def describe_problems(problems: dict[bytes, Problem]) -> Iterator[str]:
-    """Yields one sentence, with the paths, for each kind of problem."""
+    """Yields lines that together name all paths, a few in each, and then what to do."""
+    for title, paths in _by_kind(problems):
+        for start in range(0, len(paths), _PATHS_PER_LINE):
+            names = map(printable_path, paths[start : start + _PATHS_PER_LINE])
+            yield f"{title}: {', '.join(names)}"
+    yield from _advice(problems)
+
+
+def _by_kind(problems: dict[bytes, Problem]) -> Iterator[tuple[str, list[bytes]]]:
+    """Yields the description and the sorted paths of each kind of problem that occurs."""
     for kind in Problem:
         if paths := sorted(path for path, problem in problems.items() if problem is kind):
-            yield f"{kind.value.capitalize()}: {', '.join(map(printable_path, paths))}"
+            yield kind.value[0].upper() + kind.value[1:], paths
+
+
+def _advice(problems: dict[bytes, Problem]) -> Iterator[str]:
+    if not {Problem.DIFFERENT, Problem.ONLY_IN_SOURCE}.isdisjoint(problems.values()):
+        yield "If no client has moved yet, run this again with --overwrite"
 
 
 def _is_renewal(step: Step) -> bool:

@@ -153,7 +153,10 @@ def follow_changes(copier: V2Copier) -> list[str]:
             timeout = 0 if pending else _POLL_INTERVAL_SECONDS
             pending |= _retry_while_unavailable(changes.take, timeout)
     print_status("comparing both sides once more")
-    return _retry_while_unavailable(lambda: list(copier.copy(following=True)))
+    try:
+        return _retry_while_unavailable(lambda: list(copier.copy(following=True)))
+    finally:
+        status.show_problems()  # the error names only the first few
 
 
 def _retry_while_unavailable(function: Callable[..., T], *arguments: object) -> T:

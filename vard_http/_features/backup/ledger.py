@@ -18,13 +18,18 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from vard_http._apis.gateway.layout import in_order_number
 from vard_http._features.backup.plan import TTL_TOLERANCE_SECONDS, Plan, Step, order_steps
 from vard_http._features.backup.tree import TreeEntry, parents
 from vard_http._features.backup.versions import Version, Versions, is_alike, is_unchanged
 
 MIN_COPY_TTL_SECONDS: Final = 30
 """A refresh has no event, and may come at the last moment. So while changes are followed, a copy
-gets at least this TTL, is renewed when half of it is left, and is deleted when its original is."""
+gets at least this TTL, is renewed when half of it is left, and is removed when its original is."""
+
+_LAST_TTL_SECONDS: Final = 1
+"""The copy of an expired directory gets this TTL, so that it disappears with all its keys at once.
+Deleting them one by one would destroy a directory that a client renews meanwhile."""
 
 _MIN_CHECK_INTERVAL_SECONDS: Final = 1.0
 
@@ -39,11 +44,12 @@ class Problem(enum.Enum):
     ONLY_IN_TARGET = "only in the target at the start, so perhaps deleted in the source"
     ONLY_IN_SOURCE = "copied, but missing in the target at the start, so perhaps deleted there"
     EXPIRED = "missing in the target for a while, because the copy expired"
+    TTL_REPLACED = "directories whose TTL from a client of the target may have been replaced"
     UNORDERED = "in-order keys whose order the target does not keep"
 
 
-_SETTLED_BY_A_WRITE: Final = (Problem.DIFFERENT, Problem.ONLY_IN_TARGET)
-"""A later write in the target ends these problems, because it is certainly the last one."""
+_SETTLED_BY_A_WRITE: Final = (Problem.DIFFERENT, Problem.ONLY_IN_TARGET, Problem.ONLY_IN_SOURCE)
+"""A later write in the target can end these problems, because it is certainly the last one."""
 
 
 @dataclass(slots=True)
@@ -54,6 +60,9 @@ class _Record:
     target: Version | None
     is_taken: bool = False
     """Somebody else has written the node in the target."""
+    was_in_source: bool = False
+    is_expiring: bool = False
+    """The original has expired, and the copy is left to expire too."""
     must_write: bool = False
     is_extended: bool = False
     """The copy's TTL is longer than the original's, because of MIN_COPY_TTL_SECONDS."""
@@ -97,7 +106,9 @@ class Ledger:
         expired_copies = set()
         for path in known:
             record = self._records[path]
-            if path not in source and _may_have_expired(record.source, now):
+            if path in source:
+                record.is_expiring = False
+            elif record.is_expiring or _may_have_expired(record.source, now):
                 expired_originals.add(path)
             has_changed = not is_unchanged(record.target, target.get(path))
             if has_changed and not record.is_taken and _may_have_expired(record.target, now):
@@ -107,13 +118,18 @@ class Ledger:
         for path in paths:
             original = source.get(path)
             copy = target.get(path)
-            if path in known:
+            if path not in known:
+                self._add(path, original, copy)
+            elif copy is None and self.is_taken(path) and self._records[path].source is None:
+                # Only the target had the node, and has lost it. So the source may use the path.
+                self._forget(path)
+                self._add(path, original, copy)
+            else:
                 was_taken = self._records[path].is_taken
                 self._observe_target(path, original, copy, _is_under(path, expired_copies))
                 self._observe_source(path, original, was_taken, _is_under(path, expired_originals))
-            else:
-                self._add(path, original, copy)
-        if not self._has_started and self.is_following and target:
+            self._records[path].was_in_source |= original is not None
+        if not self._has_started and self.is_following:
             self._doubt_one_sided_nodes(source, target)
         self._has_started = True
 
@@ -122,12 +138,16 @@ class Ledger:
         for path in paths:
             if not _is_under(path, expiring):
                 steps += self._steps_for(path, source.get(path), now)
+            elif path in expiring and expiring.isdisjoint(parents(path)):
+                steps += self._let_expire(path, now)
             self._schedule_or_forget(path, source.get(path), now)
         return Plan(order_steps(steps), (), (), 0)
 
     def ttl_to_write(self, path: bytes, now: float) -> int | None:
         """Returns the TTL that a planned write must have if it is sent at `now`."""
         record = self._records[path]
+        if record.is_expiring:
+            return _LAST_TTL_SECONDS
         if record.sent is None or not record.sent.has_ttl:
             return None
         remaining = max(record.sent.deadline, record.keep_until) - now
@@ -182,6 +202,10 @@ class Ledger:
         """Returns whether somebody else has written the node in the target."""
         return path in self._records and self._records[path].is_taken
 
+    def was_in_source(self, path: bytes) -> bool:
+        """Returns whether the source has or had the node, so that the target's may be a copy."""
+        return path in self._records and self._records[path].was_in_source
+
     def _add(self, path: bytes, original: Version | None, copy: Version | None) -> None:
         """Records a path that is seen for the first time."""
         record = self._records[path] = _Record(original, copy)
@@ -205,13 +229,21 @@ class Ledger:
             self.problems[path] = Problem.CONFLICT if self._has_started else Problem.DIFFERENT
 
     def _doubt_one_sided_nodes(self, source: Versions, target: Versions) -> None:
-        """Names the nodes that an earlier run may have copied, and that one side has deleted."""
+        """Names the nodes that an earlier run may have copied, and that one side has deleted.
+
+        Empty directories are no sign of such a run. Clients move only once it has copied the key
+        that shows its progress, so without a key on both sides none of them has deleted a copy.
+        """
+        keys = {path for path, copy in target.items() if not copy.is_directory}
+        if not keys:
+            return
+        may_have_moved = not self.overwrite and not keys.isdisjoint(source)
         for path in source.keys() ^ target.keys():
             if self._children.get(path):
                 continue  # its children are named
             if path in target:
                 self.problems[path] = Problem.ONLY_IN_TARGET
-            elif not self.overwrite:
+            elif may_have_moved:
                 self.problems[path] = Problem.ONLY_IN_SOURCE
 
     def _observe_target(
@@ -226,10 +258,8 @@ class Ledger:
         record.is_extended = False
         is_half_replaced = record.is_writing and _is_other_kind(before, record.sent)
         if record.is_taken:
-            # This write is later than whatever made the sides differ at the start.
-            is_written = copy is not None or original is None
-            if is_written and self.problems.get(path) in _SETTLED_BY_A_WRITE:
-                del self.problems[path]
+            if _is_last_value(original, before, copy):
+                self._settle(path)
         elif record.is_writing and is_alike(record.sent, copy):
             record.source = record.sent
             record.is_writing = False
@@ -237,12 +267,14 @@ class Ledger:
                 record.keep_until = copy.deadline  # a client's refresh would look the same
         elif copy is None and (has_expired or is_half_replaced or not self.is_following):
             if has_expired and self.synced_index and record.source and original:
-                self.problems.setdefault(path, Problem.EXPIRED)
+                self.problems[path] = Problem.EXPIRED  # no later write settles this
             record.source = None
         elif self.overwrite and original and not _is_other_kind(original, copy):
             record.must_write = True
         else:
             record.is_taken = True
+            if not in_order_number(path):  # a consumer may have taken the key for the second time
+                self._settle(path)
 
     def _observe_source(
         self, path: bytes, original: Version | None, was_taken: bool, has_expired: bool
@@ -270,7 +302,7 @@ class Ledger:
     ) -> set[bytes]:
         """Keeps removals in the source from destroying what others have written in the target.
 
-        Returns the expired nodes whose copies, with all below them, are left to their own TTL.
+        Returns the expired nodes whose copies, with all below them, are left to expire.
         """
         taken = [path for path in paths if self.is_taken(path) and self._records[path].target]
         for path in taken:
@@ -281,11 +313,16 @@ class Ledger:
                     self._records[below].source = source.get(below)
 
         above_taken = {parent for path in taken for parent in parents(path)}
+        removed = set(paths) - source.keys()
         expiring = set()
         for path in expired_originals:
             record = self._records[path]
-            is_kept = path in above_taken or record.keep_until > now or not record.is_extended
-            if is_kept and record.target is not None and record.target.has_ttl:
+            if record.target is None or not record.target.has_ttl:
+                continue
+            if path in above_taken or record.keep_until > now:
+                record.is_extended = False  # a client of the target may rely on this TTL
+            expires_whole = record.target.is_directory and posixpath.dirname(path) not in removed
+            if expires_whole or not record.is_extended:
                 expiring.add(path)
 
         for path in above_taken.intersection(paths):
@@ -293,6 +330,20 @@ class Ledger:
             if not (is_directory or self.is_taken(path) or _is_under(path, expiring)):
                 self.give_up(path)
         return expiring
+
+    def _let_expire(self, path: bytes, now: float) -> list[Step]:
+        """Notes that an original has expired. Returns the write that cuts back an extended copy."""
+        record = self._records[path]
+        record.is_expiring = True
+        for within in self._recorded_within(path):
+            self._records[within].source = None
+        if record.is_taken or not record.is_extended or record.target is None:
+            return []
+        record.is_writing = False
+        record.sent = None
+        return [
+            Step("change", path, TreeEntry(None, _LAST_TTL_SECONDS), _entry(record.target, now))
+        ]
 
     def _steps_for(self, path: bytes, original: Version | None, now: float) -> Iterator[Step]:
         """Yields the writes that make a node follow the source."""
@@ -341,6 +392,10 @@ class Ledger:
         self._children[parent].discard(path)
         if not self._children[parent]:
             del self._children[parent]
+        self._settle(path)
+
+    def _settle(self, path: bytes) -> None:
+        """Ends the doubt about a node that differed at the start."""
         if self.problems.get(path) in _SETTLED_BY_A_WRITE:
             del self.problems[path]
 
@@ -366,6 +421,19 @@ def _is_under(path: bytes, roots: set[bytes]) -> bool:
 def _is_other_kind(one: Version | None, other: Version | None) -> bool:
     """Returns whether one node is a key and the other a directory."""
     return one is not None and other is not None and one.is_directory != other.is_directory
+
+
+def _is_last_value(original: Version | None, before: Version | None, after: Version | None) -> bool:
+    """Returns whether a change in the target shows that the node now has its last value.
+
+    A refresh keeps a stale value and looks like a write of it. A removal may be an expiry.
+    """
+    if is_alike(original, after):
+        return True
+    if after is None:
+        return False
+    is_confirmed = original is None and not after.has_ttl
+    return is_confirmed or before is None or before.value != after.value
 
 
 def _may_have_expired(version: Version | None, now: float) -> bool:

@@ -5,14 +5,19 @@ once it has stored such a name. Any other server needs writes until its index ha
 """
 
 import posixpath
+from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import zip_longest
 from typing import Final
+
+import msgspec
 
 from vard_http._apis.gateway.layout import in_order_number
 from vard_http._base.util import threads
 from vard_http._base.util.randomness import secure_rng
 from vard_http._features.backup.execution import WORKER_THREADS
+from vard_http._features.backup.plan import Plan, Step
 from vard_http._features.backup.versions import Versions
 from vard_http.client import Client, errors
 
@@ -44,6 +49,25 @@ def raise_next_name(target: Client, above: int) -> int:
     finally:
         with suppress(errors.ClientError):
             target.delete(scratch, recursive=True)
+
+
+def serialize_queues(plan: Plan) -> Plan:
+    """Returns a plan that creates the keys of each queue one by one, in the order of their names.
+
+    Otherwise a consumer could take a key before an earlier one is there.
+    """
+    phases: list[list[Step]] = []
+    for phase in plan.phases:
+        others = []
+        queues: defaultdict[bytes, list[Step]] = defaultdict(list)
+        for step in sorted(phase, key=lambda step: step.path):
+            if step.action == "create" and in_order_number(step.path):
+                queues[posixpath.dirname(step.path)].append(step)
+            else:
+                others.append(step)
+        phases.append(others)
+        phases += [list(filter(None, steps)) for steps in zip_longest(*queues.values())]
+    return msgspec.structs.replace(plan, phases=phases)
 
 
 def unordered_queues(

@@ -8,6 +8,7 @@ names a node, the target must end up as the model does.
 from __future__ import annotations
 
 import datetime
+import itertools
 import math
 import random
 from collections.abc import Callable
@@ -20,6 +21,7 @@ from tests.harness.tiers import first_in_smoke
 from vard_http._base.util import clocks, threads
 from vard_http._features.backup import TransferError
 from vard_http._features.backup.copy_v2 import V2Copier, describe_problems
+from vard_http._features.backup.tree import parents
 from vard_http._member.statemachine.v2 import Directory, Store, StoreError
 from vard_http.client import ClientError, Node, OutcomeUnknown, Result
 from vard_http.client.errors import BY_CODE
@@ -150,9 +152,19 @@ class Run:
         self.seen: set[str] = set()
         self.printed = ""
         """Has the problems that interrupted copiers have named."""
+        self.overtaken: set[str] = set()
+        """Has the queues in which a consumer could have taken a key before an earlier one."""
         self.has_synced = False
         self.is_ending = False
         self.source.register_recorder(self._watch)
+        self.target.register_recorder(self._check_order)
+
+    def _check_order(self, event, *_) -> None:
+        queue = event.path[2:].decode().rpartition("/")[0]
+        if self.has_synced and event.action == "create" and queue.endswith("/queue"):
+            keys = [node.key for node in StoreClient(self.target).get(queue).node.nodes]
+            if event.path[2:].decode() < max(keys, default=""):
+                self.overtaken.add(queue)
 
     def _watch(self, event, *_) -> None:
         if not event.refresh:
@@ -270,6 +282,9 @@ class Run:
         self._do("/a", lambda c: c.make_directory("/a/session", ttl=20))
         self._do("/a", lambda c: c.set(HIDDEN_KEY, "1"))
         self.leases["/a/session"] = "/a", 20
+        if self.random.random() < 0.3:  # a test of the new server has left an empty directory
+            for store in (self.target, self.model):
+                StoreClient(store).make_directory("/tested")
         for _ in range(12):
             self.act()
         self.start_copier()
@@ -281,7 +296,7 @@ class Run:
         try:
             list(self.copier.copy(following=True))
         except TransferError as error:
-            return str(error)
+            return " ".join([str(error), *describe_problems(self.copier.problems)])
         return ""
 
     def _step(self) -> None:
@@ -302,6 +317,12 @@ class Run:
                     # No run can know of a key that has also expired in the source meanwhile.
                     self.vanished &= content(self.source).keys()
                     self.start_copier()
+                    # What was missing between two runs is named now, and a later write settles it.
+                    named = " ".join(describe_problems(self.copier.problems))
+                    self.vanished = {key for key in self.vanished if key not in named}
+                    # Settling a key neither removes its directory, nor repairs its queue.
+                    for path in self.copier.problems:
+                        self.printed += " ".join(map(bytes.decode, parents(path))) + " "
                 case "both sides":
                     for _ in range(3):
                         self._write_on_any_side()
@@ -313,7 +334,7 @@ class Run:
         """Returns the nodes that differ from the model's, except those about to expire."""
         expected = content(self.model)
         actual = content(self.target)
-        wrong = set(self.vanished)
+        wrong = self.vanished | self.overtaken
         for key in expected.keys() | actual.keys():
             value, left = expected.get(key, ("absent", 0))
             actual_value, actual_left = actual.get(key, ("absent", 0))
@@ -336,7 +357,12 @@ def _pop(client: StoreClient, queue: str) -> None:
 @pytest.fixture
 def new_run(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Run]:
     """Returns a function that creates a Run. The copier then has its clock, and no threads."""
-    inline = SimpleNamespace(map=map)
+
+    def map_backwards(function, items):
+        """Runs the calls in the order that is worst for code that relies on their order."""
+        return [function(item) for item in reversed(list(items))][::-1]
+
+    inline = SimpleNamespace(map=map_backwards)
     monkeypatch.setattr(threads, "ThreadPoolExecutor", lambda _: nullcontext(inline))
 
     def create(seed: int, faults: tuple[str, ...] = ()) -> Run:
@@ -391,3 +417,148 @@ def test_a_queue_whose_names_are_too_far_ahead_is_copied_and_named(new_run) -> N
     with pytest.raises(TransferError, match="would sort before those that were copied to /queue:"):
         list(copier.copy())
     assert content(run.target) == content(run.source)
+
+
+class Scene:
+    """Has a client for each side of a Run, whose tree is so large that single paths are read."""
+
+    def __init__(self, run: Run) -> None:
+        self.run = run
+        self.source, self.target = StoreClient(run.source), StoreClient(run.target)
+        self.around = lambda send, is_write: send()
+        """Wraps each request of the copier to the target."""
+        for number in range(200):
+            self.source.set(f"/still/{number}", "")
+
+    def start(self, *, overwrite: bool = False) -> None:
+        target = StoreClient(self.run.target, lambda *request: self.around(*request))
+        self.run.copier = V2Copier(self.source, target, (), lambda *_: None, overwrite=overwrite)
+        self.run.copier.start_following()
+        self.run.changed = {b"/"}
+        self.run.follow()
+
+    def follow(self, seconds: int = 1) -> None:
+        for _ in range(seconds):
+            self.run.follow()
+            self.run.wait(1)
+
+    def end(self) -> str:
+        """Returns the copier's error, or "" for exit status 0."""
+        self.follow()
+        try:
+            list(self.run.copier.copy(following=True))
+        except TransferError as error:
+            return str(error)
+        return ""
+
+    def value(self, key: str) -> object:
+        return content(self.run.target).get(key, ("absent",))[0]
+
+
+@pytest.fixture
+def scene(new_run) -> Scene:
+    return Scene(new_run(0))
+
+
+@pytest.mark.parametrize("trouble", ["none", "slow", "lost response"])
+@pytest.mark.parametrize("position", range(8))
+def test_a_renewal_at_any_moment_after_the_original_expired_holds_or_is_named(
+    scene, position, trouble
+) -> None:
+    scene.source.make_directory("/s", ttl=5)
+    for number in range(5):
+        scene.source.set(f"/s/{number}", "1")
+    scene.start()
+    scene.run.wait(6)
+    requests = itertools.count()
+    renewals = []
+
+    def renew_once(send, is_write):
+        if next(requests) != position:
+            return send()
+        with suppress(ClientError):
+            renewals.append(scene.target.make_directory("/s", ttl=600, prev_exist=True))
+        result = send()
+        if trouble == "slow":
+            scene.run.wait(2)
+        if trouble == "lost response":
+            raise OutcomeUnknown({})
+        return result
+
+    scene.around = renew_once
+    scene.follow(5)
+    scene.around = lambda send, is_write: send()
+    error = scene.end()
+
+    values = {scene.value(f"/s/{number}") for number in range(5)}
+    is_right = values == ({"1"} if renewals else {"absent"})
+    assert (is_right and not error) or (trouble != "none" and "replaced: /s" in error)
+
+
+@pytest.mark.parametrize("pause", range(4))
+def test_a_directory_that_the_source_creates_again_after_its_expiry_is_copied(scene, pause) -> None:
+    scene.source.make_directory("/s", ttl=5)
+    scene.source.set("/s/old", "1")
+    scene.source.set("/s/same", "1")
+    scene.start()
+    scene.run.wait(6)
+    scene.run.follow()
+    scene.run.wait(pause)
+    scene.source.make_directory("/s", ttl=100)
+    scene.source.set("/s/same", "1")
+    scene.follow(5)
+    assert (scene.end(), scene.value("/s/old"), scene.value("/s/same")) == ("", "absent", "1")
+
+
+@pytest.mark.parametrize(("written", "is_named"), [(None, True), ("new", False), ("newer", False)])
+def test_a_refresh_does_not_settle_a_stale_value(scene, written, is_named) -> None:
+    scene.source.set("/k", "new", ttl=300)
+    scene.target.set("/k", "stale", ttl=300)
+    scene.start()
+    scene.target.set("/k", written, ttl=300, prev_exist=True, refresh=written is None)
+    assert ("left unchanged: /k" in scene.end()) == is_named
+
+
+def test_the_source_may_create_a_key_that_only_the_target_had_and_has_deleted(scene) -> None:
+    scene.target.set("/lock", "stale")
+    scene.start(overwrite=True)
+    scene.target.delete("/lock")
+    scene.source.set("/lock", "live")
+    assert (scene.end(), scene.value("/lock")) == ("", "live")
+
+
+def test_a_key_that_only_the_target_has_puts_no_other_key_in_doubt(scene) -> None:
+    scene.target.set("/test", "")
+    scene.start()
+    assert list(scene.run.copier.problems) == [b"/test"]
+
+
+def test_a_resumed_run_names_its_doubts_in_short_lines_and_writes_settle_them(scene) -> None:
+    scene.target.set("/still/0", "")
+    scene.start()
+    lines = list(describe_problems(scene.run.copier.problems))
+    assert " ".join(lines).count("/still/") == 199
+    assert "--overwrite" in lines[-1]
+    assert max(map(len, [*lines, scene.end()])) < 500
+    scene.target.delete("/still/1")
+    for number in range(2, 200):
+        scene.target.set(f"/still/{number}", "moved")
+    assert scene.end() == ""
+
+
+def test_a_queue_is_in_order_although_a_copy_has_outlived_its_original(scene) -> None:
+    first = scene.source.create_in_order("/queue", "first").node.key
+    scene.source.set(first, "first", ttl=8)
+    scene.start()
+    scene.source.create_in_order("/queue", "second")
+    scene.follow()
+    scene.target.set(first, None, ttl=600, prev_exist=True, refresh=True)
+    scene.follow(10)
+    assert (scene.end(), scene.value("/queue")) == ("", ["first", "second"])
+
+
+def test_a_burst_of_in_order_keys_reaches_a_consumer_in_order(scene) -> None:
+    scene.start()
+    for number in range(10):
+        scene.source.create_in_order("/queue", str(number))
+    assert (scene.end(), scene.run.overtaken) == ("", set())
