@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster.process_stats import memory_bytes
+from tests.harness.clients import v3
 from tests.harness.clients.v2 import get, put, value_of, write, write_with_retry
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import start_server
@@ -112,6 +113,23 @@ def test_a_runaway_writer_is_stopped_before_a_member_is_killed(flags):
         cluster.start()
         delete_keys(first)
         assert len(cluster.alive()) == 3
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("mode", ["alarm", "recover"])
+def test_v2_in_v3_serves_if_its_keys_exceed_the_limit_at_the_start(mode):
+    """That is so after an upgrade. The gateway's own keys do not exist yet, and it needs them."""
+    with start_server("vard", [f"--quota-mode={mode}"]) as server:
+        for number in range(50):
+            v3.put(server, f"/legacy/big/{number}", "v" * 1_000_000)
+        v3.put(server, "/legacy/lock", "mine")
+        server.extra_flags += (f"--memory-limit-bytes={128 << 20}", "--v2-data=v3:/legacy")
+        server.restart()
+        v3.put(server, "/legacy/lock", "mine")
+        with server.connect() as connection:
+            assert put(connection, "new", "1").status == 500
+            assert put(connection, "lock", "ours", prevValue="mine").status == 200
+        delete_keys(server)
 
 
 @pytest.mark.parametrize("size", [1, 3])

@@ -16,12 +16,11 @@ from typing import Final, NamedTuple
 
 from vard_http._apis.v2.keys import MAX_KEY_SEGMENTS
 from vard_http._base.pb import messages as pb
+from vard_http._base.util.gateway_keys import IN_ORDER_NAME_KEY as IN_ORDER_NAME_KEY
+from vard_http._base.util.gateway_keys import LAST_ACTION_KEY as LAST_ACTION_KEY
+from vard_http._base.util.gateway_keys import SYNC_KEY as SYNC_KEY
 from vard_http._member.statemachine.v2 import StoreError, errors, event
 from vard_http.client.v3.messages import KeyValue
-
-LAST_ACTION_KEY: Final = b"//last"
-IN_ORDER_NAME_KEY: Final = b"//name"
-SYNC_KEY: Final = b"//sync"
 
 KEYS_ROOT: Final = b"/1"
 """The v2 store has the clients' keys below this internal path."""

@@ -26,6 +26,7 @@ from vard_http._apis.v3.backend.write_errors import status_of_failed_write
 from vard_http._apis.v3.rpc.calls import Call
 from vard_http._base.pb.messages import AlarmAction, AlarmRequest, AlarmType, TxnRequest
 from vard_http._base.pb.protobuf import Message, encode
+from vard_http._base.util import gateway_keys
 from vard_http._base.util.logger import Logger
 from vard_http._base.util.sizes import MAX_ACCOUNT_BYTES
 from vard_http._member.replica import ReplicaError, ServerReplica
@@ -185,7 +186,8 @@ class SpaceQuota:
             operation.request_delete_range for operation in request.success
         ):
             return
-        if not all(put.old_size for put in puts_of(self._replica.mvcc.revisions, request)):
+        puts = puts_of(self._replica.mvcc.revisions, request)
+        if not all(put.old_size or put.key.endswith(gateway_keys.OWN_KEYS) for put in puts):
             raise errors.NO_SPACE.error()
 
     def _check_account(self, request: Message) -> None:

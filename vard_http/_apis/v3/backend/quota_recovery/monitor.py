@@ -80,8 +80,10 @@ class ResourceMonitor:
 
     def usage(self) -> Usage:
         usage = usage_of(self._replica.mvcc, self.resource, self._capacity())
-        if self.resource is Resource.MEMORY:
-            return usage._replace(live=usage.live + self._replica.key_memory.v2_bytes)
+        memory = self._replica.key_memory
+        # With --v2-data, v2's API rejects new keys. Counting them here would stop its own writes.
+        if self.resource is Resource.MEMORY and memory.v2_store is self._replica.store:
+            return usage._replace(live=usage.live + memory.v2_bytes)
         return usage
 
     @property
