@@ -26,6 +26,7 @@ from vard_http.client.runtime.methods import (
 from vard_http.client.runtime.streams import EventSource, stream_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.transport._cluster_guard import ClusterGuard, OtherCluster, cluster_id_of
+from vard_http.client.transport._named_endpoints import NamedEndpoints
 from vard_http.client.transport.authorization import basic_auth_header
 from vard_http.client.transport.connections import Connections
 from vard_http.client.transport.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
@@ -81,6 +82,7 @@ class BaseClient(ClientResource):
         """
         self._endpoints = Endpoints(endpoints, tls=tls is not None and unix_socket is None)
         self._guard = ClusterGuard(self._endpoints)
+        self._named = NamedEndpoints(self._endpoints)
         context = tls.context() if isinstance(tls, Tls) else tls
         self._connections = Connections(
             context,
@@ -132,6 +134,9 @@ class BaseClient(ClientResource):
     def sync(self, *, probe: bool = True) -> Operation[tuple[str, ...]]:
         """Replaces the endpoints with the client URLs of all members, and returns them.
 
+        A member that responds at one of the original endpoints keeps that URL, whatever it
+        advertises. Without `probe`, only the current endpoint is asked which member it is.
+
         A new URL gets no credentials and no call until it has shown this cluster's ID. It is left
         out if it shows another. One that does not respond stays, and is asked before its first use,
         as all are without `probe`. The current endpoint stays while no advertised URL is confirmed.
@@ -150,8 +155,10 @@ class BaseClient(ClientResource):
         if cluster_id is None:
             return self._endpoints.urls
         self._guard.expect(cluster_id, advertised)
+        yield from self._named.identify(members, ask_all=probe)
+        candidates = (url for member in members for url in self._named.urls_for_sync(member))
         urls = []
-        for url in advertised:
+        for url in dict.fromkeys(map(self._endpoints.normalize, candidates)):
             if probe and self._guard.must_check(url):
                 failure = yield from self._guard.check(url, _SYNC_PROBE_TIMEOUT_SECONDS)
                 if isinstance(failure, OtherCluster):
@@ -161,6 +168,15 @@ class BaseClient(ClientResource):
             urls.insert(0, current)
         self._endpoints.replace(urls)
         return self._endpoints.urls
+
+    @operation_method
+    def _locate(self, members: Sequence[Member]) -> Operation[list[Member]]:
+        """Returns the members that were just listed, each with the URLs at which to contact it."""
+        yield from self._named.identify(members, ask_all=True)
+        return [
+            replace(member, client_urls=self._named.urls_of(member) or member.client_urls)
+            for member in members
+        ]
 
     @stream_method
     def stream(self, request: Request, endpoint: str | None = None) -> EventSource[bytes]:

@@ -20,7 +20,7 @@ import pytest
 
 from tests.harness.clients.v3 import enable_auth
 from tests.harness.clients.vardctl import run_with_environment
-from tests.harness.servers.processes import start_server
+from tests.harness.servers.processes import Endpoint, start_server
 from tests.harness.servers.secure import Authority, secure_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._base.dial.http import HttpClient
@@ -30,6 +30,7 @@ from vard_http._features.standby.source import Source
 from vard_http._programs import cli
 from vard_http._programs.ctl import main
 from vard_http.client import AsyncClient, Client, ClusterUnavailable, Tls, v3
+from vard_http.client.v3 import maintenance
 
 pytestmark = pytest.mark.ci
 
@@ -46,8 +47,8 @@ CHANGES = [
     *in_both_apis("dump /a -o dump.json", "load dump.json --to /b", "rm -r /b"),
     *in_both_apis("restore /a/k@6 --yes"),
     *(f"lock {api} job -- true" for api in ("--v2", "--v3")),
-    *("lease grant 600", "alarm disarm", "compact --yes", "defragment", "defrag"),
-    *("history purge --yes --wait 0", "bench -n 10 --keys 2", "backup all.backup"),
+    *("lease grant 600", "alarm disarm", "compact --yes", "defragment --cluster", "defrag"),
+    *("history purge --yes", "bench -n 10 --keys 2", "backup all.backup"),
     *in_both_apis("user add ann", "user passwd ann", "role add ops", "user grant ann --roles ops"),
     *in_both_apis("role grant ops --path /a/* --rw", "role revoke ops --path /a/* --rw"),
     *in_both_apis("user revoke ann --roles ops", "role remove ops", "user remove ann"),
@@ -57,14 +58,14 @@ CHANGES = [
 """These succeed in this order, if their input is a password."""
 
 REJECTED = [
-    *("defragment --cluster", "history purge --yes --wait 0.01", "import --snap dump.json"),
+    "import --snap dump.json",
     *("lease revoke 1 --yes", "lease keep-alive 1", "elect '' me"),
     *("member add n2 nonsense", "member promote 1", "member update 1 x", "member remove 1"),
     *("kubernetes undelete namespace shop --yes", "kubernetes export --namespace shop --at 999"),
     *(f"standby {verb}" for verb in ("abort", "pause", "resume", "promote", "takeover")),
     "standby hand-back back.db --switch true",
 ]
-"""These fail, for want of an object to act on or of a member at the advertised URL."""
+"""These fail, for want of an object to act on."""
 
 ONLY_READ = {
     *("get", "ls", "watch", "exec-watch", "find", "diff", "why", "tree", "completion", "docs"),
@@ -117,10 +118,11 @@ def test_every_command_is_walked_or_only_reads():
 class Operator:
     """Reaches the `named` member at its own port. It advertises the URL of the `other` cluster."""
 
-    def __init__(self, directory, stack):
+    def __init__(self, directory, stack, *shared_flags):
         authority = Authority(directory)
         pair = authority.issue("server", "127.0.0.1")
         flags = [f"--cert-file={pair.cert_file}", f"--key-file={pair.key_file}", "--bcrypt-cost=4"]
+        flags += shared_flags
         other = stack.enter_context(secure_server(*flags))
         self.other_url = f"https://127.0.0.1:{other.tls_port}"
         flags.append(f"--advertise-client-urls={self.other_url}")
@@ -247,10 +249,32 @@ def test_the_server_program_bears_each_slip(operator):
 @pytest.mark.parametrize("probe", [True, False])
 def test_a_sync_does_not_lead_to_another_cluster(operator, credentials_sent, client_class, probe):
     with client_class(operator.url, tls=operator.tls, username="a", password="b") as client:
-        unchecked = () if probe else (operator.other_url,)
-        assert client.sync(probe=probe) == (operator.url, *unchecked)
+        assert client.sync(probe=probe) == (operator.url,)
         with pytest.raises(ClusterUnavailable, match="another cluster responds"):
             client.request("PUT", "/v2/keys/k", endpoint=operator.other_url)
+    assert credentials_sent == {operator.url}
+
+
+def test_another_cluster_with_the_same_id_is_left_alone(tmp_path, credentials_sent):
+    peer_url = Endpoint("same").peer_url
+    same = ["--name=same", f"--initial-advertise-peer-urls={peer_url}"]
+    same += [f"--initial-cluster=same={peer_url}", "--initial-cluster-token=same"]
+    with ExitStack() as stack:
+        operator = Operator(tmp_path, stack, *same)
+        ids = set()
+        for url in (operator.url, operator.other_url):
+            with Client(url, tls=operator.tls) as client:
+                ids.add(client.request("GET", "/v2/members").headers["x-etcd-cluster-id"])
+        assert len(ids) == 1
+        for line in (
+            *("auth setup", "defragment --cluster", "bench -n 10 --keys 2", "cluster-health"),
+            "history purge --yes",
+        ):
+            assert operator.vardctl(line).status == 0, line
+        for client_class in (Client, v3.Client):
+            login = {"username": "root", "password": PASSWORD}
+            with client_class(operator.url, tls=operator.tls, **login) as client:
+                assert client.sync() == client.sync() == (operator.url,)
     assert credentials_sent == {operator.url}
 
 
@@ -282,7 +306,8 @@ def test_a_member_shows_its_id_without_v2_and_with_auth(kind):
         url = server.endpoint.client_url
         alias = url.replace("127.0.0.1", "localhost")
         with v3.Client(alias, username="root", password="root") as client:
-            assert client.sync() == (url,)
+            assert client.sync() == (alias,)
+            assert client.call(maintenance.status(url)).revision  # This has to show the ID first.
 
         async def read_ids_over_grpc():
             async with Source([url], Tls(), "root", "root").connect(url) as connection:

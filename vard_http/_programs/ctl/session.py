@@ -4,7 +4,7 @@ import errno
 import math
 import os
 import re
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final, TypeVar
@@ -22,7 +22,7 @@ from vard_http._programs.ctl.output.console import (
     is_v2_disabled,
     prompt_password,
 )
-from vard_http.client import ApiError, Client, ClientError, ClusterUnavailable, Tls, v3
+from vard_http.client import ApiError, Client, ClientError, ClusterUnavailable, Member, Tls, v3
 from vard_http.client.base import BaseClient
 from vard_http.client.requests import Call, Request
 from vard_http.client.transport.endpoints import DEFAULT_TLS_ENDPOINT
@@ -90,7 +90,7 @@ class Session:
 
     DNS lookups, password prompts and connections happen only when a command needs them. A client
     that has credentials uses a URL other than the endpoints only after it has seen their cluster ID
-    there, so a command may pass it whatever a member advertises.
+    there. Two clusters can have the same ID, so a command that walks the members uses `locate`.
     """
 
     def __init__(self, options: Options) -> None:
@@ -236,6 +236,14 @@ class Session:
             if isinstance(error, OSError) and error.filename:
                 reason = f"open {error.filename}: {(error.strerror or reason).lower()}"
             raise CommandError(ExitCode.BAD_ARGUMENTS, reason) from error
+
+
+def locate(client: Client | v3.Client, members: Sequence[Member]) -> list[Member]:
+    """Returns the members that `client` has just listed, with the URLs at which to contact them.
+
+    A member that responds at one of the user's endpoints has that in place of what it advertises.
+    """
+    return client._locate(members)
 
 
 def print_request(endpoint: str, request: Request) -> None:

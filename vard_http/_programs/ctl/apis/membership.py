@@ -11,10 +11,10 @@ from http import HTTPStatus
 from typing import Any, Final, TypeVar
 
 from vard_http._programs.ctl.output.console import CommandError, ExitCode, explain, is_v2_disabled
-from vard_http._programs.ctl.session import V2, V3, Session
+from vard_http._programs.ctl.session import V2, V3, Session, locate
 from vard_http.client import ApiError, Client, ClientError, Member, cluster
 from vard_http.client._error_texts import ErrorText
-from vard_http.client.requests import Call
+from vard_http.client.requests import Call, get_request
 from vard_http.client.v3 import maintenance
 from vard_http.client.v3.messages import rpc_call
 
@@ -47,7 +47,7 @@ class Membership:
         return self._call(v2_call, maintenance.leader_id, error_prefix="Failed to get leader:  ")
 
     def voters(self) -> list[Member]:
-        """Returns the members that vote.
+        """Returns the members that vote, with the URLs at which to contact them.
 
         Only v3 tells learners apart. If it does not say, all members count.
         """
@@ -55,7 +55,8 @@ class Membership:
         def read_learners(response: Mapping[str, Any]) -> set[int]:
             return {int(listed["ID"]) for listed in response["members"] if listed.get("isLearner")}
 
-        members = self.members()
+        listed = self.members()
+        members = locate(self._session.v3 if self._uses_v3 else self._session.client, listed)
         learners: set[int] = set()
         if len(members) > 1:
             with suppress(ClientError):
@@ -143,6 +144,22 @@ class Membership:
             raise CommandError(ExitCode.BAD_ARGUMENTS, error_prefix + explain(error)) from error
         except ValueError as error:  # a malformed ID
             raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error
+
+
+def locate_members(session: Session) -> list[Member]:
+    """Returns the members, with the URLs at which to contact them. Raises ClientError.
+
+    v3 is asked last, because it may need a login.
+    """
+    for path in ("/v2/members", "/vard/members"):  # The second is served without v2 too.
+        try:
+            members = session.client.call(replace(cluster.members(), request=get_request(path)))
+        except ClientError as error:
+            if not is_v2_disabled(error):
+                raise
+        else:
+            return locate(session.client, members)
+    return locate(session.v3, session.v3.call(maintenance.members()))
 
 
 def _anonymous_client(endpoints: Sequence[str], **options: Any) -> Client:

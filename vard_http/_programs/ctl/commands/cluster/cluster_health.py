@@ -1,11 +1,11 @@
 """Implements etcdctl's `cluster-health`, which queries /health on every member."""
 
 import time
-from collections.abc import Sequence
 from typing import Final
 
 import click
 
+from vard_http._programs.ctl.apis.membership import locate_members
 from vard_http._programs.ctl.goflags import GoCommand
 from vard_http._programs.ctl.options import no_arguments
 from vard_http._programs.ctl.output.console import (
@@ -15,11 +15,9 @@ from vard_http._programs.ctl.output.console import (
     echo,
     explain,
     interruptible,
-    is_v2_disabled,
 )
 from vard_http._programs.ctl.session import Session, pass_session
 from vard_http.client import ClientError, Member
-from vard_http.client.v3 import maintenance
 
 _CHECK_INTERVAL_SECONDS: Final = 10.0
 
@@ -32,7 +30,7 @@ def cluster_health(session: Session, forever: bool) -> None:
     """Check the health of every member."""
     with interruptible():
         try:
-            members = _list_members(session)
+            members = locate_members(session)
         except ClientError as error:
             echo("cluster may be unhealthy: failed to list members")
             raise command_error(ExitCode.SERVER_ERROR, explain(error)) from error
@@ -50,16 +48,6 @@ def cluster_health(session: Session, forever: bool) -> None:
             time.sleep(_CHECK_INTERVAL_SECONDS)
     if not all(healthy):
         raise CommandError(ExitCode.UNHEALTHY)
-
-
-def _list_members(session: Session) -> Sequence[Member]:
-    """Returns the members. v2 is preferred, because it lists them without credentials."""
-    try:
-        return session.client.members()
-    except ClientError as error:
-        if not is_v2_disabled(error):
-            raise
-    return session.v3.call(maintenance.members())
 
 
 def _report_member(session: Session, member: Member) -> bool:

@@ -18,7 +18,7 @@ from vard_http._programs.ctl.output.console import (
     echo_json,
     spinner,
 )
-from vard_http._programs.ctl.session import Session, pass_session
+from vard_http._programs.ctl.session import Session, locate, pass_session
 from vard_http.client import ClientError, v3
 from vard_http.client.v3 import maintenance
 
@@ -168,7 +168,7 @@ def _endpoints_to_defragment(session: Session, all_members: bool) -> list[str]:
     client = session.v3
     members = client.call(maintenance.members())  # also fails early if no member responds
     if all_members:
-        return [member.client_urls[0] for member in members if member.client_urls]
+        return [member.client_urls[0] for member in locate(client, members) if member.client_urls]
     if session.options.endpoints or session.options.discovery_srv:
         return list(client.endpoints)
     # The default endpoints are guesses at one local member, so only the one that responded counts.

@@ -10,9 +10,10 @@ from typing import Any, Final
 import click
 
 from vard_http._base.util.formatting import printable_path
+from vard_http._programs.ctl.apis.membership import locate_members
 from vard_http._programs.ctl.output.console import ExitCode, ask, command_error, echo, echo_error
 from vard_http._programs.ctl.session import Session, pass_session
-from vard_http.client import Client, ClientError, Response
+from vard_http.client import Client, ClientError, Member, Response
 from vard_http.client.requests import Call, get_request, json_request
 
 _PURGE_PATH: Final = "/vard/history/purge"
@@ -57,7 +58,8 @@ def purge(session: Session, prefix: str | None, yes: bool, wait: float) -> None:
         )
     if wait:
         deadline = time.monotonic() + wait
-        _wait_for_erasure(session.client, result["index"], result["members"], deadline)
+        started = [member for member in locate_members(session) if member.name]
+        _wait_for_erasure(session.client, result["index"], started, deadline)
 
 
 def _read_json(response: Response) -> Any:
@@ -75,7 +77,7 @@ def _confirm(scope: str) -> None:
         raise command_error(ExitCode.BAD_ARGUMENTS, "nothing was purged")
 
 
-def _wait_for_erasure(client: Client, index: int, members: list[Any], deadline: float) -> None:
+def _wait_for_erasure(client: Client, index: int, members: list[Member], deadline: float) -> None:
     """Polls the members and reports each one that has erased the data of the purge at `index`.
 
     Raises CommandError if some have not done so by `deadline`.
@@ -83,8 +85,8 @@ def _wait_for_erasure(client: Client, index: int, members: list[Any], deadline: 
     while True:
         pending = []
         for member in members:
-            name = printable_path(member["name"].encode())
-            if reason := _pending_reason(client, index, member["clientURLs"]):
+            name = printable_path(member.name.encode())
+            if reason := _pending_reason(client, index, member.client_urls):
                 pending.append((member, f"{name}: {printable_path(reason.encode())}"))
             else:
                 echo(f"{name}: erased")
