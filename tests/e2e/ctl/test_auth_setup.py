@@ -183,15 +183,27 @@ def test_a_member_that_is_still_open_is_an_error(monkeypatch):
         assert (result.status, "still accepts v2 requests" in result.err) == (5, True)
 
 
-@pytest.mark.parametrize("has_started", [False, True])
-def test_a_learner_is_no_obstacle(has_started):
+@pytest.mark.parametrize(
+    ("kind", "has_v2", "has_started"),
+    [
+        ("vard", True, False),
+        ("vard", True, True),
+        pytest.param("etcd", False, True, marks=pytest.mark.etcd),
+    ],
+)
+def test_a_learner_is_no_obstacle(kind, has_v2, has_started):
     endpoint = Endpoint("learner")
-    with start_server("vard", ["--bcrypt-cost=4"]) as first:
+    flags = ["--bcrypt-cost=4", f"--enable-v2={has_v2}"]
+    with start_server(kind, flags) as first:
         added = vardctl.run(first, "member", "add", "--learner", "learner", endpoint.peer_url)
         assert added.status == 0
         members = f"{first.endpoint.name}={first.endpoint.peer_url},learner={endpoint.peer_url}"
         with Process(
-            "vard", endpoint, initial_cluster=members, initial_cluster_state="existing"
+            kind,
+            endpoint,
+            initial_cluster=members,
+            initial_cluster_state="existing",
+            extra_flags=flags,
         ) as learner:
             if has_started:
                 learner.spawn()
@@ -211,3 +223,40 @@ def test_only_the_members_at_the_named_endpoints_lose_their_urls(only_the_second
         assert set(client.sync()) == set(client.sync()) == {first, second, urls[2]}
     with Client(second) as client:
         assert set(client.sync(probe=False)) == {urls[0], second, urls[2]}
+
+
+@pytest.mark.ci
+def test_access_through_another_member_is_named(only_the_second_serves_v2):
+    first, _, _ = only_the_second_serves_v2
+
+    def notes(command):
+        result = vardctl.run(first, "-u", "root:pw", *command.split())
+        assert result.status == 0, result
+        return result.err
+
+    notes("auth setup --grant shop=/shop/*")
+    assert "In v2, the role shop may read" in notes("--v3 role revoke shop --path /shop/* --rw")
+    assert "v2 has the user shop" in notes("--v3 user remove shop")
+
+
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+def test_what_the_guest_role_allows_is_named(api):
+    with Server(bcrypt_cost=4) as server:
+        for each in ("--v2", "--v3"):
+            for command in ("user add root:pw", "auth enable", "role add shop"):
+                assert run(server, f"-u root:pw {each} {command}").status == 0
+        result = run(server, f"-u root:pw {api} role remove shop")
+        assert (result.status, "the role guest may read /*, and write /*" in result.err) == (
+            0,
+            True,
+        )
+
+
+def test_a_user_without_a_password_is_added_only_on_request():
+    with Server(bcrypt_cost=4) as server:
+        assert "--no-password" in run(server, "--v3 user add robot:").err
+        for command in ("--v2 user add robot", "--v3 user add robot:pw"):
+            assert run(server, f"{command} --no-password").status == 1
+        assert run(server, "--v3 user add robot --no-password").out == "User robot created\n"
+        assert run(server, "-u root:pw auth setup --grant robot=/r/*").status == 0
+        assert "no password user" in run(server, "--v3 -u robot: get /r/k").err

@@ -324,3 +324,13 @@ def test_a_variable_that_wins_over_the_context_is_named(operator):
     assert f"(cluster: {operator.url})" in operator.vardctl("compact").err
     del operator.environment["ETCDCTL_ENDPOINTS"]
     assert operator.vardctl("context list").err == ""
+
+
+def test_an_empty_context_is_not_the_default_one(operator):
+    for line in ("context save prod", "context use prod", "set /k v"):
+        assert operator.vardctl(line).status == 0
+    del operator.environment["ETCDCTL_ENDPOINTS"]
+    for line in ("--context '' rm /k", "rm /k --context="):
+        result = operator.vardctl(line)
+        assert (result.status, "--context is empty" in result.err) == (1, True)
+    assert operator.vardctl("get /k").out == "v\n"

@@ -95,6 +95,9 @@ def resolve_options(ctx: click.Context) -> Options:
     """
     sources = {option: ctx.get_parameter_source(option) for option in ctx.params}
     name = ctx.params["context"]
+    if not name and sources["context"] is ParameterSource.COMMANDLINE:  # as from an unset variable
+        reason = "--context is empty; give a name, or leave it out for the default context"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     contexts = Contexts.read()
     if not name and {sources["endpoints"], sources["discovery_srv"]} == {ParameterSource.DEFAULT}:
         name = contexts.in_use

@@ -72,6 +72,11 @@ def add_user(name: str, password: str) -> Call[None]:
     return _change("user/add", name=name, password=password)
 
 
+def add_user_without_password(name: str) -> Call[None]:
+    """Creates a user without roles, which can log in only with a client certificate."""
+    return _change("user/add", name=name, options={"no_password": True})
+
+
 def change_password(name: str, password: str) -> Call[None]:
     """Sets the password of an existing user."""
     return _change("user/changepw", name=name, password=password)

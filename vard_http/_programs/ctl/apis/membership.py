@@ -51,17 +51,12 @@ class Membership:
 
         Only v3 tells learners apart. If it does not say, all members count.
         """
-
-        def read_learners(response: Mapping[str, Any]) -> set[int]:
-            return {int(listed["ID"]) for listed in response["members"] if listed.get("isLearner")}
-
         listed = self.members()
         members = locate(self._session.v3 if self._uses_v3 else self._session.client, listed)
         learners: set[int] = set()
         if len(members) > 1:
             with suppress(ClientError):
-                call = rpc_call("cluster/member/list", {}).returning(read_learners)
-                learners = self._session.v3.call(call)
+                learners = self._session.v3.call(list_learner_ids())
         return [member for member in members if int(member.id, 16) not in learners]
 
     def responds(self, member: Member) -> bool:
@@ -144,6 +139,15 @@ class Membership:
             raise CommandError(ExitCode.BAD_ARGUMENTS, error_prefix + explain(error)) from error
         except ValueError as error:  # a malformed ID
             raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error
+
+
+def list_learner_ids() -> Call[set[int]]:
+    """Builds the v3 call that returns the IDs of the learners."""
+
+    def read(response: Mapping[str, Any]) -> set[int]:
+        return {int(listed["ID"]) for listed in response["members"] if listed.get("isLearner")}
+
+    return rpc_call("cluster/member/list", {}).returning(read)
 
 
 def locate_members(session: Session) -> list[Member]:

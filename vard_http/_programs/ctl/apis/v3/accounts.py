@@ -58,6 +58,10 @@ class V3Accounts(Accounts):
     def add_user(self, name: str, password: str) -> None:
         self._call(accounts.add_user(name, password))
 
+    def add_user_without_password(self, name: str) -> None:
+        """Creates a user that can log in only with a client certificate."""
+        self._call(accounts.add_user_without_password(name))
+
     def remove_user(self, name: str) -> None:
         self._call(accounts.remove_user(name))
 

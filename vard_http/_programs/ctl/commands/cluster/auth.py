@@ -22,6 +22,7 @@ from vard_http._programs.ctl.options import exact_arguments, no_arguments, posit
 from vard_http._programs.ctl.output.console import (
     CommandError,
     ExitCode,
+    command_error,
     echo,
     prompt_new_password,
     require_password,
@@ -103,14 +104,31 @@ def get_user(accounts: Accounts, name: str) -> None:
 
 
 @user.command("add")
+@click.option(
+    "--no-password",
+    is_flag=True,
+    help="The user logs in only with a client certificate. Needs --v3.",
+)
 @positional("USER[:PASSWORD]", _parse_user_name, "credentials")
 @_pass_accounts
-def add_user(accounts: Accounts, credentials: str) -> None:
+def add_user(accounts: Accounts, credentials: str, no_password: bool = False) -> None:
     """Add a user. Prompts for the password if it is omitted."""
     name, colon, password = credentials.partition(":")
-    if not colon:
-        password = prompt_new_password(name)
-    accounts.add_user(name, require_password(name, password))
+    if no_password:
+        if password:
+            raise command_error(ExitCode.BAD_ARGUMENTS, "give either a password or --no-password")
+        if not isinstance(accounts, V3Accounts):
+            reason = "v2 has no users without a password; use --v3, or give a random password"
+            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+        accounts.add_user_without_password(name)
+    else:
+        try:
+            password = require_password(name, password) if colon else prompt_new_password(name)
+        except CommandError as error:
+            hint = "For a user that logs in only with a certificate, use --v3 --no-password"
+            error.message = f"{error.message}\n{hint}"
+            raise
+        accounts.add_user(name, password)
     echo(f"User {name} created")
 
 
@@ -121,7 +139,7 @@ def remove_user(accounts: Accounts, name: str) -> None:
     """Remove a user."""
     accounts.remove_user(name)
     echo(f"User {name} removed")
-    _warn_of_namesake(accounts, name)
+    report_other_api(accounts, namesake=name)
 
 
 @user.command("passwd")
@@ -131,17 +149,7 @@ def change_password(accounts: Accounts, name: str) -> None:
     """Prompt for a user's new password and set it."""
     accounts.change_password(name, prompt_new_password(name))
     echo("Password updated")
-    _warn_of_namesake(accounts, name)
-
-
-def _warn_of_namesake(accounts: Accounts, name: str) -> None:
-    """Prints a hint if the other API has a user of the same name.
-
-    `auth setup` creates each user twice, so a leaked key or password would stay valid.
-    """
-    if hint := accounts.namesake_hint(name):
-        print_hint(f"This changed only {accounts.name}, and {hint} too")
-    report_other_api(accounts)
+    report_other_api(accounts, namesake=name)
 
 
 @user.command("grant")
