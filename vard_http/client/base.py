@@ -26,7 +26,6 @@ from vard_http.client.runtime.methods import (
 from vard_http.client.runtime.streams import EventSource, stream_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.transport._cluster_guard import ClusterGuard, OtherCluster, cluster_id_of
-from vard_http.client.transport._named_endpoints import NamedEndpoints
 from vard_http.client.transport.authorization import basic_auth_header
 from vard_http.client.transport.connections import Connections
 from vard_http.client.transport.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
@@ -82,7 +81,6 @@ class BaseClient(ClientResource):
         """
         self._endpoints = Endpoints(endpoints, tls=tls is not None and unix_socket is None)
         self._guard = ClusterGuard(self._endpoints)
-        self._named = NamedEndpoints(self._endpoints)
         context = tls.context() if isinstance(tls, Tls) else tls
         self._connections = Connections(
             context,
@@ -134,8 +132,7 @@ class BaseClient(ClientResource):
     def sync(self, *, probe: bool = True) -> Operation[tuple[str, ...]]:
         """Replaces the endpoints with the client URLs of all members, and returns them.
 
-        A member that responds at one of the original endpoints keeps that URL, whatever it
-        advertises. Without `probe`, only the current endpoint is asked which member it is.
+        The only member of a cluster keeps the endpoint at which it has responded.
 
         A new URL gets no credentials and no call until it has shown this cluster's ID. It is left
         out if it shows another. One that does not respond stays, and is asked before its first use,
@@ -155,10 +152,10 @@ class BaseClient(ClientResource):
         if cluster_id is None:
             return self._endpoints.urls
         self._guard.expect(cluster_id, advertised)
-        yield from self._named.identify(members, ask_all=probe)
-        candidates = (url for member in members for url in self._named.urls_for_sync(member))
+        if len(members) == 1 and current not in advertised:
+            advertised = [current]  # `_locate` has the reason.
         urls = []
-        for url in dict.fromkeys(map(self._endpoints.normalize, candidates)):
+        for url in advertised:
             if probe and self._guard.must_check(url):
                 failure = yield from self._guard.check(url, _SYNC_PROBE_TIMEOUT_SECONDS)
                 if isinstance(failure, OtherCluster):
@@ -169,14 +166,16 @@ class BaseClient(ClientResource):
         self._endpoints.replace(urls)
         return self._endpoints.urls
 
-    @operation_method
-    def _locate(self, members: Sequence[Member]) -> Operation[list[Member]]:
-        """Returns the members that were just listed, each with the URLs at which to contact it."""
-        yield from self._named.identify(members, ask_all=True)
-        return [
-            replace(member, client_urls=self._named.urls_of(member) or member.client_urls)
-            for member in members
-        ]
+    def _locate(self, members: Sequence[Member]) -> list[Member]:
+        """Returns the members that were just listed, each with the URLs at which to contact it.
+
+        A single member is certainly at the current endpoint. What it advertises may lead to another
+        cluster with the same ID, since that only takes the default peer URL and token. With several
+        members, the endpoint may be a load balancer, and so stands for none of them.
+        """
+        if len(members) != 1:
+            return list(members)
+        return [replace(members[0], client_urls=self._endpoints.order()[:1])]
 
     @stream_method
     def stream(self, request: Request, endpoint: str | None = None) -> EventSource[bytes]:

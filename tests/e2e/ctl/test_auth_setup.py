@@ -12,7 +12,7 @@ from tests.harness.servers.processes import Server as Process
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from vard_http._programs.ctl.commands.cluster import auth_setup, auth_survey
-from vard_http.client import Client, v3
+from vard_http.client import v3
 from vard_http.embed import Server
 
 
@@ -216,13 +216,12 @@ def test_a_learner_is_no_obstacle(kind, has_v2, has_started):
 
 
 @pytest.mark.ci
-def test_only_the_members_at_the_named_endpoints_lose_their_urls(only_the_second_serves_v2):
+def test_an_endpoint_that_may_be_a_balancer_stands_for_none_of_several_members(
+    only_the_second_serves_v2,
+):
     urls = [server.endpoint.client_url for server in only_the_second_serves_v2]
-    first, second = (url.replace("127.0.0.1", "localhost") for url in urls[:2])
-    with v3.Client([first, second]) as client:
-        assert set(client.sync()) == set(client.sync()) == {first, second, urls[2]}
-    with Client(second) as client:
-        assert set(client.sync(probe=False)) == {urls[0], second, urls[2]}
+    with v3.Client(urls[0].replace("127.0.0.1", "localhost")) as client:
+        assert set(client.sync()) == set(urls)
 
 
 @pytest.mark.ci

@@ -241,7 +241,7 @@ class Session:
 def locate(client: Client | v3.Client, members: Sequence[Member]) -> list[Member]:
     """Returns the members that `client` has just listed, with the URLs at which to contact them.
 
-    A member that responds at one of the user's endpoints has that in place of what it advertises.
+    The only member of a cluster has the endpoint in place of what it advertises.
     """
     return client._locate(members)
 
