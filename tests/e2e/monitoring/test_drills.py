@@ -856,6 +856,7 @@ def test_each_alert_and_each_finding_has_a_test():
         "space.v2-quota",
         "space.v3-quota",
         # tests/simulated/simulator/members/test_quorum.py causes these.
+        "quorum.full",
         "quorum.no-leader",
         "quorum.stalled",
         "quorum.unseen",

@@ -4,6 +4,7 @@ These are the server's verdict on a membership change, and that of `vardctl chec
 """
 
 import asyncio
+import sqlite3
 from itertools import combinations_with_replacement
 from unittest import mock
 
@@ -301,3 +302,97 @@ def test_check_tells_a_partition_and_hung_disks_from_a_lost_quorum():
         assert (await operator.check())[0] == "lost"
 
     simulate(scenario)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("size", "is_old"), [(1, False), (1, True), (3, False)])
+@pytest.mark.parametrize("sync_seconds", [3, 6])
+def test_check_counts_a_slow_disk_while_writes_succeed(size, is_old, sync_seconds):
+    async def scenario(world):
+        for host in world.hosts:
+            host.release = last_release() if is_old else CURRENT
+        hosts = await start_in_order(world)
+        for host in hosts[2:]:
+            host.stop()
+        set_sync(hosts[size // 2], sync_seconds)
+        write = asyncio.create_task(can_write(hosts[0]))
+        await asyncio.sleep(sync_seconds - 0.5)
+        _, finding = await Operator(world, hosts).check()
+        assert await write
+        assert finding.level is not Level.FAIL, finding
+
+    simulate_size(scenario, size, MIXED_PROFILE)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_failed_member_is_removed_beside_a_slow_disk(fault):
+    async def scenario(world):
+        leader, slow, failed = await start_in_order(world)
+        request = admin.MemberRemoveRequest(failed.replica.me)
+        STATES[fault](failed)
+        assert await can_write(leader)
+        await asyncio.sleep(8)
+        set_sync(slow, 4.5)
+        assert not await rejection(leader, request)
+
+    simulate(scenario)
+
+
+@pytest.mark.ci
+def test_a_slow_member_is_not_removed_beside_one_that_has_just_frozen():
+    async def scenario(world):
+        leader, slow, frozen = await start_in_order(world)
+        set_sync(slow, 3)
+        assert await can_write(leader)
+        await asyncio.sleep(2.5)
+        STATES["frozen"](frozen)
+        reason = await rejection(leader, admin.MemberRemoveRequest(slow.replica.me))
+        assert f"no response from {frozen.name}," in reason
+
+    simulate(scenario)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("position", [0, 1])
+def test_a_closed_connection_causes_a_rejection_at_once(position):
+    async def scenario(world):
+        hosts = await start_in_order(world)
+        hosts[2].stop()
+        await asyncio.sleep(0.1)
+        async with asyncio.timeout(0.5):
+            request = admin.MemberRemoveRequest(hosts[1].replica.me)
+            reason = await rejection(hosts[position], request)
+        assert f"no response from {hosts[2].name}," in reason
+
+    simulate(scenario)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("states", "expected"),
+    [
+        (("full",), "full"),
+        (("healthy", "full", "healthy"), "no-margin"),
+        (("healthy", "full", "full"), "full"),
+        (("healthy", "full", "dead"), "full"),
+        (("healthy", "full", "frozen"), "full"),
+        (("dead", "full", "frozen"), "lost"),
+    ],
+    ids=str,
+)
+def test_check_does_not_count_a_full_disk(states, expected):
+    async def scenario(world):
+        hosts = await start_in_order(world)
+        for host, state in zip(hosts, states, strict=True):
+            if state == "full":
+                world.may_lack_space = True
+                host.disk_error = sqlite3.SQLITE_FULL
+        await can_write(hosts[0])
+        inject(hosts, ["healthy" if state == "full" else state for state in states])
+        await asyncio.sleep(8)
+        outcome, finding = await Operator(world, hosts).check()
+        assert outcome == expected
+        assert finding.text.startswith(f"{states.count('healthy')} of {len(states)} voter")
+
+    simulate_size(scenario, len(states))

@@ -154,7 +154,7 @@ def _known_cause(reason: str) -> str | None:
 
 def check_quorum(observation: Observation) -> Iterator[Finding]:
     """Checks how many more voters can fail before the cluster loses its quorum."""
-    count = count_quorum(observation.after, _hung_disks(observation.after))
+    count = count_quorum(observation.after)
     if not count.voters:
         return
     of_voters = f"of {pluralize(count.voters, 'voter', 'voters')}"
@@ -170,6 +170,8 @@ def check_quorum(observation: Observation) -> Iterator[Finding]:
 def _quorum_outcome(count: QuorumCount) -> str:
     """Chooses the finding. Only "lost" advises a restore, and no leader must be left for that."""
     margin = count.active - count.needed
+    if margin < 0 <= margin + count.full:
+        return "full"
     if not count.has_leader:
         return "lost" if margin < 0 else "no-leader"
     if margin < 0:

@@ -13,7 +13,6 @@ from vard_http._base.config import Config
 from vard_http._base.config.identity import format_id
 from vard_http._base.config.urls import resolve_urls
 from vard_http._member.replica import ServerReplica
-from vard_http._member.replica.cluster.acknowledgements import ELECTION_TIMEOUTS, silent_followers
 from vard_http._member.replica.start import resolve_address
 
 if TYPE_CHECKING:
@@ -71,17 +70,19 @@ class MembershipReport:
         return resolve_urls(urls, resolve_address) == advertised
 
     def _responding(self) -> set[int]:
-        """Returns the members that this one hears, without those whose disks it knows to hang."""
+        """Returns the members that this one hears, without those that it knows to store nothing.
+
+        A disk hangs if a write takes longer than the request timeout. Until then, requests succeed.
+        """
         replica = self._replica
         state = replica.raft.state
-        limit_seconds = ELECTION_TIMEOUTS * replica.settings.election_timeout
         if state.is_leader:
-            connected = {id for id in state.progress if replica.connected_since(id) is not None}
-            responding = connected - silent_followers(state, state.log.last_index)
+            responding = state.progress.keys() - replica.quorum_check.failed_followers()
         elif state.status is None or state.status.unheard is None:
             responding = set()
         else:
             responding = set(state.peers()).difference(state.status.unheard)
-        if replica.disk_stalled_seconds() < limit_seconds:
+        hangs = replica.disk_stalled_seconds() >= replica.settings.request_timeout
+        if not (hangs or replica.quota.disk_full):
             responding.add(replica.me)
         return responding

@@ -8,25 +8,48 @@ from typing import Final
 
 from vard_http._member.replica.context import ReplicaContext
 from vard_http.raft.messages import NOOP, Proposal
-from vard_http.raft.state import State
 
 ELECTION_TIMEOUTS: Final = 2
 """A member is silent if it has stored nothing for this many election timeouts."""
 
 
-def silent_followers(leader: State, index: int) -> set[int]:
-    """Returns the followers that are known to be silent, without waiting for a new entry.
+def silent_followers(context: ReplicaContext) -> set[int]:
+    """Returns the followers that the leader knows to be silent, without waiting for a new entry.
 
-    They have not replied in time, or report a write that takes as long and lack the entry `index`.
+    A quorum has the committed entries, so slow disks alone never make a majority silent.
     """
+    seconds = ELECTION_TIMEOUTS * context.settings.election_timeout
+    return _unreachable(context) | _slower_than(context, seconds, context.raft.commit_index)
+
+
+def failed_followers(context: ReplicaContext) -> set[int]:
+    """Returns the followers that cannot help the leader to commit a write before it times out."""
+    last_index = context.raft.state.log.last_index
+    seconds = context.settings.request_timeout
+    return _unreachable(context) | _slower_than(context, seconds, last_index)
+
+
+def _unreachable(context: ReplicaContext) -> set[int]:
+    """Returns the followers whose connections are closed, or that have not replied in time."""
+    leader = context.raft.state
     limit_ms = ELECTION_TIMEOUTS * leader.settings.election_timeout
-    silent = set()
-    for member, progress in leader.progress.items():
-        is_slow = progress.status is not None and progress.status.write_ms >= limit_ms
-        hangs = is_slow and progress.match_index < index
-        if hangs or leader.now - progress.last_contact >= limit_ms:
-            silent.add(member)
-    return silent
+    return {
+        member
+        for member, progress in leader.progress.items()
+        if context.transport.active_since(member) is None
+        or leader.now - progress.last_contact >= limit_ms
+    }
+
+
+def _slower_than(context: ReplicaContext, seconds: float, index: int) -> set[int]:
+    """Returns the followers that report a write of that duration, and lack the entry `index`."""
+    return {
+        member
+        for member, progress in context.raft.state.progress.items()
+        if progress.status is not None
+        and progress.status.write_ms >= seconds * 1000
+        and progress.match_index < index
+    }
 
 
 class Acknowledgements:

@@ -16,6 +16,7 @@ import msgspec
 from vard_http._member.replica.cluster.acknowledgements import (
     ELECTION_TIMEOUTS,
     Acknowledgements,
+    failed_followers,
     silent_followers,
 )
 from vard_http._member.replica.cluster.quorum_rule import (
@@ -118,17 +119,23 @@ class QuorumCheck:
         is_alone = voters == {*raft.configuration.voters} == {self._context.me}
         if is_alone or not known.is_strict:
             return Verdict(is_approved=True)
-        # A quorum has the committed entries, so slow disks alone never cause this rejection.
-        silent = silent_followers(raft.state, raft.commit_index)
+        silent = silent_followers(self._context)
         expected = {self._context.me, *raft.state.progress} - silent
         if silent and not has_majority(voters, expected):
             return self._decide(request, expected, is_overdue=True)
+        # Removing a failed member cannot cost the quorum, and a slow disk would delay a new entry.
+        if request.operation == "remove" and request.member in self.failed_followers():
+            return Verdict(is_approved=True)
         if not known.acknowledgements.is_current:
             known.acknowledgements = Acknowledgements(self._context)
         acknowledgements = known.acknowledgements
         acknowledgements.refresh()
         responding = acknowledgements.responding()
         return self._decide(request, responding, is_overdue=acknowledgements.is_overdue)
+
+    def failed_followers(self) -> set[int]:
+        """On the leader, returns the members that are unreachable or whose disks hang."""
+        return failed_followers(self._context)
 
     async def caught_up_members(self) -> set[int]:
         """On the leader, returns the members that store a new entry in time."""

@@ -5,6 +5,8 @@ from collections.abc import Callable, Iterator, Sequence
 from statistics import median
 from typing import Final
 
+import msgspec
+
 from vard_http._base.config.identity import format_id
 from vard_http._base.util.logger import Logger
 from vard_http._member.replica.context import ReplicaContext
@@ -87,6 +89,11 @@ class LeaderPlacement:
             self._end_failed_attempt(self._attempt[1], now)
         elif (transfer := choose_transfer(self._leader(now))) is not None:
             self._start(transfer)
+
+    def watch_links(self, now: float) -> None:
+        """Replaces `check` while the disk is full. It sends no ping, to stay silent to peers."""
+        if (status := self._raft.state.status) is not None:
+            self._raft.set_status(msgspec.structs.replace(status, unheard=self._links.unheard(now)))
 
     def _watch_commits(self, now: float) -> None:
         """Notes when the leader last committed, or had nothing to commit.

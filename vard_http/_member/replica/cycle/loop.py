@@ -323,6 +323,7 @@ class RaftLoop:
             self._full_disk.recover(ready, self._on_disk_recovered)
 
     def _run_full_disk_cycle(self, now: float) -> None:
+        self._placement.watch_links(now)
         if self._writer.busy:
             # The retry in progress may succeed, or hang. Its end schedules a cycle.
             self._requests.expire(now)

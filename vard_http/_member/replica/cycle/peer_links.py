@@ -23,16 +23,21 @@ class PeerLinks:
         """For each peer, the number of bytes received, and when that last grew."""
 
     def refresh(self, now: float) -> tuple[int, ...] | None:
-        """Pings the other followers, and returns the members that this one has not heard.
-
-        Returns None as long as the transport has counted no bytes at all.
-        """
+        """Pings the other followers, and returns the result of `unheard`."""
         state = self._state
-        heard = {}
-        unheard = []
         for member in state.peers():
             if not state.is_leader and member != state.leader_id:
                 self._transport.ping(member)
+        return self.unheard(now)
+
+    def unheard(self, now: float) -> tuple[int, ...] | None:
+        """Returns the members that this one has not heard. Call it regularly.
+
+        Returns None as long as the transport has counted no bytes at all.
+        """
+        heard = {}
+        unheard = []
+        for member in self._state.peers():
             received = self._transport.received_bytes.get(member, 0)
             known, heard_at = self._heard.get(member, (0, -inf))
             heard[member] = (received, heard_at if received == known else now)
