@@ -216,7 +216,8 @@ class Site:
         key = self._key(folder / f"{name}-key.pem")
         certificate = self._authorities["ca"].issue(key, application.user, self._days)
         self._add_certificate(folder / f"{name}.pem", "ca", certificate)
-        self._add_trust(folder, "ca")
+        # Many clients verify a server only up to a root.
+        self._add_trust(folder, "ca", self._authorities["ca"].issuers)
         password = self._password(folder / "p12-password")
         self._pending[folder / f"{name}.p12"] = certificates.encode_pkcs12(
             f"{name} of {self._plan.token}", key, certificate, password
@@ -251,15 +252,16 @@ class Site:
         self._pending[path] = f"{password}\n".encode()
         return password.encode()
 
-    def _add_trust(self, folder: Path, name: str) -> None:
-        """Writes the certificates of a CA and its issuers, and keeps what the operator has added.
+    def _add_trust(self, folder: Path, name: str, issuers: Sequence[x509.Certificate] = ()) -> None:
+        """Writes the certificate of a CA and `issuers`, and keeps what the operator has added.
 
         Nothing else is taken from the CA's own file, which may be a bundle with its private key.
+        A member must get no issuers, or it would admit whatever their other CAs have signed.
         """
         path = folder / f"{name}.pem"
         authority = self._authorities[name]
         own_key = certificates.encode_public_key(authority.certificate)
-        chain = list(map(encode_certificate, (authority.certificate, *authority.issuers)))
+        chain = list(map(encode_certificate, (authority.certificate, *issuers)))
         blocks = pem.parse_blocks(path.read_bytes() if path.exists() else b"")
         others = [block.encode().encode() for block in blocks if own_key not in block.der]
         self._pending[path] = b"".join(dict.fromkeys(chain + others))

@@ -335,12 +335,23 @@ def test_only_certificates_are_copied_from_a_bundle():
     assert with_key == {SITE / "ca/ca.pem", SITE / "a/peer-ca.pem"}
 
 
-def test_renewal_gives_existing_folders_the_root_once():
+def test_renewal_gives_existing_clients_the_root_once():
     use_intermediate_ca()
     for _ in range(2):
         assert main(["renew"]) == 0
-        connect("site/a/a", "site/shop/shop", "localhost")
+        member = strict(ssl.Purpose.CLIENT_AUTH, "site/a/a", "ca.pem")
+        member.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as a member does
+        handshake(member, strict(ssl.Purpose.SERVER_AUTH, "site/shop/shop", "ca.pem"), "localhost")
         assert (SITE / "shop/ca.pem").read_text().count("BEGIN") == 3  # with the site's first CA
+
+
+def test_no_member_trusts_the_root_above_the_ca():
+    use_intermediate_ca()
+    _, root = x509.load_pem_x509_certificates((SITE / "ca/ca.pem").read_bytes())
+    for command in (["renew"], ["add-member", "d=10.0.0.4"]):
+        assert main(command) == 0
+    for name in (*HOSTS, "d"):
+        assert root not in x509.load_pem_x509_certificates((SITE / name / "ca.pem").read_bytes())
 
 
 def test_renewal_says_that_the_ca_expires_sooner(capsys):
