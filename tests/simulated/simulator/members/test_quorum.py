@@ -325,16 +325,31 @@ def test_check_counts_a_slow_disk_while_writes_succeed(size, is_old, sync_second
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("fault", FAULTS)
-def test_a_failed_member_is_removed_beside_a_slow_disk(fault):
+@pytest.mark.parametrize("sync_seconds", [1, 2.2, 3])
+def test_a_dead_member_is_removed_beside_a_slow_disk(sync_seconds):
     async def scenario(world):
-        leader, slow, failed = await start_in_order(world)
-        request = admin.MemberRemoveRequest(failed.replica.me)
-        STATES[fault](failed)
-        assert await can_write(leader)
+        leader, slow, dead = await start_in_order(world)
+        request = admin.MemberRemoveRequest(dead.replica.me)
+        dead.stop()
         await asyncio.sleep(8)
-        set_sync(slow, 4.5)
+        set_sync(slow, sync_seconds)
         assert not await rejection(leader, request)
+
+    simulate(scenario)
+
+
+@pytest.mark.ci
+def test_a_dead_member_is_not_removed_beside_an_idle_disk_that_hangs():
+    async def scenario(world):
+        leader, hung, dead = await start_in_order(world)
+        request = admin.MemberRemoveRequest(dead.replica.me)
+        dead.stop()
+        await asyncio.sleep(8)
+        STATES["hung"](hung)
+        assert f"no response from {hung.name}," in await rejection(leader, request)
+        dead.start()
+        await asyncio.sleep(8)
+        assert await can_write(leader)
 
     simulate(scenario)
 

@@ -123,9 +123,6 @@ class QuorumCheck:
         expected = {self._context.me, *raft.state.progress} - silent
         if silent and not has_majority(voters, expected):
             return self._decide(request, expected, is_overdue=True)
-        # Removing a failed member cannot cost the quorum, and a slow disk would delay a new entry.
-        if request.operation == "remove" and request.member in self.failed_followers():
-            return Verdict(is_approved=True)
         if not known.acknowledgements.is_current:
             known.acknowledgements = Acknowledgements(self._context)
         acknowledgements = known.acknowledgements
