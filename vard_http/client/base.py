@@ -152,7 +152,7 @@ class BaseClient(ClientResource):
         if cluster_id is None:
             return self._endpoints.urls
         self._guard.expect(cluster_id, advertised)
-        if len(members) == 1 and current not in advertised:
+        if _has_one_started(members) and current not in advertised:
             advertised = [current]  # `_locate` has the reason.
         urls = []
         for url in advertised:
@@ -173,9 +173,13 @@ class BaseClient(ClientResource):
         cluster with the same ID, since that only takes the default peer URL and token. With several
         members, the endpoint may be a load balancer, and so stands for none of them.
         """
-        if len(members) != 1:
+        if not _has_one_started(members):
             return list(members)
-        return [replace(members[0], client_urls=self._endpoints.order()[:1])]
+        current = self._endpoints.order()[:1]
+        return [
+            replace(member, client_urls=current) if member.client_urls else member
+            for member in members
+        ]
 
     @stream_method
     def stream(self, request: Request, endpoint: str | None = None) -> EventSource[bytes]:
@@ -238,3 +242,8 @@ def _etcdctl_variable(*names: str) -> str | None:
 
 def _with_timeout(call: Call[T], timeout: float | None) -> Call[T]:
     return call if timeout is None else replace(call, timeout=timeout)
+
+
+def _has_one_started(members: Sequence[Member]) -> bool:
+    """Returns whether a single member serves clients. One that has never started has no URL."""
+    return sum(bool(member.client_urls) for member in members) == 1

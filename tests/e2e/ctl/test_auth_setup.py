@@ -12,7 +12,9 @@ from tests.harness.servers.processes import Server as Process
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from vard_http._programs.ctl.commands.cluster import auth_setup, auth_survey
+from vard_http._programs.ctl.session import locate
 from vard_http.client import v3
+from vard_http.client.v3 import maintenance
 from vard_http.embed import Server
 
 
@@ -184,14 +186,17 @@ def test_a_member_that_is_still_open_is_an_error(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("kind", "has_v2", "has_started"),
+    ("kind", "has_v2", "state", "status"),
     [
-        ("vard", True, False),
-        ("vard", True, True),
-        pytest.param("etcd", False, True, marks=pytest.mark.etcd),
+        ("vard", True, "unstarted", 0),
+        ("vard", True, "running", 0),
+        ("vard", False, "unstarted", 0),
+        ("vard", False, "unreachable", 5),
+        # A learner of etcd does not show its cluster ID.
+        pytest.param("etcd", False, "running", 5, marks=pytest.mark.etcd),
     ],
 )
-def test_a_learner_is_no_obstacle(kind, has_v2, has_started):
+def test_a_learner_is_tried_like_any_member(kind, has_v2, state, status):
     endpoint = Endpoint("learner")
     flags = ["--bcrypt-cost=4", f"--enable-v2={has_v2}"]
     with start_server(kind, flags) as first:
@@ -205,14 +210,28 @@ def test_a_learner_is_no_obstacle(kind, has_v2, has_started):
             initial_cluster_state="existing",
             extra_flags=flags,
         ) as learner:
-            if has_started:
+            if state != "unstarted":
                 learner.spawn()
                 wait_until(
                     lambda: endpoint.client_url in vardctl.run(first, "member", "list").out,
                     "the learner has published its URL",
                 )
+            if state == "unreachable":
+                learner.kill()
             result = vardctl.run(first, "-u", "root:pw", "auth", "setup")
-            assert (result.status, result.err) == (0, "")
+            assert result.status == status
+            assert "not tried without a login: learner" in result.err if status else not result.err
+
+
+def test_a_member_that_has_not_started_leaves_the_endpoint_in_use():
+    with Server() as server:
+        learner = Endpoint("learner")
+        assert run(server, f"member add --learner learner {learner.peer_url}").status == 0
+        named = server.endpoint.replace("127.0.0.1", "localhost")
+        with v3.Client(named) as client:
+            assert client.sync() == (named,)
+            members = locate(client, client.call(maintenance.members()))
+        assert [url for member in members for url in member.client_urls] == [named]
 
 
 @pytest.mark.ci

@@ -56,7 +56,7 @@ class Membership:
         learners: set[int] = set()
         if len(members) > 1:
             with suppress(ClientError):
-                learners = self._session.v3.call(list_learner_ids())
+                learners = self._session.v3.call(_list_learner_ids())
         return [member for member in members if int(member.id, 16) not in learners]
 
     def responds(self, member: Member) -> bool:
@@ -141,7 +141,7 @@ class Membership:
             raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error
 
 
-def list_learner_ids() -> Call[set[int]]:
+def _list_learner_ids() -> Call[set[int]]:
     """Builds the v3 call that returns the IDs of the learners."""
 
     def read(response: Mapping[str, Any]) -> set[int]:

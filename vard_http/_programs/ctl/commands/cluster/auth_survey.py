@@ -12,7 +12,6 @@ from http import HTTPStatus
 from typing import Final
 
 from vard_http._base.util.terminal import escape_name
-from vard_http._programs.ctl.apis.membership import list_learner_ids
 from vard_http._programs.ctl.output.console import (
     ExitCode,
     command_error,
@@ -53,12 +52,10 @@ class Survey:
         for url in session.v3.endpoints:
             if url != self.first_url and not ids <= self._urls.keys():
                 self._visit(url, among=ids)
-        learner_ids = session.v3.call(list_learner_ids())
         for member in members:
             id = int(member.id, 16)
             reasons = [self._visit(url) for url in member.client_urls if id not in self._urls]
-            # A learner serves no writes, and one of etcd does not even show its cluster ID.
-            if id not in self._urls and member.client_urls and id not in learner_ids:
+            if id not in self._urls and member.client_urls:  # Even a learner accepts v2 writes.
                 reason = "; ".join(filter(None, reasons)) or "another member responds at its URL"
                 self._unreachable.append(f"{escape_name(member.name)} ({reason})")
 
