@@ -101,7 +101,7 @@ async def serve(
     stack.callback(asyncio.ensure_future(upstream.run()).cancel)
     await upstream.start()
     backend = GatewayBackend(upstream, _gateway_cluster(config), config.claim_version)
-    for job in (backend.run_expiry(), upstream.leases.run(), upstream.probe()):
+    for job in (backend.run_expiry(), upstream.leases.run(), upstream.probe(), upstream.audit()):
         stack.callback(asyncio.ensure_future(job).cancel)
     service = GatewayService(
         backend,

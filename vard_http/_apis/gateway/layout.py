@@ -6,7 +6,7 @@
 | `/legacy/a/` | a directory that is empty or has a TTL; other directories are implicit |
 | `/legacy//last` | the v2 action of a transaction, if its changes alone do not show it |
 | `/legacy//name` | the highest in-order name that POST has given, or that a new key had |
-| `/legacy//sync` | a key that is written to find out how far the watch has got |
+| `/legacy//sync` | a random value, written to see how far the watch has got, or as a marker |
 
 If a key is both a file and a prefix of other keys, v2 shows the file and hides the others.
 """

@@ -27,6 +27,7 @@ from vard_http.client.v3.messages import KeyValue
 _NO_RECORD: Final = layout.ActionRecord("", b"", False)
 
 _BEYOND_ALL_INDEXES: Final = 1 << 64
+"""An index has 64 bits."""
 
 
 class ReloadRequired(Exception):
@@ -83,6 +84,7 @@ class TreeMirror(PlanningStore):
         """Returns whether `content` has the same keys, values, revisions and expiry times.
 
         It ignores the indexes of implicit directories, which depend on when a mirror was loaded.
+        It may run in a thread while the mirror changes, because it iterates only over `content`.
         """
         if content.directory_keys != self.directory_keys:
             return False
@@ -92,8 +94,8 @@ class TreeMirror(PlanningStore):
             has_same_size = len(ours.children) == len(theirs.children)
             if not has_same_size or ours.node.expires != theirs.node.expires:
                 return False
-            for name, child in ours.children.items():
-                other = theirs.children.get(name)
+            for name, other in theirs.children.items():
+                child = ours.children.get(name)
                 if isinstance(child, Directory) and isinstance(other, Directory):
                     pairs.append((child, other))
                 elif child != other:

@@ -5,9 +5,10 @@ The upstream is the v3 store that holds the v2 keys, and the mirror is their cop
 It reads all keys below the prefix once and then watches them. It also sends the planned
 transactions, and waits until the mirror has applied them.
 
-While no watch is open, the upstream may be restored from a backup, and then reuses revisions under
-the same cluster ID. So before each new watch, all keys are read at the mirror's revision and
-compared with it. Until then nothing that must be current relies on the mirror.
+An upstream that is restored from a backup reuses revisions under the same cluster ID. So before
+each new watch, the mirror is compared with the upstream at the mirror's revision, and until then
+nothing that must be current relies on it. A lost machine closes no watch, so the comparison is also
+repeated while a watch is silent. markers.py makes it fast for a large mirror.
 """
 
 import asyncio
@@ -23,12 +24,14 @@ import msgspec
 
 from vard_http._apis.gateway.layout import LAST_ACTION_KEY, SYNC_KEY, subtree_end
 from vard_http._apis.gateway.leases import FileLeases, UnusedLease
+from vard_http._apis.gateway.markers import MarkedChanges, replays
 from vard_http._apis.gateway.mirror import ReloadRequired, TreeMirror, build_content
 from vard_http._apis.gateway.protocol import Changes, Unavailable, Upstream, WatchCompacted
 from vard_http._apis.gateway.remote import read_header
 from vard_http._base.pb.messages import ResponseHeader, TxnRequest
 from vard_http._base.util import clocks
 from vard_http._base.util.logger import Logger
+from vard_http._base.util.randomness import secure_rng
 from vard_http._member.statemachine.v2 import Event
 from vard_http.client import ClientError
 from vard_http.client._error_texts import ErrorText
@@ -55,6 +58,15 @@ WATCH_SILENCE_SECONDS: Final = 1.0
 
 PROBE_INTERVAL_SECONDS: Final = 2.0
 RETRY_INTERVAL_SECONDS: Final = 0.3
+
+MARKED_FROM_BYTES: Final = 1 << 18
+"""A smaller mirror is compared key by key so quickly that it is not worth a marker."""
+
+_AUDIT_PAUSE_FACTOR: Final = 20
+"""`audit` pauses this many times as long as it has worked, which bounds its cost to about 5%."""
+
+_MARKER_BYTES: Final = 8
+"""A marker has this many random bytes, so that no other history has the same."""
 
 _HEALTH_WAIT_SECONDS: Final = 0.2
 _MAX_EXTRA_SILENCE_SECONDS: Final = 60
@@ -98,6 +110,7 @@ class UpstreamWatcher:
         self._watch: asyncio.Task[None] | None = None
         self._is_following = False
         """True while a watch is open, and the mirror is known to be of the upstream's history."""
+        self._marked = MarkedChanges()
         self._last_received = 0.0
         self._extra_silence_seconds = 0.0
         """Each failover in a row tolerates more silence, because a large change is slow."""
@@ -189,8 +202,14 @@ class UpstreamWatcher:
         try:
             await self._await_mirror(revision, SYNC_PUT_DELAY_SECONDS)
         except Unavailable:
-            response = await self.call("kv/put", key=v3.to_base64(self.prefix + SYNC_KEY))
-            await self._await_mirror(int(response["header"]["revision"]), CATCH_UP_TIMEOUT_SECONDS)
+            await self._await_mirror(await self._put_marker(), CATCH_UP_TIMEOUT_SECONDS)
+
+    async def _put_marker(self) -> int:
+        """Puts SYNC_KEY with a random value, and returns the revision. Raises ClientError."""
+        key = v3.to_base64(self.prefix + SYNC_KEY)
+        value = v3.to_base64(secure_rng.randbytes(_MARKER_BYTES).hex().encode())
+        response = await self.call("kv/put", key=key, value=value)
+        return int(response["header"]["revision"])
 
     async def _await_mirror(self, revision: int, seconds: float) -> None:
         """Waits up to `seconds` for the watch to deliver `revision`. Raises Unavailable."""
@@ -243,9 +262,9 @@ class UpstreamWatcher:
                 newest = await self.current_revision()
                 if not self.ready.is_set() or self._needs_reload:
                     await self._reload(newest)
-                elif newest < self.mirror.index or not await self._has_mirrored_keys():
+                elif newest < self.mirror.index or not await self._has_same_history():
                     log.warning(
-                        "etcd was restored or compacted while the watch was down; reloading",
+                        "etcd has another history than the copy; reloading",
                         revision=self.mirror.index,
                     )
                     self._needs_reload = True
@@ -269,6 +288,39 @@ class UpstreamWatcher:
         while True:
             await asyncio.sleep(PROBE_INTERVAL_SECONDS)
             await self._probe_once(self.check_watch)
+
+    async def audit(self) -> None:
+        """Calls `audit_once` until cancelled. `probe` reports an unreachable upstream."""
+        loop = asyncio.get_running_loop()
+        spent_seconds = 0.0
+        while True:
+            await asyncio.sleep(max(PROBE_INTERVAL_SECONDS, _AUDIT_PAUSE_FACTOR * spent_seconds))
+            began = loop.time()
+            try:
+                await self.audit_once()
+                spent_seconds = loop.time() - began
+            except ClientError:
+                spent_seconds = 0.0
+
+    async def audit_once(self) -> None:
+        """Marks a large mirror that has changed, or else checks the history behind a silent watch.
+
+        A watch is ended if the upstream has another history. Raises ClientError.
+        """
+        watch = self._watch
+        if watch is None or not self._is_following:
+            return
+        if self.mirror.size >= MARKED_FROM_BYTES and not self._marked.ends_with_marker:
+            # An upstream that is full rejects the put, and is then compared key by key.
+            with contextlib.suppress(v3.Refused):
+                await self._await_mirror(await self._put_marker(), CATCH_UP_TIMEOUT_SECONDS)
+                return
+        before = (self._last_received, self.mirror.index)
+        if asyncio.get_running_loop().time() - self._last_received < WATCH_SILENCE_SECONDS:
+            return
+        is_same = await self._has_same_history()
+        if not is_same and before == (self._last_received, self.mirror.index) and watch.cancel():
+            self._is_following = False
 
     async def _probe_once(self, check: Callable[[], Awaitable[None]]) -> bool:
         """Finds out whether auth is enabled, and runs `check`. Returns whether both succeeded."""
@@ -348,17 +400,23 @@ class UpstreamWatcher:
             return True
         return False
 
-    async def _has_mirrored_keys(self) -> bool:
-        """Returns whether the upstream can show that it had the mirror's keys at its revision."""
+    async def _has_same_history(self) -> bool:
+        """Returns whether the upstream had the mirror's keys at the mirror's revision.
+
+        Raises WatchCompacted if it cannot show that revision, and other ClientErrors.
+        """
         revision = self.mirror.index
+        if self._marked.last == revision and await replays(
+            self._client, self.prefix, self._marked, CATCH_UP_TIMEOUT_SECONDS
+        ):
+            return True
         try:
             keys = await self._all_keys(revision)
         except v3.Refused as error:
             if error.code != v3.COMPACTED:
                 raise
-            return False
+            raise WatchCompacted(str(error)) from error
         content = await asyncio.to_thread(build_content, revision, keys)
-        # Only the watch changes the tree, and none is open.
         return await asyncio.to_thread(self.mirror.has_content, content)
 
     async def _reload(self, current: int) -> None:
@@ -375,6 +433,7 @@ class UpstreamWatcher:
         self.mirror.load(await asyncio.to_thread(build_content, revision, keys))
         self.leases.load(keys)
         self._needs_reload = False
+        self._marked = MarkedChanges()
         self._effects.clear()
         self._checked_revision = 0
         self._expected_revision = 0
@@ -409,6 +468,7 @@ class UpstreamWatcher:
             try:
                 async for changes, is_large in updates:
                     self._is_following = True
+                    self._marked = self._marked.followed_by(changes)
                     if is_large:
                         await self._apply_in_slices(changes)
                     else:

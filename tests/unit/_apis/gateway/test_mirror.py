@@ -92,6 +92,9 @@ class Gateway:
     def refill(self) -> None:
         self.mirror.load(build_content(self.etcd.revision, self.etcd.keys()))
 
+    def passes_the_history_check(self) -> bool:
+        return self.mirror.has_content(build_content(self.etcd.revision, self.etcd.keys()))
+
     def plan(self, command: Command) -> PlannedWrite:
         planned = apply(self.mirror, command)
         assert isinstance(planned, PlannedWrite)
@@ -154,6 +157,7 @@ def test_a_command_has_the_same_effect_as_in_a_v2_store(written: list[Command]) 
         else:
             assert outcome(gateway, command) == expected(model, command)
         assert tree(gateway.mirror, created=False) == tree(model, created=False)
+        assert gateway.passes_the_history_check()
     assert gateway.mirror.size == model.size
     assert tree(Gateway(gateway.etcd).mirror) == tree(gateway.mirror)
 
@@ -225,6 +229,7 @@ def test_all_gateways_show_the_same_tree_after_any_v3_writes(
             except ReloadRequired:
                 gateway.refill()
         assert shape(gateway.mirror) == shape(Gateway(etcd).mirror)
+        assert gateway.passes_the_history_check()
 
 
 def test_a_directory_with_the_maximum_number_of_keys_can_be_deleted(
