@@ -62,6 +62,20 @@ def test_v2_is_not_served_until_v3_has_auth_too(moved):
     assert send(moved, "GET", "/v2/keys/key", headers=ROOT).status == 200
 
 
+def test_disabling_v3s_auth_says_that_it_stops_v2(moved):
+    assert run(moved, AS_ROOT, "auth", "setup").status == 0
+    assert send(moved, "GET", "/v2/keys/key", headers=ROOT).status == 200
+    assert not run(moved, AS_ROOT, "auth", "status").err
+    logged = moved.log().count("v2 is not served")
+    for command in (("disable", "--v3"), ("status", "--v3"), ("status", "--v2")):
+        result = run(moved, AS_ROOT, "auth", *command)
+        assert result.status == 0, result.err
+        assert "v2 is not served" in result.err
+    for _ in range(2):
+        assert get(moved, "/v2/keys/key").status == 401
+    assert moved.log().count("v2 is not served") == logged + 1
+
+
 def test_v2_is_served_to_everybody_once_its_auth_is_disabled(moved):
     restart(moved, "--v2-data=own")
     result = run(moved, AS_ROOT, "auth", "disable", "--v2")

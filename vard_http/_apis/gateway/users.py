@@ -40,6 +40,7 @@ from vard_http._apis.web.request import (
 from vard_http._apis.web.route_table import ANY_METHOD, Route
 from vard_http._base.pb import administration as pb
 from vard_http._base.util import clocks
+from vard_http._base.util.logger import Logger
 from vard_http._base.util.randomness import secure_rng
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.auth.permissions import RangeSet, UserPermissions
@@ -53,6 +54,8 @@ from vard_http._member.statemachine.v2 import (
 )
 from vard_http.client import ClientError
 from vard_http.client.v3.messages import INVALID_ARGUMENT, Refused
+
+log = Logger("gateway")
 
 IDENTITY_CACHE_SECONDS: Final = 5.0
 """A user's cached permissions may be this old."""
@@ -322,6 +325,7 @@ class _UpstreamV2Service(V2Service):
         super().__init__(*arguments)
         self._keys = keys
         self.users = users
+        self._is_refusing = users.refuses_service
         self.authorizer = users
         self.meter.authorizer = users
 
@@ -333,7 +337,11 @@ class _UpstreamV2Service(V2Service):
         request: MeteredRequest,
         watch: StartWatch,
     ) -> None:
-        if self.users.refuses_service:
+        was_refusing = self._is_refusing
+        self._is_refusing = self.users.refuses_service
+        if self._is_refusing:
+            if not was_refusing:
+                log.error(ONLY_V2_AUTH)
             raise StoreError(errors.UNAUTHORIZED, ONLY_V2_AUTH.encode(), 0)
 
         async def work() -> None:

@@ -7,7 +7,7 @@ import click
 from vard_http._base.util.terminal import escape_name
 from vard_http._programs.ctl.api import api_flags, pass_backend
 from vard_http._programs.ctl.apis.accounts import Accounts
-from vard_http._programs.ctl.apis.hints import print_hint
+from vard_http._programs.ctl.apis.hints import print_hint, v2_refusal_hint
 from vard_http._programs.ctl.apis.remaining_access import (
     describe_role,
     has_overlap,
@@ -68,6 +68,7 @@ def disable_auth(accounts: Accounts) -> None:
     """Disable authentication, which gives every client full access."""
     accounts.disable()
     echo("Authentication Disabled")
+    print_hint(v2_refusal_hint(accounts.session))
 
 
 @auth.command("status")
@@ -80,6 +81,7 @@ def auth_status(accounts: Accounts) -> None:
     else:
         echo("Authentication Disabled")
         print_hint(accounts.absence_hint("auth"))
+    print_hint(v2_refusal_hint(accounts.session))
 
 
 @user.command("list")
