@@ -19,6 +19,7 @@ _SHORT_SLICES: Final = 5
 """A listing that needs more after its first one waits with the long ones, and keeps its bytes."""
 
 _PART_BYTES: Final = 256 << 10
+"""A listing is rendered this far ahead of its client, which bounds its memory."""
 
 _PIECE_BYTES: Final = 60 << 10
 """A part is sent in pieces that are too small to be refused while client buffers are short."""

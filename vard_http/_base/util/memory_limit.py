@@ -19,11 +19,17 @@ KEY_MEMORY_BYTES: Final = 250
 _LEASE_MEMORY_BYTES: Final = 500
 
 _TTL_MEMORY_BYTES: Final = 250
+"""A v2 TTL has entries in a heap and in a dictionary."""
+
 _TREE_COPIES: Final = 2
 """A snapshot from the leader is loaded beside the v2 tree, and a listing keeps replaced values."""
 
 _LOG_DIVISOR: Final = 3
+"""New entries also add keys of their size, and the last third is left for taking a snapshot."""
+
 _RETAINED_LOG_DIVISOR: Final = 16
+"""The retained log only spares a lagging follower a snapshot, so it gets a small share."""
+
 _MIN_RECEIVED_HISTORY_BYTES: Final = 8 << 20
 
 # docs/internals/quota.md has the measurements behind these.
