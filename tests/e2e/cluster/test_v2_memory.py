@@ -13,6 +13,7 @@ import pytest
 from tests.e2e.cluster.process_stats import memory_bytes
 from tests.harness.clients import v3
 from tests.harness.clients.v2 import get, put, value_of, write, write_with_retry
+from tests.harness.clients.vardctl import run
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
@@ -129,6 +130,9 @@ def test_v2_in_v3_serves_if_its_keys_exceed_the_limit_at_the_start(mode):
         with server.connect() as connection:
             assert put(connection, "new", "1").status == 500
             assert put(connection, "lock", "ours", prevValue="mine").status == 200
+        if mode == "alarm":
+            assert "space exceeded" in v3.post_v3(server, "lease/grant", TTL=60)["error"]
+            assert "memory" in run(server, "check").out
         delete_keys(server)
 
 

@@ -26,7 +26,7 @@ NO_MEMORY: Final = (
 )
 
 _UPDATE_LEVEL: Final = 1.1
-"""Existing v2 keys may grow until the keys take this share of their memory."""
+"""Existing v2 keys may grow, and leases be granted, until this share of the memory is taken."""
 
 _MAX_CREDIT_BYTES: Final = 64 << 10
 _CREDIT_DIVISOR: Final = 16
@@ -69,6 +69,10 @@ class KeyMemory:
         """Returns the share of the memory for keys that is in use."""
         return self.used_bytes / self.limit.for_keys()
 
+    @property
+    def admits_updates(self) -> bool:
+        return self.level < _UPDATE_LEVEL
+
     def admits(self, size: int) -> bool:
         """Returns whether a write of `size` bytes may create keys. Ask only if `is_enforced`."""
         if size <= self._credit_bytes:
@@ -98,7 +102,7 @@ class KeyMemory:
         old_size = len(command.path) + NODE_BYTES
         if isinstance(old, Node):
             old_size += len(old.value or b"")
-        return size > old_size and self.level >= _UPDATE_LEVEL
+        return size > old_size and not self.admits_updates
 
     def _log_change(self) -> None:
         if self._was_full:

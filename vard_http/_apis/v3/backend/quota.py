@@ -24,7 +24,13 @@ from vard_http._apis.v3.backend.proposals import Proposer, ResponseCallback
 from vard_http._apis.v3.backend.quota_recovery.measuring import puts_of
 from vard_http._apis.v3.backend.write_errors import status_of_failed_write
 from vard_http._apis.v3.rpc.calls import Call
-from vard_http._base.pb.messages import AlarmAction, AlarmRequest, AlarmType, TxnRequest
+from vard_http._base.pb.messages import (
+    AlarmAction,
+    AlarmRequest,
+    AlarmType,
+    LeaseGrantRequest,
+    TxnRequest,
+)
 from vard_http._base.pb.protobuf import Message, encode
 from vard_http._base.util import gateway_keys
 from vard_http._base.util.logger import Logger
@@ -181,7 +187,12 @@ class SpaceQuota:
         return Fit.NEEDS_COMPACTION if excess <= freed else Fit.EXCEEDS_QUOTA
 
     def _reject_new_keys(self, request: Message) -> None:
-        """Raises StatusError if a write creates a key, unless it is a Txn that also deletes."""
+        """Raises StatusError if a write creates a key, unless it is a Txn that also deletes.
+
+        Leases are granted for longer, because an update of an existing key may need a new one.
+        """
+        if isinstance(request, LeaseGrantRequest) and not self._replica.key_memory.admits_updates:
+            raise errors.NO_SPACE.error()
         if isinstance(request, TxnRequest) and any(
             operation.request_delete_range for operation in request.success
         ):
