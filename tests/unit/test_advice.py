@@ -78,6 +78,8 @@ FOLLOWED_BY = {
     "etcd may serve by now": "test_a_repetition_finishes_or_undoes_a_killed_run",
     "are different clusters": "test_members_that_were_restored_apart_stay_fenced",
     "if its journal is": "test_without_its_journal_a_fence_is_left_to_the_operator",
+    "this alarm is the fence": "test_without_its_journal_a_fence_is_left_to_the_operator",
+    "etcd has taken its place": "test_a_repetition_finishes_or_undoes_a_killed_run",
     "only if it is lost": "test_a_source_that_dies_after_the_abort_is_replaced_as_advised",
 }
 """Maps a phrase of the advice to the test that follows it."""

@@ -7,6 +7,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 from contextlib import closing, contextmanager, suppress
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -31,7 +32,6 @@ from tests.harness.servers.standby import (
 )
 from tests.harness.servers.transfers import run
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.harness.waiting import wait_until
 from vard_http._features.standby.hand_back.journal import Journal, Step
 from vard_http._features.standby.source import SourceConnection
 from vard_http.client import ClientError
@@ -118,7 +118,7 @@ def test_etcd_gets_everything_and_clients_log_in_again(site):
     enable_auth(site.old)
     token = post_v3(site.old, "auth/authenticate", name="root", password="secret")["token"]
     before = content(site.old)
-    assert "handed back" in succeeds(site.old, *site.command(*site.switch))
+    assert "handed back" in succeeds(site.old, *site.command(*site.switch), ACCEPT)
     assert content(site.etcd) == before
     request = Request(
         f"{url_of(site.etcd)}/v3/kv/range", b'{"key": "aw=="}', {"Authorization": token}
@@ -134,18 +134,20 @@ def test_etcd_gets_everything_and_clients_log_in_again(site):
     assert site.file.stat().st_mode & 0o777 == 0o600
 
 
-def test_the_release_before_keeps_the_fence_and_can_hand_back(site):
+def restart(server, source):
+    server.source = source
+    server.kill()
+    server.spawn()
+    subprocess.run(when_serving(server, "alarm list"), shell=True, check=True)
+
+
+def test_a_member_of_0_12_keeps_a_fence_but_prevents_a_new_one(site):
     fails(site.old, *site.command(site.stop, "false"), "--wait=1")
-    site.old.source = source_of("0.9.0")
-    site.old.kill()
-    site.old.spawn()
-    assert "CORRUPT" in etcdctl(site.old, "alarm", "list")
+    restart(site.old, source_of("0.12.0"))
     assert not accepts_writes(site.old)
     assert "undone" in fails(site.old, *site.command("false"))
+    assert "before 0.13" in fails(site.old, *site.command(*site.switch))
     assert accepts_writes(site.old)
-    before = content(site.old)
-    succeeds(site.old, *site.command(kill_command(site.old), site.restore, site.start))
-    assert content(site.etcd) == before
 
 
 def test_the_dry_run_changes_nothing(site):
@@ -182,7 +184,7 @@ def test_a_repetition_finishes_or_undoes_a_killed_run(site, effects, monkeypatch
         assert "still runs" in fails(site.old, *site.command(), "--wait=0.1")
         assert not accepts_writes(site.old)
         site.old.kill()
-    result = vardctl(site.old, *site.command("false"), ACCEPT)
+    result = vardctl(site.old, *site.command("false"))
     assert (result.status == 0) == has_switched == (effects > 3), result
     assert (accepts_writes(site.etcd), accepts_writes(site.old)) == (has_switched, not has_switched)
 
@@ -194,9 +196,7 @@ def test_with_both_sides_down_the_one_that_is_started_wins(site, ending):
         subprocess.run(f"{site.restore}; {site.start}", shell=True, check=True)
     else:
         site.old.start()
-    assert (ACCEPT if ending == "finish" else "undone") in fails(site.old, *site.command())
-    if ending == "finish":
-        succeeds(site.old, *site.command(), ACCEPT)
+    assert (vardctl(site.old, *site.command()).status == 0) == (ending == "finish")
     assert accepts_writes(site.etcd if ending == "finish" else site.old)
 
 
@@ -215,8 +215,8 @@ def test_an_etcd_without_the_snapshot_keeps_the_old_cluster_fenced(site):
     assert "undone" in fails(site.old, *site.command())
 
 
-def test_a_fence_that_is_removed_by_hand_ends_the_switch(site):
-    disarm = when_serving(site.old, "alarm disarm")
+def test_abandoning_a_move_ends_its_switch(site):
+    disarm = f"{sys.executable} -m vard_http.ctl --endpoints {url_of(site.old)} alarm disarm --yes"
     error = fails(site.old, *site.command(disarm, "sleep 600", *site.switch))
     assert ("fence was removed" in error, "undone" in error) == (True, True)
     assert accepts_writes(site.old)
@@ -239,65 +239,80 @@ def alarms_of(server):
     return post_v3(server, "maintenance/alarm").get("alarms", [])
 
 
+def try_to_disarm(server):
+    command = ["etcdctl", "--endpoints", url_of(server), "alarm", "disarm"]
+    return subprocess.run(command, capture_output=True, text=True)
+
+
 @pytest.mark.ci
-@pytest.mark.parametrize("is_suspended", [False, True])
-def test_a_disarm_just_before_the_stop_loses_no_write(site, is_suspended):
+def test_etcdctl_cannot_disarm_the_old_cluster_while_vardctl_does_not_look(site):
+    before = content(site.old)
     with waiting_for_the_stop(site) as process:
-        if is_suspended:
-            process.send_signal(signal.SIGSTOP)
-        (fence,) = alarms_of(site.old)
-        post_v3(site.old, "maintenance/alarm", action="DEACTIVATE", **fence)
-        assert accepts_writes(site.old)
+        process.send_signal(signal.SIGSTOP)
+        post_v3(site.old, "maintenance/alarm", action="ACTIVATE", memberID=1, alarm="NOSPACE")
+        result = try_to_disarm(site.old)
+        assert (result.returncode, "repeat `vardctl standby" in result.stderr) == (1, True)
+        assert [each["alarm"] for each in alarms_of(site.old)] == ["CORRUPT"]
+        assert not accepts_writes(site.old)
         site.old.kill()
         process.send_signal(signal.SIGCONT)
-        assert process.wait(TIMEOUT_SECONDS) != 0
-        assert (ACCEPT in process.stderr.read()) == is_suspended
-    assert not accepts_writes(site.etcd)
+        assert process.wait(TIMEOUT_SECONDS) == 0
+    assert content(site.etcd) == before
 
 
-def test_a_run_says_for_how_long_it_has_not_seen_the_fence(site):
-    result = vardctl(site.old, *site.command(site.stop, "sleep 2", site.restore, site.start))
-    assert (result.status, "fence was last seen" in result.err) == (0, True)
-    assert "keep its data" in result.out.splitlines()[-1]
+def run_old_vardctl(version, server, *arguments):
+    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(server)]
+    with tempfile.TemporaryFile("w+") as output:  # An etcd that it starts would keep a pipe open.
+        status = subprocess.call(
+            [*program, *arguments], cwd=source_of(version), stdout=output, stderr=output
+        )
+        output.seek(0)
+        return status, output.read()
 
 
-def test_a_suspension_is_harmless_once_the_fence_is_seen_again(site):
-    program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
-    pid = site.etcd.directory / "vardctl.pid"
-    suspend = f"kill -STOP $(cat {pid}); sleep 2; kill -CONT $(cat {pid})"
-    switch = (suspend, site.restore, site.start, when_serving(site.etcd, "alarm list"), site.stop)
-    with subprocess.Popen([*program, *site.command(*switch)]) as process:
-        pid.write_text(str(process.pid))
-    assert accepts_writes(site.etcd)
+def test_vardctl_of_0_12_undoes_and_finishes_its_own_hand_back(site):
+    assert "undone" in run_old_vardctl("0.12.0", site.old, *site.command("false"))[1]
+    assert accepts_writes(site.old)
+    before = content(site.old)
+    assert run_old_vardctl("0.12.0", site.old, *site.command(*site.switch))[0] == 0
+    assert content(site.etcd) == before
 
 
-@pytest.mark.parametrize("remedy", ["etcdctl", "vardctl", "undo"])
-def test_a_cancelled_disarm_can_be_completed(site, remedy):
-    interrupt(site, signal.SIGKILL)
-    with subprocess.Popen(["etcdctl", "--endpoints", url_of(site.old), "alarm", "disarm"]) as first:
-        wait_until(lambda: len(alarms_of(site.old)) == 2, "the notice")
-        first.kill()
-    assert not accepts_writes(site.old)
-    if remedy == "etcdctl":
-        etcdctl(site.old, "alarm", "disarm")
-    elif remedy == "vardctl":
-        # Each of five endpoints gets this timeout.
-        result = vardctl(site.old, "--timeout=1s", "alarm", "disarm", "--yes")
-        assert "is now outdated" in result.err
+@pytest.mark.parametrize("ending", ["finish", "undo"])
+def test_a_journal_of_0_12_is_taken_but_its_fence_is_not_trusted(site, ending):
+    restart(site.old, source_of("0.12.0"))
+    command = site.command(kill_command(site.old), site.restore)
+    assert "unfinished" in run_old_vardctl("0.12.0", site.old, *command, "--wait=3")[1]
+    site.etcd.spawn()
+    assert "may have been disarmed" in fails(site.old, *site.command())
+    if ending == "finish":
+        succeeds(site.old, *site.command(), ACCEPT)
     else:
+        site.etcd.kill()
+        site.old.spawn()
         assert "undone" in fails(site.old, *site.command())
-    assert alarms_of(site.old) == []
+    assert accepts_writes(site.etcd if ending == "finish" else site.old)
 
 
-def test_vardctl_of_the_release_before_removes_a_fence(site):
+def test_v2_keys_stay_behind_only_on_request(site):
+    late = f"ETCDCTL_API=2 etcdctl --endpoints {url_of(site.old)} set /k v; sleep 600"
+    assert "a v2 key was written" in fails(site.old, *site.command(late))
+    assert "give --discard-v2 to" in fails(site.old, *site.command(*site.switch))
+    assert accepts_writes(site.old)
+    for options in (["--discard-v2"], []):
+        output = succeeds(site.old, *site.command(*site.switch), *options)
+        assert "none of the v2 keys" in output.splitlines()[-1]
+
+
+@pytest.mark.parametrize("reply", ["y", "n"])
+def test_a_terminal_is_asked_about_v2_keys_in_spite_of_yes(site, reply):
+    succeeds(site.old, "set", "/k", "v")
     program = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url_of(site.old)]
-    release = source_of("0.10.0")
-    result = subprocess.run([*program, *site.command("false")], cwd=release, capture_output=True)
-    assert b"undone" in result.stderr
-    assert accepts_writes(site.old)
-    interrupt(site, signal.SIGKILL)
-    subprocess.run([*program, "alarm", "disarm", "--yes"], cwd=release, check=True)
-    assert accepts_writes(site.old)
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "w") as keys, open(terminal) as stdin:
+        print(reply, file=keys, flush=True)
+        status = subprocess.call([*program, *site.command(*site.switch)], stdin=stdin)
+    assert (status == 0) == accepts_writes(site.etcd) == (reply == "y")
 
 
 def test_accounts_cannot_change_under_the_fence(site):
@@ -344,7 +359,7 @@ def test_members_that_were_restored_apart_stay_fenced(site):
         for member in members:
             member.kill()
             restore_and_start(member, members)
-        succeeds(site.old, *command, ACCEPT)
+        succeeds(site.old, *command)
         assert accepts_writes(second)
 
 
@@ -401,7 +416,7 @@ def test_a_signal_does_not_undo_a_switch_that_may_still_take_effect(site):
     subprocess.run(when_serving(site.etcd, "alarm list"), shell=True, check=True)
     without_journal = ("standby", "hand-back", f"{site.file}2", "--dry-run")
     assert "Do not disarm" in fails(site.etcd, *without_journal)
-    succeeds(site.old, *site.command(), ACCEPT)
+    succeeds(site.old, *site.command())
 
 
 def test_a_journal_whose_fence_was_disarmed_cannot_harm_the_next_hand_back(site, tmp_path):
@@ -416,33 +431,13 @@ def test_a_journal_whose_fence_was_disarmed_cannot_harm_the_next_hand_back(site,
     assert ("superseded" in error, "stop etcd" in error) == (True, False)
 
 
-@pytest.mark.parametrize(("step", "attempts"), [(Step.SWITCHING, 2), (Step.RELEASING, 1)])
-def test_a_journal_does_not_release_etcd_without_the_writes_after_it(site, step, attempts):
+def test_a_move_that_was_abandoned_after_its_release_began_is_not_finished(site):
     interrupt(site, signal.SIGKILL)
-    first = site.command()
     journal = Journal(site.file)
-    journal.write(replace(journal.read(), step=step))
+    journal.write(replace(journal.read(), step=Step.RELEASING))
     succeeds(site.old, "alarm", "disarm", "--yes")
-    etcdctl(site.old, "put", "later", "v")
-    if attempts == 2:
-        site.file = site.etcd.directory / "second.db"
-        interrupt(site, signal.SIGKILL)
-    site.old.kill()
-    subprocess.run(site.restore, shell=True, check=True)  # This is the first snapshot.
-    site.etcd.spawn()
-    assert "cannot tell whether" in fails(site.old, *first)
-    assert not accepts_writes(site.etcd)
-    site.etcd.kill()
-    site.old.spawn()
-    subprocess.run(when_serving(site.old, "alarm list"), shell=True, check=True)
-    error = fails(site.old, *first)
-    if attempts == 2:
-        assert "superseded" in error
-        assert "undone" in fails(site.old, *site.command())
-    else:
-        assert "was disarmed" in error
+    assert "was disarmed" in fails(site.old, *site.command())
     assert accepts_writes(site.old)
-    assert etcdctl(site.old, "get", "later")
 
 
 def test_an_etcd_that_was_disarmed_by_hand_may_be_kept(site):
@@ -468,7 +463,6 @@ def test_an_etcd_on_another_directory_is_not_to_be_kept_at_any_revision(site):
 
 def test_mistakes_are_found_before_the_fence(site):
     assert "--switch" in fails(site.old, "standby", "hand-back", str(site.file))
-    assert "no journal" in fails(site.old, *site.command(), ACCEPT)
     site.file.write_text("precious")
     assert "exists" in fails(site.old, *site.command())
     site.etcd.start()
@@ -504,7 +498,7 @@ def test_a_snapshot_that_outgrows_the_quota_is_found_before_the_fence(tmp_path):
         site.stop_etcd()
         shutil.rmtree(site.etcd.directory / "data")
         subprocess.run(f"{site.restore}; {start(needed)}", shell=True, check=True)
-        succeeds(old, *site.command(), ACCEPT)
+        succeeds(old, *site.command())
         assert accepts_writes(site.etcd)
 
 
@@ -529,7 +523,7 @@ def test_a_rejected_write_stays_rejected_when_etcd_restarts(site):
     subprocess.run(site.restore, shell=True, check=True)
     site.etcd.spawn()
     subprocess.run(put, shell=True, check=True)
-    result = vardctl(site.old, *site.command(), ACCEPT)
+    result = vardctl(site.old, *site.command())
     assert (result.status, "put any key" in result.err) == (0, etcd_release() == (3, 4))
     assert accepts_writes(site.etcd)
     site.etcd.terminate()

@@ -8,18 +8,22 @@ import pytest
 
 from tests.harness.clients.reports import send
 from tests.harness.clients.v3 import post_v3, put
+from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.ports import lease_port
 from tests.harness.servers.processes import start_server
 from tests.harness.servers.standby import (
     CHECK_ERRORS,
     act,
     await_equal,
+    await_problem,
     await_status,
     client,
     content,
     drain,
     enable_auth,
+    etcdctl,
     fails,
+    follow_advice,
     kill_command,
     succeeds,
     url_of,
@@ -93,6 +97,13 @@ def test_the_old_source_becomes_the_standby_and_takes_over_again():
             serving.start()
             await_status(serving, state="following", revision=revision)
         assert content(old) == content(new)
+        await_status(new, healthy=True)
+        old.kill()
+        succeeds(new, "standby", "promote", "--force", "--yes")
+        put(new, "k", "after the loss of the first site")
+        old.start()
+        assert "stop this cluster" in await_problem(old, "has been replaced")["advice"]
+        assert "keep its data" in await_problem(new, "forced promotion")["advice"]
 
 
 @pytest.mark.etcd
@@ -135,8 +146,56 @@ def test_it_is_resumed_after_a_crash_around_each_step(etcd, step, is_done, monke
             succeeds(standby, "standby", "abort")
             put(etcd, "k", "after the abort")
             expected = content(etcd)
+        if action == "finish" and not is_done:
+            assert "start the source" in fails(standby, *TAKEOVER, stop)
+            etcd.start()
+            stop = kill_command(etcd)
         succeeds(standby, *TAKEOVER, stop)
         assert content(standby) == expected
+
+
+@pytest.mark.ci
+@pytest.mark.etcd
+@pytest.mark.parametrize("remedy", ["start", "force"])
+def test_a_standby_that_was_down_under_the_fence_is_not_promoted(etcd, remedy):
+    with Server(standby_of=url_of(etcd)) as standby:
+        drain(standby)
+        standby.kill()
+        etcdctl(etcd, "alarm", "disarm")
+        latest = max(put(etcd, f"k{number}", "v") for number in range(50))
+        etcd.kill()
+        standby.start()
+        advice = await_problem(standby, "has not watched")["advice"]
+        for options in ([], ["--source-isolated"]):
+            assert "has not watched" in fails(standby, *TAKEOVER, "true", *options)
+        if remedy == "start":
+            etcd.start()
+            await_status(standby, healthy=True, revision=latest)
+            succeeds(standby, *TAKEOVER, kill_command(etcd))
+        else:
+            follow_advice(standby, advice, "--yes")
+        with client(standby) as writer:
+            assert writer.put("k", "v") > latest
+
+
+@pytest.mark.etcd
+@pytest.mark.parametrize("kind", ["etcd", "vard"])
+@pytest.mark.parametrize("name", ["KILL", "TERM"])
+def test_the_watch_outlasts_a_slow_stop_that_begins_with_the_leader(kind, name):
+    """The source has no leader at first, and then no quorum."""
+    with (
+        running_cluster(kind, 3, ["--election-timeout=3000"]) as old,
+        Server(standby_of=[url_of(each) for each in old.servers]) as standby,
+    ):
+        await_status(standby, healthy=True)
+        members = sorted(old.servers, key=lambda each: not is_leader(each))
+        stop = "; sleep 2; ".join(f"kill -{name} {each.pid}" for each in members)
+        assert "promoted" in succeeds(standby, *TAKEOVER, stop)
+
+
+def is_leader(server):
+    status = post_v3(server, "maintenance/status")
+    return status["leader"] == status["header"]["member_id"]
 
 
 @pytest.mark.etcd
@@ -195,7 +254,7 @@ def test_a_source_whose_fence_cannot_be_checked_is_not_stopped(etcd, monkeypatch
             standby.start()
 
             def is_refused():
-                assert "cannot be checked" in fails(standby, *TAKEOVER, kill_command(etcd))
+                assert "has not watched" in fails(standby, *TAKEOVER, kill_command(etcd))
 
             wait_until(is_refused, stops_raising=CHECK_ERRORS)
         etcd.resume()

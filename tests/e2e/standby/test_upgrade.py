@@ -1,4 +1,4 @@
-"""A standby of version 0.8 keeps following, but takes over only after its upgrade."""
+"""A standby of an earlier version keeps following, but takes over only after its upgrade."""
 
 from contextlib import closing
 
@@ -12,10 +12,11 @@ from tests.harness.servers.standby import await_equal, await_status, fails, succ
 pytestmark = pytest.mark.etcd
 
 
-def test_the_dry_run_asks_for_the_upgrade(etcd):
+@pytest.mark.parametrize("version", ["0.8.0", "0.12.0"])
+def test_the_dry_run_asks_for_the_upgrade(etcd, version):
     with closing(Cluster("vard", 1, [f"--standby-of={url_of(etcd)}"])) as cluster:
         (standby,) = cluster.servers
-        standby.source = source_of("0.8.0")
+        standby.source = source_of(version)
         cluster.start()
         await_status(standby, healthy=True)
         assert "older version" in fails(standby, "standby", "takeover", "--dry-run")

@@ -4,11 +4,17 @@ from typing import Final
 
 NONCE_BITS: Final = 32
 
-NOTICE_SECONDS: Final = 1.5
-"""A member announces the removal of a fence for this long. vardctl waits 2 s, etcdctl 5 s."""
+OWNER_METADATA: Final = "vard-skip-notice"
+"""A member removes a hand-back's fence only for a request with this gRPC metadata key.
 
-SKIP_NOTICE: Final = "vard-skip-notice"
-"""The gRPC metadata key with which the owner of a fence has it removed at once."""
+It is no secret, and only tells `vardctl` from `etcdctl`. The name is the one that 0.12 sends.
+"""
+
+STRICT_FENCES: Final = "fences 0.13.0"
+"""A member publishes this if it demands OWNER_METADATA, and promotes only on a watched fence.
+
+It is listed with the kinds of commands, but no entry of the log has it.
+"""
 
 _MARK: Final = 0x6261636B
 """The upper half of the ID is "back" in ASCII."""
@@ -22,12 +28,12 @@ def hand_back_fence(nonce: int) -> int:
     return _MARK << NONCE_BITS | nonce
 
 
-def notice_of_removal(fence: int) -> int:
-    """Returns the ID of the second fence that announces the removal of `fence`.
+def alarms_of_hand_back(fence: int) -> tuple[int, int]:
+    """Returns the IDs of all alarms that a hand-back may leave, with its fence last.
 
-    Each is the other's notice, so a disarm may begin with either.
+    A member of 0.11 or 0.12 raises the first during a disarm, and keeps it if that is cancelled.
     """
-    return fence ^ 1
+    return fence ^ 1, fence
 
 
 def is_hand_back_fence(member_id: int) -> bool:

@@ -2,7 +2,8 @@
 
 The fence is a CORRUPT alarm for an invented member. It stops writes and the expiry of leases, but
 not reads, keepalives, v2 or changes of accounts, and any user can remove it. So it is checked for
-as long as the source responds, and a promotion also needs the source to be stopped.
+as long as the source responds, and a promotion needs an unbroken watch (`fence_watch.py`) until
+the source has stopped.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ from typing import Final
 
 from vard_http._base.dial.grpc import CallFailed
 from vard_http._base.pb import messages as pb
+from vard_http._base.util import system
 from vard_http._base.util.formatting import pluralize
 from vard_http._base.util.logger import Logger
 from vard_http._features.standby.errors import Postponed, Refused
@@ -185,6 +187,7 @@ class Fence:
         state = self._local.state
         if await self._have_accounts_changed():
             raise Refused(ACCOUNTS_CHANGED)
+        asked_at = system.seconds_since_boot()
         # On etcd 3.4 and 3.5, NOSPACE lets writes through. Another fence is another standby's.
         if await connection.alarms() != {(pb.AlarmType.CORRUPT, self._id)}:
             raise Refused("the fence was removed, or the source has raised another alarm")
@@ -194,3 +197,4 @@ class Fence:
             raise Refused("the source's members have changed")
         if not state.discards_v2 and await connection.source.has_v2_keys(connection.url):
             raise Refused("a v2 key was written to the source")
+        self._local.progress.fence_watch.record_check(asked_at)

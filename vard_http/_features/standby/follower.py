@@ -22,6 +22,7 @@ from vard_http._features.standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http._features.standby.messages import ACCOUNTS_CHANGED
 from vard_http._features.standby.probing import probe
 from vard_http._features.standby.session import StandbySession
+from vard_http._features.standby.sightings import watch_members
 from vard_http._features.standby.source import Source, is_denial, is_unreachable
 from vard_http._features.standby.tasks import all_of, first_of, now
 from vard_http._features.standby.verification import MAX_NAMED_KEYS
@@ -63,6 +64,7 @@ class Follower:
         await first_of(
             self._follow(),
             supervision.enforce_deadline(local, self._source),
+            watch_members(local, self._source),
             supervision.remove_fences(local, self._source),
             supervision.detect_stopped_source(local, self._source),
             supervision.detect_old_source(local, self._source),

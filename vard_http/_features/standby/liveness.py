@@ -3,7 +3,7 @@
 | action | needs |
 | --- | --- |
 | abort a drained takeover, undo a hand-back | `Liveness.SERVING` |
-| continue a takeover whose fence cannot be checked, advise to start the source | `WITHOUT_QUORUM` |
+| advise to start the source during an abort | `WITHOUT_QUORUM` |
 | promote by force or with --source-isolated, finish a hand-back | `NOT_RESPONDING` |
 | promote otherwise | `Liveness.STOPPED`, or `Liveness.STOPPING` for long enough |
 """

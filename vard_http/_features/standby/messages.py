@@ -28,8 +28,14 @@ Action = Literal[
     "hash",
 ]
 
+Comparison = Literal["unknown", "outdated", "given up", "successor", "ahead", "diverged"]
+"""How an old source relates to the promoted cluster. `old_source.py` explains each."""
+
 STANDBY_ACTIONS: Final = ("abort", "resume", "pause", "verify", "hash")
 """A promoted cluster refuses these."""
+
+AFTER_PROMOTION: Final = ("promoted", "fenced")
+"""In these states, the cluster follows nobody."""
 
 ABORTED_BY_OPERATOR: Final = "the operator aborted it"
 
@@ -37,6 +43,16 @@ ACCOUNTS_CHANGED: Final = "users or roles were changed under the fence, and stay
 """This is a format: `AbortReason` finds it in what any release has stored."""
 
 NOT_UPGRADED: Final = "a member of the standby runs an older version: upgrade it, or remove it"
+
+UNWATCHED: Final = (
+    "the standby has not watched the fence until the source stopped, so it cannot know what the"
+    " source has accepted meanwhile"
+)
+
+START_SOURCE: Final = (
+    "start the source or repair the link, which loses nothing; only if it is lost, run `vardctl"
+    " standby promote --force`"
+)
 
 SHUTTING_DOWN: Final = "the source is shutting down"
 """A takeover that waits for this will finish by itself."""
@@ -74,7 +90,10 @@ class Query(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
 class Status(msgspec.Struct, kw_only=True):
     state: str
-    """A `Phase`, "seeding", "paused" or "stopped", or "none" if it has never been a standby."""
+    """A `Phase`, "seeding", "paused" or "stopped", or "none" if it has never been a standby.
+
+    A promoted cluster is "fenced" while a CORRUPT alarm makes it reject writes.
+    """
     healthy: bool = False
     problem: str = ""
     source: str = ""
@@ -102,3 +121,9 @@ class Status(msgspec.Struct, kw_only=True):
     """These two follow a "check". The pause is an estimate, without the time for the stop."""
     attempt: int | None = None
     """Rises with each fence, and with each abort before one. Members before 0.10 omit it."""
+    has_strict_fences: bool = False
+    """Every member runs 0.13 or later. Earlier ones omit this and the following."""
+    old_source_comparison: Comparison = "unknown"
+    source_id: int = 0
+    promoted_revision: int = 0
+    """These two say from which cluster this one was promoted, and at which revision."""

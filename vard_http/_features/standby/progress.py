@@ -5,7 +5,9 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._features.standby import messages
 from vard_http._features.standby.errors import Postponed
+from vard_http._features.standby.fence_watch import FenceWatch
 from vard_http._member.replica import ServerReplica
 
 _MAX_SAMPLES: Final = 10_000
@@ -49,7 +51,9 @@ class Progress:
         self.is_source_unreachable = False
         self.is_source_stopped = False
         """Is known only during an abort."""
+        self.fence_watch = FenceWatch()
         self.old_source_url = ""
+        self.old_source_comparison: messages.Comparison = "unknown"
         self.source_revision = 0
         self.reached_ns = 0
         """The time of the last sample that the copy has reached."""

@@ -32,7 +32,13 @@ from vard_http._features.standby.errors import Interrupted, Refused
 from vard_http._features.standby.member_settings import MemberSettings
 from vard_http._features.standby.messages import PATH, STANDBY_ACTIONS, Query, Status
 from vard_http._features.standby.progress import Progress
-from vard_http._features.standby.status import metrics_of, status_of, with_old_source
+from vard_http._features.standby.status import (
+    NO_LEADER,
+    START_MEMBERS,
+    metrics_of,
+    status_of,
+    with_old_source,
+)
 from vard_http._features.standby.tasks import first_of
 from vard_http._member.peer.http_client import PeerHttpClient
 from vard_http._member.replica import ReplicaError, ServerReplica
@@ -43,6 +49,7 @@ from vard_http._member.replica.peer_calls import (
     new_nonce,
 )
 from vard_http._member.statemachine import incarnation
+from vard_http._member.statemachine.mvcc.standby.state import Phase
 from vard_http._member.statemachine.v2 import Directory
 
 if TYPE_CHECKING:
@@ -55,6 +62,8 @@ REFRESH_SECONDS: Final = 1.0
 """A member that does not lead fetches the leader's status this often, for its metrics."""
 
 _STATUS_TIMEOUT_SECONDS: Final = 3.0
+_QUORUM_TIMEOUT_SECONDS: Final = 1.5
+"""Together with the one above, this stays below the 5 s for which `vardctl` waits."""
 _STATUS: Final = Query("status")
 
 
@@ -162,9 +171,9 @@ class StandbyService:
         if self._leaders_status and self._replica.is_standby and not self._replica.is_leader:
             return self._leaders_status
         status = status_of(self._replica, self._progress, self._caught_up_ns)
-        if self._leaders_status:
-            status = with_old_source(status, self._leaders_status.old_source)
-        if self.own_problem and not status.old_source:
+        if leaders := self._leaders_status:
+            status = with_old_source(status, leaders.old_source, leaders.old_source_comparison)
+        if self.own_problem and (status.healthy or self._replica.is_standby):
             return replace(status, healthy=False, problem=self.own_problem)
         return status
 
@@ -206,18 +215,33 @@ class StandbyService:
         replica = self._replica
         if query.action == "status":
             await self._fetch_status()
-            return self.status()
+            return await self._confirmed(self.status())
         if not replica.is_standby:
             if replica.mvcc.standby is None:
                 raise Refused("this cluster is not a standby")
             if query.action in STANDBY_ACTIONS:
                 raise Refused("the cluster has been promoted")
-            return self.status()
+            await replica.read_barrier()  # "Promoted" promises that the cluster accepts writes.
+            status = self.status()
+            if status.state == "fenced":
+                raise Refused(f"{status.problem}: {status.advice}")
+            return status
         if replica.is_leader:
             return await self._answer_as_leader(query)
         status = await self._forward(query)
         await replica.read_barrier()  # Whoever is told of the promotion can write here at once.
         return status
+
+    async def _confirmed(self, status: Status) -> Status:
+        """Returns `status`, but with a problem if it says "promoted" without a quorum."""
+        if status.state != Phase.PROMOTED:
+            return status
+        try:
+            async with asyncio.timeout(_QUORUM_TIMEOUT_SECONDS):
+                await self._replica.read_barrier()
+        except (ReplicaError, TimeoutError):
+            return replace(status, healthy=False, problem=NO_LEADER, advice=START_MEMBERS)
+        return self.status()
 
     async def _answer_as_leader(self, query: Query) -> Status:
         if self._perform is None:

@@ -20,9 +20,10 @@ from vard_http._base.dial.http import HttpClient, Request, Timeouts
 from vard_http._base.dial.tls import Tls
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
-from vard_http._base.pb.fences import SKIP_NOTICE
+from vard_http._base.pb.fences import OWNER_METADATA
 from vard_http._base.pb.protobuf import Message
 from vard_http._features.standby.errors import Interrupted
+from vard_http._features.standby.messages import PATH, Status
 from vard_http._features.standby.tasks import all_of, now
 from vard_http._member.statemachine.mvcc.standby.state import SourceMember, StandbyState
 
@@ -144,6 +145,13 @@ class Source:
                 name, has_value, value = word.lstrip("-").partition("=")
                 flags[name] = value if has_value else following
         return flags
+
+    async def standby_status(self, url: str) -> Status | None:
+        """Returns what `vardctl standby status` would get, or None unless vard_http serves it."""
+        code, body = await self.try_get(url, PATH)
+        with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return msgspec.json.decode(body, type=Status) if code == HTTPStatus.OK else None
+        return None
 
     async def has_v2_keys(self, url: str) -> bool | None:
         """Returns whether the member lists v2 keys, or None if that cannot be told.
@@ -415,9 +423,10 @@ class SourceConnection:
         return {(each.alarm, each.memberID) for each in listed.alarms}
 
     async def set_fence(self, action: pb.AlarmAction, fence: int) -> None:
-        """Raises or removes the caller's own fence, which therefore needs no notice."""
+        """Raises or removes the caller's own fence."""
         request = pb.AlarmRequest(action, fence, pb.AlarmType.CORRUPT)
-        await self.call("Maintenance/Alarm", request, pb.AlarmResponse, metadata={SKIP_NOTICE: "1"})
+        metadata = {OWNER_METADATA: "1"}
+        await self.call("Maintenance/Alarm", request, pb.AlarmResponse, metadata=metadata)
 
 
 def header_of(response: pb.Headed) -> pb.ResponseHeader:

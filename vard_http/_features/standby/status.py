@@ -6,14 +6,25 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from vard_http._apis.httpapi.metrics import family
+from vard_http._base.pb.fences import STRICT_FENCES, is_hand_back_fence
+from vard_http._base.pb.messages import AlarmType
+from vard_http._base.util import system
 from vard_http._base.util.formatting import printable_path
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
-from vard_http._features.standby.messages import Status
+from vard_http._features.standby.messages import (
+    AFTER_PROMOTION,
+    START_SOURCE,
+    UNWATCHED,
+    Comparison,
+    Status,
+)
+from vard_http._features.standby.old_source import PROBLEMS_AND_ADVICE
 from vard_http._features.standby.phases import FENCED
 from vard_http._features.standby.progress import Progress, stored_bound_ns
 from vard_http._features.standby.tasks import now
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.standby.state import Phase, StandbyState
+from vard_http._member.statemachine.mvcc.store import MvccStore
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -29,8 +40,16 @@ _TAKEOVER_PROBLEMS: Final = {
 _HASH_COVERS: Final = "the hash of all keys and their uncompacted revisions; not leases or users"
 _KEYS_COVER: Final = "each current key, at that revision or later; not old values, leases or users"
 
-_SOURCE_IS_DOWN: Final = (
-    "start the source or repair the link; only if it is lost, run `vardctl standby promote --force`"
+NO_LEADER: Final = "the standby's leader cannot be reached"
+START_MEMBERS: Final = "start the standby's other members, or repair the links between them"
+
+_HANDED_BACK: Final = (
+    "a hand-back has fenced this cluster, which rejects writes",
+    "unless etcd has taken its place, repeat `vardctl standby hand-back` with its FILE",
+)
+_HAS_ALARM: Final = (
+    "this cluster rejects writes, because it has a CORRUPT alarm",
+    "if a standby is taking over from it, ask that for its status; otherwise run `vardctl check`",
 )
 
 
@@ -42,14 +61,12 @@ def status_of(replica: ServerReplica, progress: Progress | None, caught_up_ns: i
     store = replica.mvcc
     revision = store.revisions.revision
     if not replica.is_standby:
-        name = Phase.PROMOTED.value if store.standby else "none"
-        status = Status(state=name, healthy=store.standby is not None, revision=revision)
-        return with_old_source(status, progress.old_source_url if progress else "")
+        return _status_of_ordinary_cluster(replica, progress)
     state = store.standby or StandbyState()
     if progress is None:
         progress = Progress(replica.clock.time_ns, stored_bound_ns(replica))
         progress.inherit(caught_up_ns)
-        progress.problem = "the standby's leader cannot be reached"
+        progress.problem = NO_LEADER
     problem = _problem(state, progress, has_alarm=bool(store.alarms.raised))
     source_revision = max(revision, progress.source_revision)
     age = max(0, replica.clock.time_ns() - state.verified_at_ns) / NANOSECONDS_PER_SECOND
@@ -74,30 +91,75 @@ def status_of(replica: ServerReplica, progress: Progress | None, caught_up_ns: i
         verified_covers=covers if state.verified_revision else "",
         retry_seconds=round(max(0.0, progress.next_snapshot_at - now()), 3) if is_waiting else None,
         deadline_seconds=round(remaining, 3) if state.phase in FENCED and state.wait_ns else None,
+        has_strict_fences=replica.supports(STRICT_FENCES),
     )
 
 
-def with_old_source(status: Status, url: str) -> Status:
-    """Adds to the status of a promoted cluster that its source serves at `url`, if there is one."""
-    if not url:
+def _status_of_ordinary_cluster(replica: ServerReplica, progress: Progress | None) -> Status:
+    store = replica.mvcc
+    status = Status(
+        state="none",
+        revision=store.revisions.revision,
+        has_strict_fences=replica.supports(STRICT_FENCES),
+    )
+    if store.standby is None:
         return status
-    problem = f"the old source serves again at {url}, with outdated data"
-    advice = "stop it, and keep it from starting"
-    return replace(status, healthy=False, problem=problem, advice=advice, old_source=url)
+    status = replace(
+        status,
+        state=Phase.PROMOTED.value,
+        source_id=store.standby.source_id,
+        promoted_revision=promoted_revision(store),
+    )
+    if fences := store.alarms.members(AlarmType.CORRUPT):
+        problem, advice = _HANDED_BACK if any(map(is_hand_back_fence, fences)) else _HAS_ALARM
+        return replace(status, state="fenced", problem=problem, advice=advice)
+    status = replace(status, healthy=True)
+    if progress is None:
+        return status
+    return with_old_source(status, progress.old_source_url, progress.old_source_comparison)
+
+
+def promoted_revision(store: MvccStore) -> int:
+    """Returns the revision at which a promoted cluster began to accept writes."""
+    return max(store.standby.drained_revision if store.standby else 0, store.revisions.bumped_to)
+
+
+def with_old_source(status: Status, url: str, comparison: Comparison = "unknown") -> Status:
+    """Adds to the status of a promoted cluster that its source serves at `url`, if there is one."""
+    if not url or status.state != Phase.PROMOTED:
+        return status
+    problem, advice = PROBLEMS_AND_ADVICE[comparison]
+    return replace(
+        status,
+        healthy=False,
+        problem=problem.format(url=url),
+        advice=advice,
+        old_source=url,
+        old_source_comparison=comparison,
+    )
+
+
+def _is_unwatched(state: StandbyState, progress: Progress) -> bool:
+    is_unbroken = progress.fence_watch.is_unbroken(system.seconds_since_boot())
+    return state.phase is Phase.DRAINED and not is_unbroken
 
 
 def _advice(state: StandbyState, progress: Progress) -> str:
+    if progress.problem == NO_LEADER:
+        return START_MEMBERS
+    if _is_unwatched(state, progress):
+        return START_SOURCE
     if state.phase in FENCED:
         return "unless it is still running, repeat `vardctl standby takeover` with its options"
     if state.phase is Phase.ABORTING:
         disarm = "if this lasts, run `etcdctl alarm disarm` on the source, as root"
-        return _SOURCE_IS_DOWN if progress.is_source_stopped else disarm
+        return START_SOURCE if progress.is_source_stopped else disarm
     if state.stop_reason:
         return "if the original source is back, run `vardctl standby resume`"
     if state.is_paused:
         return "run `vardctl standby resume`"
     if progress.is_source_unreachable and state.is_seeded:
-        return _SOURCE_IS_DOWN
+        return START_SOURCE
     obstacle = progress.obstacle
     return f"{obstacle.remedy}; `vardctl standby resume` tries again at once" if obstacle else ""
 
@@ -117,7 +179,7 @@ def _problem(state: StandbyState, progress: Progress, *, has_alarm: bool) -> str
     if state.is_paused and not state.stop_reason:
         return "the operator has paused the standby"
     found = (
-        _TAKEOVER_PROBLEMS.get(state.phase),
+        UNWATCHED if _is_unwatched(state, progress) else _TAKEOVER_PROBLEMS.get(state.phase),
         state.stop_reason or progress.problem or progress.hash_problem,
         "new users or passwords wait for a snapshot" if progress.lacks_passwords else "",
         str(progress.obstacle or ""),
@@ -137,7 +199,7 @@ def metrics_of(status: Status) -> Iterator["Metric"]:
     yield family("vard_standby_state", {(status.state,): 1}, "state")
     yield family("vard_standby_failing", {(status.problem,): int(not status.healthy)}, "reason")
     yield family("vard_standby_old_source_serves", int(bool(status.old_source)))
-    if status.state != Phase.PROMOTED:
+    if status.state not in AFTER_PROMOTION:
         yield family("vard_standby_lag_revisions", status.lag_revisions)
         yield family("vard_standby_lag_seconds", status.lag_seconds)
         yield family("vard_standby_verified_revision", status.verified_revision)

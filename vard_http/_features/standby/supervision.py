@@ -5,17 +5,20 @@ import contextlib
 from typing import Final
 
 from vard_http._base.dial.grpc import CallFailed
-from vard_http._base.pb.messages import AlarmAction
+from vard_http._base.pb.messages import AlarmAction, AlarmType
 from vard_http._base.util.logger import Logger
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._features.standby.errors import Diverged
 from vard_http._features.standby.fence import Fence, abort, fence_id, with_changed_accounts
 from vard_http._features.standby.liveness import WITHOUT_QUORUM, Liveness, survey
 from vard_http._features.standby.local import TRANSIENT_ERRORS, LocalCopy
+from vard_http._features.standby.messages import Comparison
+from vard_http._features.standby.old_source import PROBLEMS_AND_ADVICE, OwnHistory, compare
 from vard_http._features.standby.phases import FENCED, is_overdue
 from vard_http._features.standby.probing import serves
 from vard_http._features.standby.reconciler import Reconciler
 from vard_http._features.standby.source import Source, is_denial
+from vard_http._features.standby.status import promoted_revision
 from vard_http._features.standby.tasks import all_of, now
 from vard_http._member.statemachine.mvcc.standby.state import Phase
 
@@ -95,19 +98,44 @@ async def detect_stopped_source(local: LocalCopy, source: Source) -> None:
 
 
 async def detect_old_source(local: LocalCopy, source: Source) -> None:
-    """Reports a source that serves again after the promotion: its clients would see old data."""
-    progress = local.progress
+    """Reports a source that serves again after the promotion, and which side is the later one."""
     while True:
-        await local.until(lambda: local.state.phase is Phase.PROMOTED)
+        if local.state.phase is Phase.PROMOTED:
+            with contextlib.suppress(*TRANSIENT_ERRORS):
+                await _look_for_old_source(local, source)
+        else:
+            await local.until(lambda: local.state.phase is Phase.PROMOTED)
         await asyncio.sleep(OLD_SOURCE_POLL_SECONDS)
-        with contextlib.suppress(*TRANSIENT_ERRORS):
-            # A member advertises an address of the source only once it listens there.
-            own = {
-                url for each in local.replica.cluster.members.values() for url in each.client_urls
-            }
-            urls = [url for url in source.urls_in(local.state) if url not in own]
-            found = await all_of(serves(source, url, local.state.source_id) for url in urls)
-            url = urls[found.index(True)] if any(found) else ""
-            if url and not progress.old_source_url:
-                log.error("the old source serves again: stop it", url=url)
-            progress.old_source_url = url
+
+
+async def _look_for_old_source(local: LocalCopy, source: Source) -> None:
+    progress = local.progress
+    # A member advertises an address of the source only once it listens there.
+    own = {url for each in local.replica.cluster.members.values() for url in each.client_urls}
+    urls = [url for url in source.urls_in(local.state) if url not in own]
+    found = await all_of(serves(source, url, local.state.source_id) for url in urls)
+    # A cluster that is fenced may have handed back to an etcd with the IDs of its old source.
+    if not any(found) or local.store.alarms.has(AlarmType.CORRUPT):
+        progress.old_source_url = ""
+        return
+    url = urls[found.index(True)]
+    comparison = await _compare_with_old_source(local, source, url)
+    if not progress.old_source_url or comparison != progress.old_source_comparison:
+        problem, advice = PROBLEMS_AND_ADVICE[comparison]
+        log.error("two clusters serve", cause=problem.format(url=url), remedy=advice)
+    progress.old_source_url = url
+    progress.old_source_comparison = comparison
+
+
+async def _compare_with_old_source(local: LocalCopy, source: Source, url: str) -> Comparison:
+    try:
+        async with source.connect(url) as connection:
+            revision = (await connection.header()).revision
+    except CallFailed:
+        return "unknown"
+    status = await source.standby_status(url)
+    await local.replica.read_barrier()
+    promoted = promoted_revision(local.store)
+    was_forced = promoted != local.state.drained_revision
+    own = OwnHistory(local.replica.cluster_id, promoted, was_forced, local.revision)
+    return compare(own, revision, status)

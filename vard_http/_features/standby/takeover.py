@@ -10,18 +10,21 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from vard_http._base.dial.grpc import CallFailed
+from vard_http._base.util import system
 from vard_http._base.util.logger import Logger
 from vard_http._features.backup.bump import MAX_REVISION
 from vard_http._features.standby import preconditions
 from vard_http._features.standby.errors import Diverged, Interrupted, Postponed, Refused, Replaced
 from vard_http._features.standby.fence import Fence, abort
 from vard_http._features.standby.follower import describe, stop_following
-from vard_http._features.standby.liveness import NOT_RESPONDING, WITHOUT_QUORUM, Liveness, survey
+from vard_http._features.standby.liveness import NOT_RESPONDING, Liveness, survey
 from vard_http._features.standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http._features.standby.member_settings import MemberSettings
 from vard_http._features.standby.messages import (
     ABORTED_BY_OPERATOR,
     STANDBY_ACTIONS,
+    START_SOURCE,
+    UNWATCHED,
     AbortReason,
     Query,
     Status,
@@ -121,7 +124,7 @@ class Takeover:
             case "fence", phase:
                 await self._extend_deadline(query)
                 if phase is Phase.DRAINED:
-                    await self._recheck_fence(is_isolated=query.source_isolated)
+                    await self._recheck_fence()
             case "finish", Phase.DRAINED:
                 return await self._finish(query)
             case "abort", _:
@@ -225,12 +228,13 @@ class Takeover:
             deadline_ns = local.now_ns() + query.wait_ns
             await local.update(*FENCED, wait_ns=query.wait_ns, deadline_ns=deadline_ns)
 
-    async def _recheck_fence(self, *, is_isolated: bool) -> None:
-        """Checks again that the source is fenced and drained.
+    async def _recheck_fence(self) -> None:
+        """Checks again that the source is fenced and drained, before `vardctl` has it stopped.
 
-        The fence may have been removed while the standby was down.
+        If that is impossible, an unbroken watch still lets a stop be completed.
         """
         self._closed_since = None
+        self._local.progress.fence_watch.record_new_run(system.seconds_since_boot())
         for url in self._source.urls_in(self._local.state):
             with contextlib.suppress(CallFailed):
                 async with self._source.connect(url) as connection:
@@ -238,14 +242,12 @@ class Takeover:
                         reconciler = Reconciler(self._local, connection)
                         await Fence(self._local, connection, reconciler).advance()
                     return
-        if not is_isolated:
-            # A stop that has already cost the source its quorum may be completed.
-            verdict = await survey(self._local, self._source, known_urls_only=True)
-            if verdict.liveness not in WITHOUT_QUORUM:
-                raise Interrupted(
-                    "the source may still serve, and its fence cannot be checked; if it is certain"
-                    " that it stopped with the fence in place, give --source-isolated"
-                )
+        self._require_unbroken_watch()
+
+    def _require_unbroken_watch(self, *, silence_is_stop: bool = False) -> None:
+        watch = self._local.progress.fence_watch
+        if not watch.is_unbroken(system.seconds_since_boot(), silence_is_stop=silence_is_stop):
+            raise Refused(f"{UNWATCHED}: {START_SOURCE}")
 
     async def _finish(self, query: Query) -> str:
         local = self._local
@@ -259,6 +261,7 @@ class Takeover:
         if max(local.revision, local.progress.source_revision) != state.drained_revision:
             await abort(local, "the source accepted a write in spite of the fence")
         elif not waiting_for:
+            self._require_unbroken_watch(silence_is_stop=query.source_isolated)
             await local.propose(commands.Promote(state.drained_revision, state.serial))
             log.info("promoted", revision=state.drained_revision)
         return waiting_for
@@ -285,6 +288,7 @@ class Takeover:
     async def _abort(self) -> None:
         await self._local.skip_attempt()
         if not await can_abort(self._local, self._source):
+            self._require_unbroken_watch()
             raise Refused(
                 "the source is stopped or cannot be reached: finish with `vardctl standby"
                 " takeover`, or start the source and abort again"

@@ -23,6 +23,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from vard_http._base.gocompat.encoding import KEYS_PREFIX
+from vard_http._base.pb.fences import STRICT_FENCES
 from vard_http._base.util.sizes import LARGE_MESSAGES
 from vard_http._member.statemachine import appliers, key_history, members, vard_sessions
 from vard_http._member.statemachine.appliers import Applier, ApplierCommand
@@ -240,7 +241,7 @@ class ServerMachine:
         self.cluster = read_cluster(self.store)
 
     def publish_command(self, now: int, me: int, name: str, client_urls: Iterable[str]) -> Command:
-        kinds = (*self._by_kind, LARGE_MESSAGES)
+        kinds = (*self._by_kind, LARGE_MESSAGES, STRICT_FENCES)
         attributes = members.attributes(name, client_urls, kinds, self.first_run)
         return Set(now, members.attributes_path(me), attributes)
 

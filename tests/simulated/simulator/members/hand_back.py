@@ -41,7 +41,7 @@ async def hand_back(operator, site, rng):
             for host in etcd.hosts:
                 host.set_disk({})
         site.start()
-        await world.retry(lambda: site.disarm(AlarmType.CORRUPT))
+        await world.retry(lambda: hand_backs.abandon(site))
 
 
 class _HandBack:
@@ -74,8 +74,7 @@ class _HandBack:
         self._check_outcome()
 
     def _new_move(self, record):
-        """This operator disarms nothing between two runs, and so may accept the snapshot."""
-        return Move(self._source, self._journal, record, lambda _: None, trusts_snapshot=True)
+        return Move(self._source, self._journal, record, lambda _: None)
 
     async def _move(self, record):
         move = self._new_move(record)
@@ -86,7 +85,7 @@ class _HandBack:
         old = self._old
         if self._mistake == "disarms":
             with contextlib.suppress(Failed):
-                await old.disarm(AlarmType.CORRUPT)
+                await hand_backs.abandon(old)
                 await self._world.ledger.write(old.any_host())
         if self._mistake != "fails":
             for host in old.hosts[self._mistake == "spares a member" :]:

@@ -10,6 +10,7 @@ from tests.simulated.simulator.members.standby.promotion import conclude, retire
 from tests.simulated.simulator.members.standby.queries import SHORT_WAIT_SECONDS, ask, copied_writes
 from vard_http._base.pb.administration import AuthRoleAddRequest
 from vard_http._base.pb.messages import AlarmType
+from vard_http._features.standby.messages import UNWATCHED
 
 NOTICE_SECONDS = 1
 """Without faults, a standby notices a broken fence this soon."""
@@ -46,8 +47,12 @@ async def take_over(world, rng, *, is_careful=False):
     retire(source)
     while state == "drained":
         await asyncio.sleep(0.3)
-        with contextlib.suppress(Failed):
+        try:
             state = (await ask(world, standby, "finish"))["state"]
+        except Failed as error:
+            if UNWATCHED in str(error):
+                require(world.choices.is_disturbed, "watched_fences_promote", error)
+                state = "unsure of the fence"
     conclude(world, state, world.ledger.acknowledged_before(float("inf")))
 
 

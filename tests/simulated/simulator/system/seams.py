@@ -34,6 +34,8 @@ def _replace_clocks(patch, release):
     clocks = release.module("_base.util.clocks")
     patch.setattr(clocks, "monotonic", lambda: System.running.time())
     patch.setattr(clocks, "perf_counter", lambda: System.running.time())
+    system = release.module("_base.util.system")
+    patch.setattr(system, "seconds_since_boot", lambda: System.running.time())
     patch.setattr(clocks, "process_time", lambda: 0.0)  # Code takes no virtual time.
     patch.setattr(release.module("_member.net.fairness.scheduler"), "_MAX_SPEED", 1.0)
     patch.setattr(clocks, "time", lambda: System.running.time_ns() / 1e9)

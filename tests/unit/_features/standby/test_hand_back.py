@@ -2,6 +2,7 @@ import socket
 from itertools import product
 
 import pytest
+from msgspec.structs import replace
 
 from vard_http._base.dial.tls import Tls
 from vard_http._base.pb.messages import AlarmType
@@ -34,8 +35,9 @@ def test_a_fence_is_removed_only_if_the_other_side_cannot_accept_writes():
             etcd_urls=(),
             etcd_id=etcd_id,
             is_isolated=is_isolated,
+            has_strict_fence=True,
         )
-        decision = decide(record, found, prefers_undo=not is_isolated, trusts_snapshot=True)
+        decision = decide(record, found, prefers_undo=not is_isolated)
         outcomes.add(type(decision))
         etcd = [each for each in found if each.side is Side.ETCD and not each.error]
         if isinstance(decision, Undo):
@@ -44,7 +46,8 @@ def test_a_fence_is_removed_only_if_the_other_side_cannot_accept_writes():
         elif isinstance(decision, Release):
             assert step not in (Step.SAVING, Step.UNDOING)
             old = [each for each in found if each.side not in (Side.ETCD, Side.NOBODY)]
-            unconfirmed = decide(record, found, prefers_undo=not is_isolated, trusts_snapshot=False)
+            of_0_12 = replace(record, has_strict_fence=False)
+            unconfirmed = decide(of_0_12, found, prefers_undo=not is_isolated)
             assert isinstance(unconfirmed, Release) == bool(old)
             assert all(is_isolated and each.alarms >= FENCE for each in old)
             assert {each.member_id for each in decision.members} == {1, 2}

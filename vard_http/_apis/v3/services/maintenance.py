@@ -24,12 +24,7 @@ from vard_http._apis.v3.services.declaration import Allow, OnStandby, Rpc, RpcSe
 from vard_http._apis.v3.services.etcd_database import EtcdDatabase
 from vard_http._apis.web.scans import download_timeout_seconds, pinned, scan
 from vard_http._base.pb import administration as pb
-from vard_http._base.pb.fences import (
-    NOTICE_SECONDS,
-    SKIP_NOTICE,
-    is_hand_back_fence,
-    notice_of_removal,
-)
+from vard_http._base.pb.fences import OWNER_METADATA, is_hand_back_fence
 from vard_http._base.pb.messages import (
     AlarmAction,
     AlarmRequest,
@@ -44,7 +39,6 @@ from vard_http._member.net.fairness.shares import Budget, Slots
 from vard_http._member.replica import ServerReplica
 from vard_http._member.replica.maintenance.free_space import shrink_file
 from vard_http._member.statemachine.mvcc import errors
-from vard_http._member.statemachine.mvcc.alarms import MAX_ALARMS
 from vard_http._member.statemachine.mvcc.errors import UNAVAILABLE, Status, StatusError
 from vard_http._member.statemachine.mvcc.keys.etcd_rows import hash_kv
 from vard_http._member.statemachine.mvcc.keys.readers import Pause
@@ -62,6 +56,12 @@ MAX_CONCURRENT_SCANS: Final = 4
 _ALARM_NAMES: Final = {alarm.value: alarm.name for alarm in AlarmType}
 
 _TOO_SLOW: Final = Status(UNAVAILABLE, "the client read the snapshot too slowly")
+_FENCED_BY_HAND_BACK: Final = Status(
+    errors.FAILED_PRECONDITION,
+    "this alarm is the fence of a hand-back, and etcd may serve by now: repeat `vardctl standby"
+    " hand-back` with its FILE. To abandon the move without its journal, stop etcd, delete its data"
+    " and the snapshot, and run `vardctl alarm disarm` of version 0.13 or later",
+)
 _BAD_TRANSFEREE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: bad leader transferee")
 _NO_DOWNGRADE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: no inflight downgrade job")
 _MALFORMED_TARGET: Final = Status(
@@ -99,39 +99,11 @@ class MaintenanceService(RpcService):
     async def alarm(self, call: Call, request: AlarmRequest) -> AlarmResponse:
         """Lists, raises or disarms alarms."""
         self._authorizer.authorize_locally(call, request)
-        if _needs_notice(call, request):
-            response = await self._remove_fence(call, request.memberID)
-        else:
-            response = await self._call_alarm(call, request)
+        if _disarms_hand_back(call, request):
+            raise _FENCED_BY_HAND_BACK.error()
+        response: AlarmResponse = await call_locally(call, self._execute_alarm, request)
         if self._claim.alarm_has_header:
             response.header = self._backend.header()
-        return response
-
-    async def _remove_fence(self, call: Call, fence: int) -> AlarmResponse:
-        """Announces the removal of a hand-back's fence with a second alarm, and then removes both.
-
-        A hand-back cannot learn of a write just before the cluster stops, but it gives up its
-        snapshot at any further alarm. A repeated call clears what a cancelled one has left.
-        """
-
-        async def change(action: AlarmAction, member_id: int) -> AlarmResponse:
-            return await self._call_alarm(call, AlarmRequest(action, member_id, AlarmType.CORRUPT))
-
-        raised = (await self._call_alarm(call, AlarmRequest())).alarms
-        if not any((each.alarm, each.memberID) == (AlarmType.CORRUPT, fence) for each in raised):
-            return await change(AlarmAction.DEACTIVATE, fence)
-        notice = notice_of_removal(fence)
-        if len(raised) < MAX_ALARMS:
-            await change(AlarmAction.ACTIVATE, notice)
-        await asyncio.sleep(NOTICE_SECONDS)
-        # They are proposed together, because the fence alone would look untouched.
-        response, _ = await asyncio.gather(
-            change(AlarmAction.DEACTIVATE, fence), change(AlarmAction.DEACTIVATE, notice)
-        )
-        return response
-
-    async def _call_alarm(self, call: Call, request: AlarmRequest) -> AlarmResponse:
-        response: AlarmResponse = await call_locally(call, self._execute_alarm, request)
         return response
 
     def _execute_alarm(self, call: Call, request: AlarmRequest) -> None:
@@ -317,11 +289,11 @@ class MaintenanceService(RpcService):
         stream.call.send(pb.SnapshotResponse(blob=digest.digest(), version=version))
 
 
-def _needs_notice(call: Call, request: AlarmRequest) -> bool:
-    """Returns whether the request removes the fence of a hand-back that may not know of it."""
+def _disarms_hand_back(call: Call, request: AlarmRequest) -> bool:
+    """Returns whether the request would remove the fence of a hand-back without its owner."""
     return (
         request.action == AlarmAction.DEACTIVATE
         and request.alarm == AlarmType.CORRUPT
         and is_hand_back_fence(request.memberID)
-        and SKIP_NOTICE.encode() not in call.metadata
+        and OWNER_METADATA.encode() not in call.metadata
     )

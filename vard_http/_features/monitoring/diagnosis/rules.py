@@ -658,6 +658,8 @@ def check_standby(observation: Observation) -> Iterator[Finding]:
         status = metrics.standby
         if status is None:
             continue
+        if status.state == "fenced":
+            return  # `check_data` reports the alarm.
         if status.state != "promoted":
             outcome = _STANDBY_OUTCOMES.get(status.state, "failing" if status.problem else "ok")
             revisions = pluralize(status.lag_revisions, "revision", "revisions")

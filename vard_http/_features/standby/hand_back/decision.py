@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from vard_http._base.pb.fences import is_hand_back_fence, notice_of_removal
+from vard_http._base.pb.fences import alarms_of_hand_back, is_hand_back_fence
 from vard_http._base.pb.messages import AlarmType
 from vard_http._features.standby.hand_back.journal import Record, Step
 from vard_http._features.standby.liveness import NOT_RESPONDING, Evidence, Liveness, judge
@@ -45,10 +45,9 @@ class Endpoint(NamedTuple):
         return {member_id for _, member_id in self.alarms if is_hand_back_fence(member_id)}
 
     def was_disarmed(self, fence: int) -> bool:
-        """Returns whether this is the old cluster, and it lacks that fence or is about to."""
+        """Returns whether this is the old cluster, and it lacks that fence."""
         is_serving = self.side is Side.OLD and not self.error
-        has_notice = notice_of_removal(fence) in self.fences
-        return is_serving and (has_notice or (AlarmType.CORRUPT, fence) not in self.alarms)
+        return is_serving and (AlarmType.CORRUPT, fence) not in self.alarms
 
 
 class Undo(NamedTuple):
@@ -95,21 +94,16 @@ class Unfenced(NamedTuple):
 
 
 _MAY_BE_OUTDATED: Final = (
-    "etcd is ready, but the old cluster does not respond, so this run cannot tell whether that has"
-    " accepted writes since the snapshot. If you are sure that nobody has disarmed it, repeat this"
-    " command with --accept-snapshot. Otherwise stop etcd, start the old cluster, and repeat this"
-    " command as it is"
+    "a version before 0.13 has begun this hand-back, so its fence may have been disarmed, and the"
+    " old cluster does not respond. To undo it, stop etcd, start the old cluster, and repeat this"
+    " command. To finish it, if you are sure that nobody has disarmed it, add --accept-snapshot"
 )
 
 
 def decide(
-    record: Record, endpoints: Sequence[Endpoint], *, prefers_undo: bool, trusts_snapshot: bool
+    record: Record, endpoints: Sequence[Endpoint], *, prefers_undo: bool
 ) -> Undo | Release | Released | Wait | Conflict | Unfenced:
-    """Chooses the next action. Without `prefers_undo`, a serving old cluster is expected to stop.
-
-    Only the old cluster knows whether it was disarmed between two runs. So without
-    `trusts_snapshot`, etcd is released only while that cluster shows its fence.
-    """
+    """Chooses the next action. Without `prefers_undo`, the old cluster is expected to stop."""
     old = [endpoint for endpoint in endpoints if endpoint.side in (Side.OLD, Side.UNKNOWN)]
     serving = [endpoint for endpoint in old if endpoint.side is Side.OLD and not endpoint.error]
     etcd = [endpoint for endpoint in endpoints if endpoint.side is Side.ETCD and not endpoint.error]
@@ -118,9 +112,7 @@ def decide(
     )
     liveness = judge(evidence).liveness
     disarmed = [endpoint for endpoint in endpoints if endpoint.was_disarmed(record.fence)]
-    if any(
-        endpoint.fences - {record.fence, notice_of_removal(record.fence)} for endpoint in disarmed
-    ):
+    if any(each.fences.difference(alarms_of_hand_back(record.fence)) for each in disarmed):
         return Conflict(
             "a later hand-back has superseded this one: delete this FILE and its journal"
         )
@@ -160,7 +152,7 @@ def decide(
         ):
             return Wait(f"{endpoint.url} does not serve yet: {endpoint.error}")
     decision = _decide_for_etcd(record, etcd)
-    if isinstance(decision, Release) and not (trusts_snapshot or serving):
+    if isinstance(decision, Release) and not (record.has_strict_fence or serving):
         return Conflict(_MAY_BE_OUTDATED)
     return decision
 

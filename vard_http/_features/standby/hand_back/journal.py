@@ -55,6 +55,14 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     """Is known from RELEASING on."""
     saved: Fingerprint | None = None
     """Is known from SWITCHING on."""
+    has_strict_fence: bool = False
+    """The members reject a disarm. Versions before 0.13 omit this, and theirs may not.
+
+    For such a journal, --accept-snapshot is the operator's word that nobody has disarmed them.
+    """
+    discards_v2: bool = True
+    """v2 keys may stay behind. Otherwise one that appears undoes the move."""
+    has_v2_keys: bool = False
 
 
 class Journal:

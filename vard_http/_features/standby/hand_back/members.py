@@ -43,8 +43,8 @@ class _CachedTls(Tls):
     """Shares one context among the connections of a second.
 
     The system's authorities take up to 0.1 s to load. Doing that for each URL of each poll would
-    block the event loop for so long that the hand-back would take itself for suspended. A longer
-    cache would ignore a file that the operator corrects while the hand-back waits.
+    block the event loop, and so prolong the pause of writes. A longer cache
+    would ignore a file that the operator corrects while the hand-back waits.
     """
 
     def context(self) -> ssl.SSLContext:

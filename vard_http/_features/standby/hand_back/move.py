@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from vard_http._base.pb.fences import NOTICE_SECONDS, notice_of_removal
+from vard_http._base.pb.fences import alarms_of_hand_back
 from vard_http._base.pb.messages import AlarmAction, AlarmType
 from vard_http._features.standby.errors import Refused
 from vard_http._features.standby.hand_back.decision import (
@@ -33,19 +33,15 @@ from vard_http._features.standby.hand_back.members import (
     read_fingerprint,
     save_with_fingerprint,
 )
-from vard_http._features.standby.hand_back.suspension import SuspensionDetector
 from vard_http._features.standby.source import Source, SourceConnection
-from vard_http._features.standby.tasks import all_of, first_of, now
+from vard_http._features.standby.tasks import all_of, now
 
 POLL_SECONDS: Final = 0.1
 _QUIET_SECONDS: Final = 2.0
 """A wait is reported only if it is longer than an election."""
 
 _STOP_ETCD: Final = "stop it, which loses what it has accepted, and repeat this command"
-_KEEP_ETCD: Final = (
-    "keep it, leave the old cluster stopped or fenced, and delete the journal. If the old cluster"
-    " was disarmed too, it has the only copy of its later writes"
-)
+_KEEP_ETCD: Final = "keep it, leave the old cluster stopped or fenced, and delete the journal"
 
 
 class Conflicting(Refused):
@@ -67,21 +63,9 @@ class Move:
         journal: Journal,
         record: Record,
         report: Callable[[str], None],
-        *,
-        trusts_snapshot: bool = False,
     ) -> None:
-        """Continues from `record`.
-
-        `trusts_snapshot` is the operator's word that the old cluster was never disarmed. The run
-        that saves the snapshot needs none, unless it is suspended while it watches.
-        """
+        """Continues from `record`."""
         self.record = record
-        self._trusts_snapshot = trusts_snapshot
-        self.suspensions = SuspensionDetector()
-        """The caller runs it beside all steps of the run that saves the snapshot."""
-        self._harmless_suspensions: int | None = None
-        """Their count when this run last found the old cluster unchanged."""
-        self._fence_seen_at: float | None = None
         self.has_switched = False
         """Whether this run has seen the operator's command succeed."""
         self._journal = journal
@@ -116,31 +100,31 @@ class Move:
     async def watch_fence(self) -> None:
         """Raises Refused once the old cluster has something that the snapshot lacks.
 
-        Otherwise it runs until cancelled.
+        Otherwise it runs until cancelled. It notices v2 keys, further alarms and an abandoned move
+        while the old cluster can still be kept. The release does not depend on it.
         """
-        # A member that hangs would hide the notice of a disarm if they were polled in turn.
-        await first_of(*map(self._watch_fence_at, self.record.old_urls))
-
-    async def _watch_fence_at(self, url: str) -> None:
         while True:
-            with suppress(*CALL_ERRORS):
-                async with self._members.connect(url, Side.OLD) as connection:
-                    while not (change := await self._find_change(connection, self.saved)):  # noqa: ASYNC110
-                        await asyncio.sleep(POLL_SECONDS)
-                    self._rule_out_release()
-                    raise Refused(change)
+            for url in self.record.old_urls:
+                with suppress(*CALL_ERRORS):
+                    await self._watch_fence_at(url)
             await asyncio.sleep(POLL_SECONDS)
 
+    async def _watch_fence_at(self, url: str) -> None:
+        async with self._members.connect(url, Side.OLD) as connection:
+            while not (change := await self._find_change(connection, self.saved)):  # noqa: ASYNC110
+                await asyncio.sleep(POLL_SECONDS)
+        self._rule_out_release()
+        raise Refused(change)
+
     async def _find_change(self, old: SourceConnection, saved: Fingerprint) -> str:
-        suspensions = self.suspensions.count
         if await old.alarms() != {(AlarmType.CORRUPT, self.record.fence)}:
             return "the fence was removed, or the cluster has raised another alarm"
         if (await old.header()).revision != saved.revision:
             return "the cluster accepted a write in spite of the fence"
         if await read_auth(old, self._scratch) != saved.auth:
             return "users or roles were changed after the snapshot"
-        self._harmless_suspensions = suspensions
-        self._fence_seen_at = now()
+        if not self.record.discards_v2 and await old.source.has_v2_keys(old.url):
+            return "a v2 key was written, which etcd would not get: see --discard-v2"
         return ""
 
     def _rule_out_release(self) -> None:
@@ -179,8 +163,7 @@ class Move:
         found = await self._members.survey()
         if any(endpoint.was_disarmed(self.record.fence) for endpoint in found):
             self._rule_out_release()
-        trusts = self._trusts_snapshot or self._harmless_suspensions == self.suspensions.count
-        match decide(self.record, found, prefers_undo=prefers_undo, trusts_snapshot=trusts):
+        match decide(self.record, found, prefers_undo=prefers_undo):
             case Wait(reason):
                 return reason
             case Conflict(reason):
@@ -217,7 +200,7 @@ class Move:
     async def _undo(self, url: str) -> None:
         async with self._members.connect(url, Side.OLD) as connection:
             self._rule_out_release()
-            for fence in (notice_of_removal(self.record.fence), self.record.fence):
+            for fence in alarms_of_hand_back(self.record.fence):
                 await connection.set_fence(AlarmAction.DEACTIVATE, fence)
         self._journal.discard()
 
@@ -253,12 +236,5 @@ class Move:
             self._report(
                 "warning: put any key before a member of etcd 3.4 restarts, or that member will"
                 " apply the writes that the fence has rejected"
-            )
-        # An old cluster that cannot be reached looks like one that has stopped.
-        unseen_seconds = 0 if self._fence_seen_at is None else now() - self._fence_seen_at
-        if unseen_seconds > NOTICE_SECONDS:
-            self._report(
-                f"the old cluster's fence was last seen {unseen_seconds:.0f} s ago. If anyone has"
-                " disarmed it since, it may have writes that etcd lacks: keep its data"
             )
         self._write(replace(self.record, step=Step.DONE))

@@ -19,7 +19,7 @@ from vard_http._features.standby.hand_back.journal import Journal, Record
 from vard_http._features.standby.hand_back.members import Members, read_auth, save_with_fingerprint
 from vard_http._features.standby.headroom import MAX_QUOTA_USAGE
 from vard_http._features.standby.source import Source, SourceConnection
-from vard_http._features.standby.tasks import now
+from vard_http._features.standby.tasks import all_of, now
 
 _ETCD_BYTES_PER_SECOND: Final = 50 << 20
 """etcd restores, indexes and hashes a snapshot at about this rate."""
@@ -80,7 +80,9 @@ async def prepare(source: Source, etcd_urls: Sequence[str], snapshot: Path) -> P
             "Auth/UserList", admin.AuthUserListRequest(), admin.AuthUserListResponse
         )
         _check_file(snapshot, (await connection.status()).dbSizeInUse)
+        await _check_upgraded(connection)
         warnings = await _find_warnings(connection, snapshot.parent)
+    has_v2_keys = await _may_have_v2_keys(source, found)
     warnings += [
         f"{endpoint.url} does not respond ({endpoint.error}), so its stop cannot be seen"
         for endpoint in found
@@ -91,6 +93,9 @@ async def prepare(source: Source, etcd_urls: Sequence[str], snapshot: Path) -> P
         old_id=first.cluster_id,
         old_urls=old_urls,
         etcd_urls=tuple(etcd_urls) or old_urls,
+        has_strict_fence=True,
+        discards_v2=has_v2_keys,
+        has_v2_keys=has_v2_keys,
     )
     return Preparation(record, warnings)
 
@@ -120,12 +125,31 @@ def _check_alarms(member: Endpoint) -> None:
     if member.fences:
         raise Refused(
             "another hand-back has fenced the cluster: repeat it with its FILE; if its journal is"
-            " lost and etcd has accepted no write, stop etcd and run `vardctl alarm disarm`"
+            " lost and etcd has accepted no write, stop etcd, delete its data and the snapshot, and"
+            " run `vardctl alarm disarm`"
         )
     if member.alarms:
         raise Refused(
             "the cluster has an alarm, which etcd would get too: see `vardctl alarm list`"
         )
+
+
+async def _check_upgraded(connection: SourceConnection) -> None:
+    status = await connection.source.standby_status(connection.url)
+    if status is None:
+        raise Refused(f"{connection.url} does not say which versions the members run")
+    if not status.has_strict_fences:
+        raise Refused(
+            "a member runs a version before 0.13, which lets `etcdctl alarm disarm` remove the"
+            " fence, so that writes could be lost: upgrade it, or remove it"
+        )
+
+
+async def _may_have_v2_keys(source: Source, found: Sequence[Endpoint]) -> bool:
+    """Returns whether a member lists v2 keys, or all refuse to list them."""
+    urls = [each.url for each in found if each.side is Side.OLD and not each.error]
+    listed = await all_of(map(source.has_v2_keys, urls))
+    return any(listed) or False not in listed
 
 
 def _check_file(snapshot: Path, size: int) -> None:
@@ -137,8 +161,6 @@ def _check_file(snapshot: Path, size: int) -> None:
 
 async def _find_warnings(connection: SourceConnection, scratch: Path) -> list[str]:
     warnings = []
-    if await connection.source.has_v2_keys(connection.url):
-        warnings.append("the cluster has v2 keys: save them first with `vardctl dump`")
     if (await read_auth(connection, scratch)).is_enabled:
         warnings.append(
             "while they are fenced, etcd 3.4 and 3.5 let anybody change users and roles without a"

@@ -11,7 +11,7 @@ from unittest import mock
 from msgspec.structs import replace
 
 from tests.simulated.simulator.durability import require
-from tests.simulated.simulator.members.api import PASSWORD
+from tests.simulated.simulator.members.api import PASSWORD, Failed
 from tests.simulated.simulator.members.commands import new_path
 from tests.simulated.simulator.members.script import suite
 from tests.simulated.simulator.members.site import Site
@@ -20,7 +20,7 @@ from tests.simulated.simulator.members.standby.drill import PATIENCE_SECONDS, Dr
 from vard_http._base.dial.tls import Tls
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
-from vard_http._base.pb.fences import NOTICE_SECONDS, notice_of_removal
+from vard_http._base.pb.fences import alarms_of_hand_back
 from vard_http._base.pb.messages import AlarmType
 from vard_http._features.standby.errors import Refused
 from vard_http._features.standby.hand_back.journal import Journal, Step
@@ -51,6 +51,22 @@ def _urls(site):
     return [host.client_url for host in site.hosts]
 
 
+async def _set_fence(site, action, fence):
+    try:
+        async with source_of(site).connect(site.any_host().client_url) as connection:
+            await connection.set_fence(action, fence)
+    except CALL_ERRORS as error:
+        raise Failed(str(error)) from None
+
+
+async def abandon(site):
+    """Removes each CORRUPT alarm, as `vardctl alarm disarm --yes` does. Raises Failed."""
+    raised = await site.call("Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse)
+    for each in raised.alarms:
+        if each.alarm == AlarmType.CORRUPT:
+            await _set_fence(site, pb.AlarmAction.DEACTIVATE, each.memberID)
+
+
 async def _require_refusal(job):
     with contextlib.suppress(Refused):
         await job
@@ -66,24 +82,22 @@ class _Command:
         self.etcd = new_etcd(drill.world, etcd_size)
         self.journal = Journal(new_path(drill.world))
         self.move = None
-        self.accepts_snapshot = True
 
     @property
     def step(self):
         record = self.journal.read()
         return record and record.step
 
-    def fence(self, action):
-        return alarm(action, AlarmType.CORRUPT, self.move.record.fence)
+    async def set_fence(self, site, action):
+        """Acts as `vardctl alarm disarm` does on the old cluster, and anybody can on etcd."""
+        await _set_fence(site, pb.AlarmAction[action], self.move.record.fence)
 
     def is_fenced(self, site):
         alarms = self.drill.world.v3.latest(site.branch).state.alarms
         return (AlarmType.CORRUPT, self.move.record.fence) in alarms
 
     def _new_move(self, record):
-        source = source_of(self.old)
-        trusts = self.accepts_snapshot
-        return Move(source, self.journal, record, lambda _: None, trusts_snapshot=trusts)
+        return Move(source_of(self.old), self.journal, record, lambda _: None)
 
     async def prepare(self):
         to = _urls(self.etcd)[:1]
@@ -120,8 +134,9 @@ class _Command:
             require(state() == before, "hand_backs_are_exact", f"{state()}, not {before}")
 
     async def change_under_fence(self, site, request):
-        for each in (self.fence("DEACTIVATE"), request, self.fence("ACTIVATE")):
-            await call(site, each)
+        await self.set_fence(site, "DEACTIVATE")
+        await call(site, request)
+        await self.set_fence(site, "ACTIVATE")
 
     async def undo(self):
         self.etcd.stop()
@@ -139,7 +154,7 @@ class _Command:
     async def give_up_etcd(self):
         self.etcd.stop()
         await self.drill.start(self.old)
-        await call(self.old, self.fence("DEACTIVATE"))
+        await self.set_fence(self.old, "DEACTIVATE")
 
     async def interrupt_removal(self, expected_step, *, prefers_undo):
         """`vardctl` is killed while its request may take effect, so the journal must know."""
@@ -192,7 +207,7 @@ async def start_wrong_etcd(drill):
     await call(etcd, alarm("ACTIVATE", *_OTHER_ALARM))
     await command.require_no_change(False)
     await call(etcd, alarm("DEACTIVATE", *_OTHER_ALARM))
-    await call(etcd, command.fence("DEACTIVATE"))
+    await command.set_fence(etcd, "DEACTIVATE")
     await command.require_no_change()
     await command.undo()
 
@@ -228,7 +243,7 @@ async def disarm_old_cluster(drill):
     command = _Command(drill)
     await command.begin()
     await _require_refusal(_Command(drill).prepare())
-    await drill.send(command.fence("DEACTIVATE"))
+    await command.set_fence(command.old, "DEACTIVATE")
     beside = _Command(drill)
     beside.journal = Journal(command.journal.snapshot.with_name("another"))
     await _require_refusal(beside.prepare())
@@ -247,44 +262,36 @@ async def disarm_old_cluster(drill):
     later.old.stop()
     await later.require_no_change()  # etcd has the snapshot of the first.
     command.journal.write(switching)
-    command.accepts_snapshot = False
-    await command.require_no_change()
+    await command.require_no_change(has_strict_fence=False)  # as in a journal of 0.12
     command.etcd.stop()
     await later.undo()
 
 
 async def interrupt_disarm(drill):
-    """An undo clears whichever alarms that has left, and does not wait for a notice."""
+    """An undo clears whichever alarms that has left on members of 0.12."""
     for has_fence in (True, False):
         command = _Command(drill)
         await command.begin()
         fence = command.move.record.fence
         async with source_of(command.old).connect(_urls(command.old)[0]) as connection:
-            await connection.set_fence(pb.AlarmAction.ACTIVATE, notice_of_removal(fence))
+            await connection.set_fence(pb.AlarmAction.ACTIVATE, alarms_of_hand_back(fence)[0])
             if not has_fence:
                 await connection.set_fence(pb.AlarmAction.DEACTIVATE, fence)
-        started = drill.world.seconds
-        await command.repeat(prefers_undo=False)
+        await command.repeat(prefers_undo=True)
         require(not (command.step or drill.state.alarms), "hand_backs_end", drill.state.alarms)
-        require(drill.world.seconds - started < NOTICE_SECONDS, "hand_backs_end", "a slow undo")
 
 
-async def disarm_beside_silent_member(drill):
-    """A poll that hangs for longer than the notice must not hide that."""
-    old = new_etcd(drill.world, 3, subnet="127.0.6")
-    for host in old.hosts:
-        host.set_disk({})  # An earlier case may have left a fenced cluster there.
-    await drill.start(old)
-    command = _Command(drill, old)
+async def reject_disarm(drill):
+    """Another alarm can still be disarmed."""
+    command = _Command(drill)
     await command.begin()
-    with link.delaying(pb.AlarmRequest) as poll:
-        refusal = drill.world.spawn(_require_refusal(command.move.watch_fence()))
-        await poll.begun()
-        await call(old, command.fence("DEACTIVATE"))
-        require(command.step is Step.UNDOING, "hand_backs_are_exact", "the notice was missed")
-    await refusal
+    await drill.send(alarm("ACTIVATE", *_OTHER_ALARM), alarm("DEACTIVATE", *_OTHER_ALARM))
+    request = alarm("DEACTIVATE", AlarmType.CORRUPT, command.move.record.fence)
+    async with source_of(command.old).connect(_urls(command.old)[0]) as connection:
+        with contextlib.suppress(*CALL_ERRORS):
+            await connection.call("Maintenance/Alarm", request, pb.AlarmResponse)
+    require(drill.fences == {command.move.record.fence}, "one_cluster_serves", drill.fences)
     await command.undo()
-    old.stop()
 
 
 async def interrupt_undo(drill):
@@ -394,7 +401,7 @@ CASES = suite(
         change_while_saving,
         disarm_old_cluster,
         interrupt_disarm,
-        disarm_beside_silent_member,
+        reject_disarm,
         interrupt_undo,
         interrupt_release,
         move_three_members,

@@ -10,6 +10,7 @@ from tests.simulated.simulator.system.clock import SECOND
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
 from vard_http._features.standby import probing, takeover
+from vard_http._features.standby.fence_watch import MAX_GAP_SECONDS
 
 _FORWARDER = ("127.0.7.1", CLIENT_PORT)
 
@@ -47,7 +48,10 @@ async def keep_running(drill):
             mock.patch.object(takeover, "SHUTDOWN_SECONDS", 0),
         ):
             await drill.require_no_promotion()
+        with link.cut_off(drill.world, drill.source.hosts):
+            await asyncio.sleep(MAX_GAP_SECONDS)
             await drill.require_refusal("fence")  # It must not vouch for a fence it cannot see.
+    await asyncio.sleep(0.5)
     await drill.abort()
 
 
@@ -101,10 +105,12 @@ async def stop_when_drained(drill):
     await drill.require_refusal("abort", "finish", wait_seconds=0.3)
     await drill.ask("check-force")
     await drill.require_refusal("force", bump_revision=(1 << 63) - 1)
+    await asyncio.sleep(1.2)
+    await drill.fence(wait_seconds=0.3)
     drill.standby.stop()
     await drill.start(drill.standby)
     await asyncio.sleep(0.7)
-    await drill.fence(wait_seconds=0.3)
+    await drill.require_refusal("fence", "finish", "abort", wait_seconds=0.3, source_isolated=True)
     await drill.start(drill.source)
     await drill.until_aborted()
 

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import math
 import signal
+import sys
 import threading
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -13,6 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from vard_http._base.dial.tls import Tls
+from vard_http._base.pb.messages import AlarmAction
 from vard_http._base.util.formatting import format_size
 from vard_http._features.standby.errors import Refused
 from vard_http._features.standby.hand_back.journal import Journal, Record, Step
@@ -31,6 +33,7 @@ from vard_http._programs.ctl.commands.cluster.stop_command import StopCommand
 from vard_http._programs.ctl.commands.coordination.processes import TERMINATING_SIGNALS
 from vard_http._programs.ctl.output.console import (
     ExitCode,
+    ask,
     command_error,
     confirm,
     echo,
@@ -44,6 +47,11 @@ _SLOWEST_SWITCH_BYTES_PER_SECOND: Final = 5 << 20
 
 _RECOVERY_SECONDS: Final = 10.0
 """After a failure, a side that is electing a leader gets this long to serve."""
+
+_HAS_V2_KEYS: Final = (
+    "the cluster has v2 keys, or refuses to list them, and etcd gets none: save them with"
+    " `vardctl dump`, and give --discard-v2"
+)
 
 _TO_FINISH: Final = "stop the old cluster and start etcd on the restored snapshot"
 _TO_UNDO: Final = "stop etcd and start the old cluster"
@@ -64,6 +72,7 @@ class Arguments:
     wait_seconds: float | None
     is_isolated: bool
     accepts_snapshot: bool
+    discards_v2: bool
     is_confirmed: bool
     is_dry_run: bool
 
@@ -73,9 +82,7 @@ def hand_back(session: Session, arguments: Arguments) -> None:
 
     Raises CommandError unless etcd serves afterwards, or this is a dry run.
     """
-    user, password = session.credentials or ("", "")
-    # The client reports invalid URLs and unreadable certificates as in other commands.
-    source = Source(session.v3.endpoints, session.tls or Tls(), user, password)
+    source = _source_of(session)
     journal = Journal(arguments.file)
     try:
         with journal.locked():
@@ -88,17 +95,43 @@ def hand_back(session: Session, arguments: Arguments) -> None:
         raise command_error(ExitCode.SERVER_ERROR, f"{error}{hint}") from error
 
 
+def remove_fences(session: Session, fences: Sequence[int]) -> None:
+    """Removes the fences of hand-backs as their owner would. Raises CommandError."""
+    source = _source_of(session)
+
+    async def remove_at(url: str) -> None:
+        async with source.connect(url) as connection:
+            for fence in fences:
+                await connection.set_fence(AlarmAction.DEACTIVATE, fence)
+
+    failures = []
+    for url in session.v3.api.endpoints.order():
+        try:
+            return asyncio.run(remove_at(url))
+        except CALL_ERRORS as error:
+            failures.append(f"{url}: {error}")
+    raise command_error(ExitCode.SERVER_ERROR, f"the fence may remain ({'; '.join(failures)})")
+
+
+def _source_of(session: Session) -> Source:
+    user, password = session.credentials or ("", "")
+    # The client reports invalid URLs and unreadable certificates as in other commands.
+    return Source(session.v3.endpoints, session.tls or Tls(), user, password)
+
+
 def _begin(source: Source, journal: Journal, arguments: Arguments) -> None:
     if not (arguments.switch.strip() or arguments.is_dry_run):
         raise command_error(ExitCode.BAD_ARGUMENTS, "give --switch COMMAND, or --dry-run")
     if arguments.is_isolated and not arguments.etcd_urls:
         raise command_error(ExitCode.BAD_ARGUMENTS, "--source-isolated needs --to URLS")
-    if arguments.accepts_snapshot:
-        # As a fixed part of the command, it would vouch for all later interruptions.
-        reason = "--accept-snapshot only finishes a hand-back, but this FILE has no journal"
-        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     record, warnings = asyncio.run(prepare(source, arguments.etcd_urls, arguments.file))
-    record = replace(record, is_isolated=arguments.is_isolated)
+    record = replace(
+        record,
+        is_isolated=arguments.is_isolated,
+        discards_v2=record.discards_v2 or arguments.discards_v2,
+    )
+    if record.has_v2_keys:
+        warnings.append(_HAS_V2_KEYS)
     for warning in warnings:
         echo_error(f"warning: {warning}")
     echo("etcd gets: v3's keys with their uncompacted revisions, leases, users and roles")
@@ -114,12 +147,21 @@ def _begin(source: Source, journal: Journal, arguments: Arguments) -> None:
     echo(f"writes will pause for about {seconds} s, plus the time to copy it and stop members")
     if arguments.is_dry_run:
         return
+    if record.has_v2_keys and not arguments.discards_v2:
+        _confirm_loss_of_v2_keys()
     if not arguments.is_confirmed:
         confirm("stop writes and hand the cluster back to etcd")
     move = Move(source, journal, record, _tell)
     with StopCommand(arguments.switch) as command:
-        asyncio.run(first_of(move.suspensions.run(), _move_or_recover(move, command, arguments)))
+        asyncio.run(_move_or_recover(move, command, arguments))
     _report_outcome(move)
+
+
+def _confirm_loss_of_v2_keys() -> None:
+    """Asks even with --yes, which a script may have had since before the first v2 key."""
+    if not (sys.stdin.isatty() and ask("Hand back without the v2 keys?")):
+        reason = "nothing was changed: give --discard-v2 to hand back without the v2 keys"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
 
 
 def _resume(source: Source, journal: Journal, record: Record, arguments: Arguments) -> None:
@@ -130,6 +172,7 @@ def _resume(source: Source, journal: Journal, record: Record, arguments: Argumen
     if record.step is Step.DONE:
         asyncio.run(require_no_vard(source, journal.snapshot))
         echo("the cluster has already been handed back; whether etcd still serves is not checked")
+        _warn_of_v2_keys(record)
         return
     echo(f"a hand-back is in progress, at the step '{record.step}'")
     if arguments.is_dry_run:
@@ -138,8 +181,9 @@ def _resume(source: Source, journal: Journal, record: Record, arguments: Argumen
         record,
         etcd_urls=tuple(arguments.etcd_urls) or record.etcd_urls,
         is_isolated=arguments.is_isolated or record.is_isolated,
+        has_strict_fence=arguments.accepts_snapshot or record.has_strict_fence,
     )
-    move = Move(source, journal, record, _tell, trusts_snapshot=arguments.accepts_snapshot)
+    move = Move(source, journal, record, _tell)
     asyncio.run(_recover(move, arguments.wait_seconds or DEFAULT_WAIT_SECONDS))
     _report_outcome(move)
 
@@ -220,13 +264,16 @@ def _report_outcome(move: Move) -> None:
         raise Refused(
             "the hand-back is undone, and the old cluster accepts writes. Start any of its members"
             " that --switch has stopped, and move back any clients. Stop any etcd that it has"
-            " started, and delete its data."
+            " started, and delete its data, unless somebody has disarmed that etcd."
         )
     echo(f"handed back at revision {move.saved.revision}: etcd has equal data, and accepts writes")
-    echo(
-        "the old cluster stays fenced: keep clients away from it. If anyone has disarmed it during"
-        " the move, keep its data, which may have writes that etcd lacks"
-    )
+    echo("the old cluster stays fenced: keep clients away from it")
+    _warn_of_v2_keys(move.record)
+
+
+def _warn_of_v2_keys(record: Record) -> None:
+    if record.has_v2_keys:
+        echo("warning: etcd has none of the v2 keys, which stay in the old cluster's data")
 
 
 def _tell(text: str) -> None:

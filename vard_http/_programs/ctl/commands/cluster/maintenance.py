@@ -31,6 +31,7 @@ _ALARM_ADVICE: Final = {
 _FENCE_ADVICE: Final = (
     "This is a fence, and etcd may serve by now. Repeat `vardctl standby hand-back`."
 )
+_BEFORE_ABANDONING: Final = "stop etcd, and delete its data and the snapshot"
 
 
 @click.group(cls=GoGroup, invoke_without_command=True)
@@ -51,7 +52,7 @@ def list_alarms(session: Session) -> None:
     _print_alarms(session, alarms, "raised by")
     if session.wants_json():
         return
-    if any(is_hand_back_fence(each.member) for each in alarms):
+    if any(map(_is_fence, alarms)):
         echo_error(_FENCE_ADVICE)
     else:
         for kind in sorted({each.kind for each in alarms} & _ALARM_ADVICE.keys()):
@@ -65,23 +66,34 @@ def list_alarms(session: Session) -> None:
 def disarm(session: Session, yes: bool = False) -> None:
     """Clear all alarms. An alarm is raised again if its cause persists.
 
-    It asks for confirmation only before it removes the fence of a hand-back.
+    The fence of a hand-back is removed only after a confirmation, because that abandons the move.
     """
     alarms = session.v3.alarms()
-    has_fence = any(is_hand_back_fence(each.member) for each in alarms)
-    if has_fence and not yes:
-        echo_error(_FENCE_ADVICE)
-        confirm("remove the fence, after which both sides may accept writes")
-    # A member announces the removal of a fence for longer than one of many endpoints may take.
-    timeout = session.options.total_timeout if has_fence else None
+    fences = [each for each in alarms if _is_fence(each)]
     for each in alarms:
-        session.v3.call(maintenance.disarm(each), timeout)
-    if has_fence:
-        echo_error(
-            "warning: the hand-back's snapshot is now outdated, and finishing it would lose all"
-            " writes from here on. Use `kill -9` on any hand-back that cannot reach this cluster."
-        )
+        if each not in fences:
+            session.v3.disarm(each)
+    if fences:
+        _abandon_hand_back(session, fences, is_confirmed=yes)
     _print_alarms(session, alarms, "disarmed for")
+
+
+def _is_fence(alarm: v3.Alarm) -> bool:
+    return alarm.kind == "CORRUPT" and is_hand_back_fence(alarm.member)
+
+
+def _abandon_hand_back(session: Session, fences: list[v3.Alarm], *, is_confirmed: bool) -> None:
+    # The gRPC client is slow to import.
+    from vard_http._programs.ctl.commands.cluster.hand_back import remove_fences
+
+    if not is_confirmed:
+        echo_error(f"{_FENCE_ADVICE} To abandon the move instead, {_BEFORE_ABANDONING} first.")
+        confirm("remove the fence, after which both sides may accept writes")
+    remove_fences(session, [each.member for each in fences])
+    echo_error(
+        f"warning: the hand-back is abandoned, and finishing it would lose all writes from here on:"
+        f" end any `vardctl` that still runs it, {_BEFORE_ABANDONING}"
+    )
 
 
 def _print_alarms(session: Session, alarms: list[v3.Alarm], verb: str) -> None:

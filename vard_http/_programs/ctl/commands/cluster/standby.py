@@ -10,8 +10,10 @@ import msgspec
 
 from vard_http._base.util.formatting import pluralize
 from vard_http._features.standby.messages import (
+    AFTER_PROMOTION,
     DEFAULT_BUMP,
     NOT_UPGRADED,
+    UNWATCHED,
     AbortReason,
     Query,
     Status,
@@ -67,7 +69,7 @@ def show_status(session: Session) -> None:
 
 def _describe(status: Status) -> list[tuple[str, object]]:
     rows: list[tuple[str, object]] = [("state", status.state), ("revision", status.revision)]
-    if status.state != "promoted":
+    if status.state not in AFTER_PROMOTION:
         verified = f"revision {status.verified_revision}" if status.verified_revision else "not yet"
         if status.verified_seconds_ago is not None:
             verified += f", {status.verified_seconds_ago:.0f} s ago"
@@ -134,7 +136,8 @@ def takeover(
 ) -> None:
     """Fence and drain the source, have it stopped, and promote the standby. Nothing is lost.
 
-    Ctrl-C aborts until the source is stopped. After a crash of anything, run it again.
+    Ctrl-C aborts until the source is stopped. The standby is promoted only if it has watched the
+    fence until then. After a failure, `vardctl standby status` says what to do.
     """
     query = Query(
         "check",
@@ -161,8 +164,8 @@ def takeover(
 
 
 def _report_readiness(status: Status) -> None:
-    if status.pause_seconds is None:
-        # Only a leader of version 0.8 gives no estimate. Its fence would have no deadline.
+    if status.pause_seconds is None or not status.has_strict_fences:
+        # As the leader, a member before 0.13 would be promoted without having watched the fence.
         raise command_error(ExitCode.SERVER_ERROR, NOT_UPGRADED)
     for warning in status.warnings:
         echo_error(f"warning: {warning}")
@@ -198,11 +201,8 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
     if status.state == "promoted":
         echo("the cluster has already been promoted")
         return
-    if status.state == "drained":
-        echo(
-            "the source was drained, so `vardctl standby takeover` can finish without any loss,"
-            " unless its alarm was disarmed since"
-        )
+    if status.state == "drained" and status.has_strict_fences and UNWATCHED not in status.problem:
+        echo("the source was drained, so `vardctl standby takeover` can finish without any loss")
     echo(
         f"Writes after revision {status.revision} are lost: at least"
         f" {pluralize(status.lag_revisions, 'revision', 'revisions')},"
@@ -253,9 +253,10 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
 @click.option(
     "--accept-snapshot",
     is_flag=True,
-    help="Finish an interrupted move, because nobody has disarmed the stopped cluster since the"
-    " snapshot. If somebody has, its later writes are lost.",
+    help="Has an effect only on a move that a version before 0.13 has begun: finish it, because"
+    " nobody has disarmed the stopped cluster. If somebody has, its later writes are lost.",
 )
+@click.option("--discard-v2", is_flag=True, help="Hand back even if v2 keys stay behind.")
 @click.option(
     "--wait",
     type=click.FloatRange(min=0, min_open=True),
@@ -275,11 +276,12 @@ def hand_back(
     wait: float | None,
     accept_snapshot: bool = False,
     to_quota_bytes: int | None = None,
+    discard_v2: bool = False,
 ) -> None:
     """Move any cluster to etcd: fence it, save FILE, run --switch, compare, and release etcd.
 
     No v3 write is lost. After a failure or a crash, run it again with the same FILE: it undoes the
-    move if the old cluster serves, and with --accept-snapshot finishes it if only etcd does.
+    move if the old cluster serves, and otherwise finishes it.
     """
     # The gRPC client is slow to import.
     from vard_http._programs.ctl.commands.cluster import hand_back
@@ -297,6 +299,7 @@ def hand_back(
         wait_seconds=wait,
         is_isolated=source_isolated,
         accepts_snapshot=accept_snapshot,
+        discards_v2=discard_v2,
         is_confirmed=yes,
         is_dry_run=dry_run,
     )
