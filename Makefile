@@ -28,7 +28,7 @@ define unpack
 endef
 
 .PHONY: help run cluster dev-cluster lint unit test test-slow test-all test-pythons coverage etcd \
-    system-deps dist docs screenshots patroni kubernetes simulate mutation-score faults fuzz inputs bench-vard \
+    system-deps dist docs screenshots patroni kubernetes simulate bad-days mutation-score faults fuzz inputs bench-vard \
     bench-etcd bench-compare bench-cost bench-locust bench-sizing upgrade clean test-simulation test-verification test-clusters \
     test-conformance test-e2e images check-release check-upgrade verify-release
 # The groups of tests must not overlap, even under `make -j`.
@@ -53,6 +53,7 @@ help:
 	@echo
 	@echo "make simulate      simulate clusters in virtual time; SEEDS=0:1000 FLAGS='--profile members';"
 	@echo "                   STATEMENTS=1 prints the share of the statements that were executed"
+	@echo "make bad-days      enumerate faults in a takeover and a hand-back; FLAGS='--depth 1'"
 	@echo "make mutation-score  count the random faults that the simulator finds; FLAGS='--count 30'"
 	@echo "make faults        inject kills, partitions, disk faults and clock jumps into real members;"
 	@echo "                   FLAGS='--nodes 5 --seconds 60 --seed 1 --faults kill,partition'"
@@ -316,6 +317,9 @@ kubernetes: etcd seaweedfs helm
 
 simulate: $(VENV)/.dev
 	@$(BIN)/python -m tests.simulated.simulator$(if $(STATEMENTS),.statements) $(if $(SEEDS),--seeds $(SEEDS)) $(FLAGS)
+
+bad-days: $(VENV)/.dev
+	@$(BIN)/python -m tests.simulated.simulator.bad_days $(FLAGS)
 
 mutation-score: $(VENV)/.dev
 	@$(BIN)/python -m tests.simulated.verification.mutation.score $(FLAGS)

@@ -170,6 +170,12 @@ STEPS: Final = (
         shares_machine=True,
     ),
     Step(
+        "bad-days",
+        [Part(_make("bad-days", "--samples 200"))],
+        (*MANUAL, CHART, *_tests_except("tests/simulated/simulator")),
+        shares_machine=True,
+    ),
+    Step(
         "client",
         [Part(_make("simulate", "--profile client --seconds 300"))],
         (*MANUAL, CHART, *_tests_except("tests/simulated/simulator")),
