@@ -175,3 +175,41 @@ async def test_streams_are_divided_as_in_etcd(servers, describe, seed):
     async with asyncio.timeout(TIMEOUT_SECONDS):
         etcd, vard = [await describe(server, seed) for server in servers]
     assert vard == etcd
+
+
+async def watches_on_one_stream(server, seed, transport, count):
+    """Describes the messages of each watch. The client reads none until all writes are done."""
+    rng = random.Random(seed)
+    numbers = range(seed * WRITES, (seed + 1) * WRITES)
+    requests, sizes = zip(*(random_write(rng, server, each) for each in numbers), strict=True)
+    create = {"create_request": PREFIX | {"prev_kv": seed % 2 == 1}}
+    async with AsyncExitStack() as stack:
+        messages = transport(stack, server, "watch", [create] * count)
+        ids = [(await anext(messages)).get("watch_id") for _ in range(count)]
+        await asyncio.to_thread(write_at_once, server, requests)
+        described = {each: Counter() for each in ids}
+        for (watch_id, *events), times in (
+            await describe_watch(messages, count * sum(sizes))
+        ).items():
+            described[watch_id][*events,] = times
+    return list(described.values())
+
+
+@pytest.mark.parametrize(
+    ("seed", "transport"),
+    [
+        pytest.param(4, over_grpc, marks=pytest.mark.ci),
+        (5, over_grpc),
+        (6, over_http),
+        (7, over_websocket),
+    ],
+)
+async def test_each_of_many_watches_on_a_stream_gets_the_messages_of_a_lone_one_in_etcd(
+    servers, seed, transport
+):
+    """So many would overflow the stream's buffer in etcd, which then merges their revisions."""
+    etcd, vard = servers
+    count = 200  # IDs from 128 on take one more byte.
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        expected = await watches_on_one_stream(etcd, seed, transport, 1)
+        assert await watches_on_one_stream(vard, seed, transport, count) == expected * count

@@ -39,8 +39,10 @@ def buffered_revisions(revisions: Revisions, rows: Iterable[Row]) -> Iterator[li
         yield taken
 
 
-def split_into_sends(watchers: list[RangeWatcher], size: int) -> list[list[RangeWatcher]]:
-    """Divides watchers that get the same `size` bytes of events into those that share a send."""
+def split_into_sends(
+    watchers: list[RangeWatcher], size: int, max_watchers: int = MAX_SEND_BYTES
+) -> list[list[RangeWatcher]]:
+    """Divides watchers into those that share a send. A response has up to `size` bytes."""
     if len(watchers) == 1:
         return [watchers]
     by_stream: dict[object, list[RangeWatcher]] = {}
@@ -48,7 +50,7 @@ def split_into_sends(watchers: list[RangeWatcher], size: int) -> list[list[Range
         # The fragments of different watchers must not interleave.
         is_fragmented = watcher.fragment_bytes is not None and size > watcher.fragment_bytes
         by_stream.setdefault(watcher if is_fragmented else watcher.stream, []).append(watcher)
-    count = max(1, MAX_SEND_BYTES // size)
+    count = max(1, min(MAX_SEND_BYTES // size, max_watchers))
     if len(watchers) <= count or len(watchers) == len(by_stream):
         return list(by_stream.values())
     return [
