@@ -137,6 +137,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
         "TCP_CONNECT_TIMEOUT_SECONDS": "_member.peer.dialer:TCP_CONNECT_TIMEOUT_SECONDS",
         "TCP_USER_TIMEOUT_MS": "_member.peer.connection:TCP_USER_TIMEOUT_MS",
     },
+    "_member.peer.stream": {"IDLE_SECONDS": "_compat.legacy.constants:IDLE_SECONDS"},
     "_member.peer.transport": {
         "MAX_UNREAD_REPLY_BYTES": "_compat.legacy.constants:MAX_UNREAD_REPLY_BYTES"
     },

@@ -56,8 +56,14 @@ def quorum_contact(state: State) -> int:
 
 
 def check_quorum(state: State) -> None:
-    """Steps down if no quorum has responded for an election timeout (thesis 6.2)."""
-    if state.now - quorum_contact(state) > state.settings.election_timeout:
+    """Steps down if no quorum has responded for an election timeout (thesis 6.2).
+
+    While its link is congested it waits twice as long, which etcd may do at any time.
+    """
+    timeout = state.settings.election_timeout
+    if state.congested_at is not None and state.now - state.congested_at < timeout // 2:
+        timeout *= 2
+    if state.now - quorum_contact(state) > timeout:
         state.become_follower(state.current_term, NOBODY)
 
 

@@ -91,6 +91,7 @@ class State:
         "archive",
         "chunk",
         "commit_index",
+        "congested_at",
         "current_term",
         "durable_commit",
         "durable_term_vote",
@@ -170,6 +171,8 @@ class State:
         self.is_repeating_pre_vote = False
         """True for a pre-candidate whose previous pre-vote has timed out."""
         self.progress: dict[int, Progress] = {}
+        self.congested_at: int | None = None
+        """The latest time at which this server, as a leader, saw its link congested."""
         self.reads = ReadQueue()
         self.receiving: IncomingSnapshot | None = None
         self.transferee = NOBODY
@@ -311,6 +314,17 @@ class State:
         """Renews the leader's lease and restarts the election timer."""
         self.leader_contact = self.now
         self.election_deadline = self.now + self.randomized_timeout
+
+    def record_congestion(self) -> None:
+        """Makes this server wait longer for its peers, whose messages may be queued on the link.
+
+        A follower waits half an election timeout longer. For a leader, see `check_quorum`.
+        """
+        if self.is_leader:
+            self.congested_at = self.now
+        elif self.leader_id != NOBODY:
+            timeout = self.randomized_timeout + self.settings.election_timeout // 2
+            self.election_deadline = max(self.election_deadline, self.leader_contact + timeout)
 
     def advance_first_election(self) -> None:
         """Shortens the first election timeout after a start.

@@ -311,3 +311,13 @@ def test_a_removed_server_does_not_campaign_once_its_removal_is_committed() -> N
     drain_ready(raft)
     time_out(raft)
     assert sent_messages(raft) == []
+
+
+def test_congestion_postpones_a_followers_election_only_once():
+    raft = server()
+    hear_from(raft, 2, 1)
+    deadline = raft.deadline()
+    while raft.leader_id == 2:
+        raft.state.record_congestion()
+        raft.tick(raft.state.now + 1)
+    assert raft.state.now == deadline + raft.state.settings.election_timeout // 2

@@ -163,6 +163,18 @@ def test_a_leader_without_a_quorum_steps_down() -> None:
     assert (raft.state.role, raft.leader_id) == (Role.FOLLOWER, NOBODY)
 
 
+@pytest.mark.parametrize(("congested_ms", "leads_ms"), [(400, 1000), (1000, 1400), (9000, 2000)])
+def test_a_leader_waits_up_to_twice_as_long_while_its_link_is_congested(congested_ms, leads_ms):
+    raft = leader()
+    start = raft.state.now
+    for elapsed in range(100, leads_ms + 200, 100):
+        assert raft.is_leader
+        raft.tick(start + elapsed)
+        if elapsed <= congested_ms:
+            raft.state.record_congestion()
+    assert not raft.is_leader
+
+
 def test_any_reply_from_a_voter_counts_as_contact() -> None:
     raft = leader()
     raft.tick(raft.state.now + 600)

@@ -19,6 +19,7 @@ AUTH_READ_REQUESTS: Final = [
 DOWNLOAD_BASE_SECONDS: Final = 600.0
 GROUPED_WATCHERS_PER_SEND: Final = 16
 HASH_VALID_SECONDS: Final = 60.0
+IDLE_SECONDS: Final = 1.0
 IN_USE: Final = 1
 LEADER_CHANGED: Final = Status(UNAVAILABLE, "etcdserver: leader changed")
 LEARNER_METHODS: Final = (

@@ -5,7 +5,7 @@ queues. So the receiver acknowledges the bytes that it has read, and the sender 
 in flight as the link delivers in a round trip plus TARGET_DELAY_SECONDS. The unit is the byte,
 because a single entry can occupy a slow link for many election timeouts.
 
-That window shrinks while there is little to send, and a large value would need several round trips
+That window closes when there is nothing to send, and a large value would need several round trips
 to open it again. So a stream may also send a *burst*: as much as its link has delivered in time
 before. The link may have become slower since, so `Bursts` limits those of all streams together.
 
@@ -34,9 +34,6 @@ MIN_ROUND_TRIP_DRIFT: Final = 0.01
 MEASURE_INTERVAL_SECONDS: Final = 5.0
 """A round trip is measured with nothing else in flight, so a busy stream drains this often."""
 
-IDLE_SECONDS: Final = 1.0
-"""After this long without traffic the link may have changed, and the window starts over."""
-
 SLOWED_LINK_BYTES_PER_SECOND: Final = 1_250_000
 """Bursts cause no election if a link suddenly drops to this rate, which is 10 Mbit/s."""
 
@@ -55,15 +52,22 @@ class Bursts:
         """Sets for how long bursts may occupy a slowed link. Until then, there are none."""
         self._max_bytes = int(seconds * SLOWED_LINK_BYTES_PER_SECOND)
 
+    @property
+    def is_half_used(self) -> bool:
+        """Returns whether a stream has more than half of the limit in flight."""
+        half = MIN_WINDOW_BYTES + self._max_bytes // 2
+        return any(stream.in_flight_bytes > half for stream in self._streams())
+
     def limit(self, sender: "OutgoingStream", *, is_forwarding: bool) -> int:
         """Returns how many bytes `sender` may have in flight during a burst. It may be negative.
 
-        A follower that forwards proposals gets only its share of the leader's link, because the
-        other followers may do the same at any moment.
+        Followers may all forward proposals at the same moment, so they divide the limit. Only if
+        there are two does each get all of it, and Raft then waits longer (cycle/congestion.py).
         """
         streams = self._streams()
         if is_forwarding:
-            return MIN_WINDOW_BYTES + self._max_bytes // max(1, len(streams))
+            shares = len(streams) if len(streams) > 2 else 1
+            return MIN_WINDOW_BYTES + self._max_bytes // shares
         claimed = sum(other.claimed_bytes for other in streams if other is not sender)
         return MIN_WINDOW_BYTES + self._max_bytes - claimed
 
@@ -84,8 +88,6 @@ class Window:
 
     def record_start(self, offset: int, now: float) -> None:
         """Records that bytes are about to be sent while none are in flight."""
-        if self._history and now - self._history[-1][0] > IDLE_SECONDS:
-            self.size = MIN_WINDOW_BYTES
         if not self.must_drain(now):
             self._min_round_trip += MIN_ROUND_TRIP_DRIFT * (now - self._started_at)
         self._history.append((now, offset))
@@ -203,6 +205,9 @@ class OutgoingStream:
             _, sent_at = self._in_flight[0]
             self._release(offset)
             self._window.record_acknowledged(offset, sent_at, now)
+            if self.backlog < MIN_WINDOW_BYTES:
+                # Only heartbeats are left, which must not claim the room for another's burst.
+                self._window.size = MIN_WINDOW_BYTES
 
     def rewind(self, offset: int, round_trip: float) -> bool:
         """Continues at `offset` on a new connection. Returns False if that is impossible."""

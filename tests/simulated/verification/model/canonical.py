@@ -46,6 +46,7 @@ CLOCK = {
     "heartbeat_deadline",
     "transfer_deadline",
     "leader_contact",
+    "congested_at",
     "randomized_timeout",
     "last_flush",
     "write_started_at",

@@ -26,6 +26,7 @@ from typing import Final
 
 from vard_http._member.replica.cluster.components import Membership
 from vard_http._member.replica.context import ReplicaContext
+from vard_http._member.replica.cycle.congestion import Congestion
 from vard_http._member.replica.cycle.full_disk import FullDiskHandler
 from vard_http._member.replica.cycle.leader_placement import LeaderPlacement
 from vard_http._member.replica.cycle.pauses import Pauses
@@ -103,6 +104,7 @@ class RaftLoop:
         self._cycle_started = context.clock.monotonic()
         self._late_heartbeat_seconds = 2 * context.raft.state.settings.heartbeat_interval / 1000
         self._pauses = Pauses(context, requests)
+        self._congestion = Congestion(context.transport, context.raft.state, self._cycle_started)
         self._has_yielded = False
         """True while a leader's first cycle after a long gap waits for the sockets to be read."""
 
@@ -203,6 +205,7 @@ class RaftLoop:
         if is_check_due:
             self._next_check = now + CHECK_INTERVAL_SECONDS
             self._may_have_maintenance = True
+            self._congestion.check(now)
             if now >= self._placement.next_check:
                 self._placement.check(now)
         if self._reads.are_waiting():
