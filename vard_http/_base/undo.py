@@ -4,8 +4,9 @@ The planner is pure. A member runs it for the web UI, and vardctl runs it itself
 may be in etcd. Once a plan is applied, every key is as it was, or the plan says why it is not.
 """
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from enum import StrEnum
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 REGISTRY: Final = b"/registry/"
@@ -43,6 +44,12 @@ class Past(NamedTuple):
     """If this is a page, the next one starts here."""
     reports_gaps: bool = True
     """False if the server was not asked what is missing, or is too old to say it."""
+    directories: Mapping[bytes, int | None] = MappingProxyType({})
+    """These v2 directories have been deleted since. Each has a `ttl` as in OldKey."""
+    changed_at: tuple[int, ...] = ()
+    """If the keys differ within the states that were asked about, they changed at these."""
+    revision: int | None = None
+    """The revision that a time has turned out to stand for."""
 
     @property
     def is_complete(self) -> bool:
@@ -63,6 +70,7 @@ def join_pasts(parts: Sequence[Past]) -> Past:
         parts[0].latest_revision,
         tuple(key for part in parts for key in part.expired_keys),
         max(part.deletions_start for part in parts),
+        changed_at=tuple(revision for part in parts for revision in part.changed_at),
     )
 
 
@@ -116,6 +124,8 @@ class UndoPlan(NamedTuple):
     """Deletions come first, because a new v2 key may be in the place of an old directory."""
     skipped: dict[bytes, SkipReason]
     unknown_prefixes: tuple[bytes, ...]
+    directories: Mapping[bytes, int | None] = MappingProxyType({})
+    """These v2 directories are created after the writes, in this order and with these TTLs."""
 
 
 def plan_undo(
@@ -148,7 +158,23 @@ def plan_undo(
         elif old.value != current.value:
             writes.append(Write(key, current, old.value, current.lease, current.ttl))
     writes.sort(key=lambda write: write.value is not None)
-    return UndoPlan(writes, skipped, past.unknown_prefixes)
+    # A put creates the directories above its key.
+    puts = [write.key for write in writes if write.value is not None] if past.directories else []
+    filled = {parent for key in puts for parent in _above(key)}
+    directories = {}
+    for key, ttl in sorted(past.directories.items()):
+        if key in filled:
+            continue
+        if ttl == 0 and not ignore_leases:
+            skipped[key + b"/"] = SkipReason.TTL_ENDED
+        else:
+            directories[key] = ttl or None
+    return UndoPlan(writes, skipped, past.unknown_prefixes, directories)
+
+
+def _above(key: bytes) -> Iterator[bytes]:
+    while key := key.rpartition(b"/")[0]:
+        yield key
 
 
 def _is_unchanged(old: OldKey, current: CurrentKey) -> bool:

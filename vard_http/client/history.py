@@ -49,19 +49,32 @@ def past(
     start: bytes | None = None,
     prefix: bool = False,
     partial: bool = False,
+    until: int = 0,
 ) -> Call[Past]:
     """Works like `was`, but adds leases, TTLs, and the prefixes whose history is missing.
 
     With `start`, which is empty at first and then the last `next_key`, v3's keys come in pages.
     With `start` or `partial`, a history that lacks some of the keys is no error, and the result
     says what is missing. With `prefix`, it covers all v3 keys that begin with `key`.
+
+    If clocks disagreed, `at` can stand for several states. The call fails if the keys differ
+    between those. With `until`, the result says whether they differ from `revision` up to that one.
     """
     page: dict[str, object] = {"partial": True} if partial else {}
+    if until:
+        page["until"] = until
     if start is not None:
         page["start"] = b64encode(start).decode()
     moment = {"at": int(at * 1000)} if revision is None else {"then": revision}
     below = prefix or api == 2 or not key or raw(key).endswith(b"/")
-    return _history_call(key, api, _read_past, below=below, leases=True, **moment, **page)
+    checked = 0 if start else until
+
+    def read(document: Any) -> Past:
+        # A member up to 0.12 ignores `until`, so the keys may differ.
+        changed_at = document.get("changed_at", [checked] if checked else [])
+        return _read_past(document)._replace(changed_at=tuple(changed_at))
+
+    return _history_call(key, api, read, below=below, leases=True, **moment, **page)
 
 
 def _history_call(key: str | bytes, api: int, read: Any, **more: object) -> Call[Any]:
@@ -88,6 +101,9 @@ def _read_past(document: Any) -> Past:
         deletions_start=document.get("deletions_start", 0),
         next_key=b64decode(document["next"]) if document.get("next") else None,
         reports_gaps="deletions_start" in document,
+        directories={
+            b64decode(entry["key"]): entry["ttl"] for entry in document.get("directories", ())
+        },
     )
 
 

@@ -151,7 +151,9 @@ def test_one_write_with_a_wrong_clock_hides_no_other(minutes, member, place, clo
     (span,) = inspect(place)["backups"][0]["restorable"]
     assert keys(place, "--to-time", span["to_time"]) == "abcd"
     assert keys(place, "--to-time", after) == "abc"
-    assert "clock has jumped" in rejection(place, "--to-time", before)
+    message = rejection(place, "--to-time", before, status=4)
+    assert "clock has jumped" in message
+    assert "revision 2 at" in message
 
 
 def test_a_proposer_whose_clock_is_behind_does_not_backdate_its_write(member, place, monkeypatch):

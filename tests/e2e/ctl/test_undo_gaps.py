@@ -102,6 +102,27 @@ def test_a_prefix_that_is_no_longer_excluded_is_reported(api, tmp_path):
         assert vardctl(server, f"restore {api} -y /app/deleted/@{then}").status == 4
 
 
+@pytest.mark.ci
+def test_empty_v2_directories_return():
+    with Server() as server, v2_client(server) as client:
+        for path in ("/app/empty/inner", "/app/filled later", "/app/alone"):
+            client.make_directory(path)
+        client.make_directory("/app/temporary", ttl=1000)
+        index = client.set("/app/full/key", "v").node.modified_index
+        before = vardctl(server, "ls --v2 -r --sort -p /app").out
+        client.delete("/app/alone", dir=True)
+        assert "/app/alone" in vardctl(server, f"diff --v2 /app@{index}").err
+        assert vardctl(server, f"restore --v2 -y /app@{index}").status == 0
+        assert client.get("/app/alone").node.dir
+        client.set("/app/filled later/key", "v")
+        client.make_directory("/app/new")
+        client.delete("/app", recursive=True)
+        assert vardctl(server, f"restore --v2 -y /app@{index}").status == 0
+        assert vardctl(server, "ls --v2 -r --sort -p /app").out == before
+        assert client.get("/app/temporary").node.ttl
+        assert "Nothing to restore" in vardctl(server, f"restore --v2 -y /app@{index}").err
+
+
 def test_v2_keys_that_are_stored_in_v3_are_not_called_unchanged():
     with Server(v2_data="v3:/v2") as server:
         vardctl(server, "put --v2 /app/a 1")

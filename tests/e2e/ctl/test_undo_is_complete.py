@@ -1,13 +1,15 @@
 """An undo is complete or says what may be missing, and does not say so without a reason.
 
-Each seed draws changes, limits and faults. `restore`, `diff` and the web UI's route are then
-compared with a model that has every past state. UNDO_SEEDS=0:200 runs other seeds.
+Each seed draws changes, limits and faults, among them wrong clocks and a standby that lags.
+`restore`, `diff` and the web UI's route are then compared with a model that has every past state.
+UNDO_SEEDS=0:200 runs other seeds.
 """
 
 import os
 import random
 import re
 import shlex
+import threading
 import time
 from base64 import b64decode
 from collections import Counter
@@ -20,8 +22,13 @@ import pytest
 
 from tests.harness.clients.reports import send, v2_client, v3_client
 from tests.harness.clients.vardctl import run_with_environment
+from tests.harness.servers.standby import await_equal, await_status
+from tests.harness.waiting import wait_until
 from vard_http._base.util import clocks
+from vard_http._features.standby import session
+from vard_http._features.standby.progress import Progress
 from vard_http._member.replica.disk import snapshotter
+from vard_http._member.statemachine.mvcc.keys.ages import AgingClock
 from vard_http._member.statemachine.v2 import event_history
 from vard_http._member.storage import key_history
 from vard_http.embed import Cluster, Server
@@ -36,7 +43,9 @@ SEEDS_PER_TEST = 4
 FIRST_SEED, END_SEED = map(int, os.environ.get("UNDO_SEEDS", "0:24").split(":"))
 
 MAX_NEEDLESS_SHARE = 0.3
-"""Of the undos that restore everything, this share may warn. They all reach past a limit."""
+"""Of the undos that could restore everything, this share may warn or ask for a revision."""
+
+CLOCK_ERRORS_NS = (-40 * DAY, -DAY, -600 * SECOND, 600 * SECOND, DAY, 40 * DAY)
 
 
 @dataclass
@@ -53,6 +62,8 @@ class Moment:
     has_deleted_keys: bool
     """The history must still have the v3 keys that were deleted since."""
     overwritten: frozenset = frozenset()
+    is_after_lag: bool = False
+    """A standby has got the changes around this moment late."""
 
 
 @dataclass(frozen=True)
@@ -72,7 +83,18 @@ class World:
     def __init__(self, seed, monkeypatch, data_dir, resources):
         self.rng = rng = random.Random(seed)
         self.offset_ns = -1000 * DAY  # vardctl rejects a time in the future.
-        monkeypatch.setattr(clocks, "time_ns", lambda: time.time_ns() + self.offset_ns)
+        self.clock_errors = {}
+        """Has the current error for each member's thread. The test's own clock is right."""
+        self.wrong_periods = []
+        """Each is a range of the times with which a wrong clock can be confused."""
+        monkeypatch.setattr(clocks, "time_ns", self.time_ns)
+        monkeypatch.setattr(clocks, "time", lambda: self.time_ns() / SECOND)
+        read = AgingClock.read
+        monkeypatch.setattr(
+            AgingClock,
+            "read",
+            lambda clock, wall_ns, steady: read(clock, wall_ns, steady + self.offset_ns / SECOND),
+        )
         # With these, a few keys reach the limits that take thousands otherwise.
         monkeypatch.setattr(key_history, "_BATCH_CHANGES", rng.choice((4, 16)))
         monkeypatch.setattr(event_history, "MAX_HISTORY_EVENTS", rng.choice((10, 1000)))
@@ -90,6 +112,10 @@ class World:
         self.moments = []
         self.writes = 0
         self.last_v2_write_ns = clocks.time_ns()
+
+    def time_ns(self):
+        error_ns = self.clock_errors.get(threading.current_thread().name, 0)
+        return time.time_ns() + self.offset_ns + error_ns
 
     @property
     def settings(self):
@@ -189,6 +215,28 @@ class World:
         self.offset_ns += self.rng.choice((2, 20, 31)) * DAY
         self.update_moments(has_deleted_keys=False)
 
+    def set_clock_wrong(self):
+        """Lets the clock of the member in use jump. A change before that has the right time."""
+        self.mark_time()
+        error_ns = self.rng.choice(CLOCK_ERRORS_NS)
+        self.clock_errors = {f"vard-http {self.server.name}": error_ns}
+        now = clocks.time_ns()
+        self.wrong_periods.append(range(now - abs(error_ns), now + abs(error_ns) + 600 * SECOND))
+
+    def correct_clock(self):
+        self.clock_errors = {}
+        self.mark_time()
+
+    def mark_time(self):
+        for api in (2, 3):
+            self.put(api, [f"/time/{self.writes}"])
+
+    def use_wrong_clock(self, api):
+        self.set_clock_wrong()
+        for step in self.rng.choices((self.change, self.delete, self.remember, self.compact), k=3):
+            step(api)
+        self.correct_clock()
+
     def purge(self, _api):
         if self.cluster is None:
             self.vardctl(f"history purge {self.rng.choice(DIRECTORIES)}/ --yes")
@@ -228,6 +276,7 @@ class World:
             self.compact: 3,
             self.restart: 1.5,
             self.wait: 0.5,
+            self.use_wrong_clock: 0.5,
             self.purge: 0.1,
         }
         (step,) = self.rng.choices(list(weights), list(weights.values()))
@@ -236,6 +285,68 @@ class World:
     def vardctl(self, line):
         options = ["--endpoints", self.server.endpoint, "--timeout=60s", "--total-timeout=60s"]
         return run_with_environment([*options, *shlex.split(line)], {})
+
+
+class StandbyWorld(World):
+    """Changes the v3 keys of a member whose history is read from its standby."""
+
+    def __init__(self, seed, monkeypatch, data_dir, resources):
+        super().__init__(seed, monkeypatch, data_dir, resources)
+        monkeypatch.setattr(session, "SAMPLE_SECONDS", 0.01)
+        self.reached_ns = 0
+        reach = Progress.reach
+
+        def record(progress, revision):
+            reach(progress, revision)
+            self.reached_ns = progress.reached_ns
+
+        monkeypatch.setattr(Progress, "reach", record)
+        standby = Server(name="standby", standby_of=self.server.endpoint, **self.settings)
+        self.standby = resources.enter_context(standby)
+        await_status(self.standby, healthy=True)
+        self.is_following = True
+
+    def draw_limits(self):
+        return {"history_bytes": UNLIMITED, "history_deleted_bytes": -1}
+
+    def await_sample(self):
+        now = clocks.time_ns()
+        wait_until(lambda: not self.is_following or self.reached_ns > now)
+
+    def read(self, api):
+        found = super().read(api)
+        self.await_sample()
+        return found
+
+    def remember(self, api):
+        super().remember(api)
+        self.moments[-1].is_after_lag = not self.is_following
+        self.await_sample()
+
+    def lag(self, api):
+        """Stops or pauses the standby during good changes and a deletion."""
+        self.change(api)
+        self.await_sample()
+        standby = self.standby
+        stop, start = self.rng.choice(
+            ((standby.stop, standby.start), (standby.pause, standby.resume))
+        )
+        stop()
+        self.is_following = False
+        self.rng.choice((self.fill, self.change))(api)
+        self.delete(api)
+        start()
+        self.is_following = True
+        await_equal(self.server, standby)
+        self.await_sample()
+
+    def step(self):
+        self.rng.choice((self.fill, self.change, self.delete, self.remember, self.lag))(3)
+
+    def vardctl(self, line):
+        if line.startswith("restore"):
+            line += f" --history-from {self.standby.endpoint}"
+        return super().vardctl(line)
 
 
 def draw_selection(rng, api):
@@ -257,13 +368,39 @@ def is_announced(key, stderr):
     return key.startswith(tuple(prefixes)) or re.search(general, stderr) is not None
 
 
+def choices_in(message):
+    """Returns the revisions that a message offers in place of a time. None stands for more."""
+    match = re.search(r"give one of the revisions (.*)", message)
+    return [None if each == "..." else int(each) for each in match[1].split(", ")] if match else []
+
+
+def as_time(moment):
+    return datetime.fromtimestamp(moment.time_ns / SECOND, UTC).isoformat()
+
+
+def check_question(world, moment, selection, result, tally):
+    """Checks that a restore has changed nothing, and returns the offered revision that is right."""
+    assert (result.status, world.read(moment.api)[0]) == (4, world.keys[moment.api])
+    assert world.wrong_periods or moment.is_after_lag, (selection, result.err)
+    is_doubtful = any(moment.time_ns in period for period in world.wrong_periods)
+    tally["asked" if is_doubtful or moment.is_after_lag else "needless"] += 1
+    choices = choices_in(result.err)
+    assert choices[0] <= moment.revision
+    return moment.revision if None in choices else max(filter(moment.revision.__ge__, choices))
+
+
 def check_route(world, moment, selection, by_time, expected):
     """Returns whether the web UI's plan warns. In v3, the page selects a plain prefix."""
-    when = {"at": moment.time_ns // 10**6} if by_time else {"then": moment.revision}
+    when = {"at": moment.time_ns // 10**6, "now": clocks.time_ns() // 10**6}
+    if not by_time:
+        when = {"then": moment.revision}
     query = {"key": selection.key.encode(), "api": moment.api, "below": True, **when}
     body = msgspec.json.encode({**query, "undo": True, "partial": True})
     status, answer = send(world.server, "POST", "/ui/history", body, headers={"X-Vard-Ui": "1"})
     plan = msgspec.json.decode(answer)
+    if status == 404 and choices_in(plan["message"]):
+        assert world.wrong_periods
+        return check_route(world, moment, selection, False, expected)
     if status != 200:
         assert (status, is_announced("", plan["message"])) == (404, True), plan
         return True
@@ -281,11 +418,14 @@ def check_route(world, moment, selection, by_time, expected):
     return bool(plan["expired"] or plan["unknown"] or plan["deletions_start"])
 
 
-def check_undo(world, moment, selection, tally):
+def check_undo(world, moment, selection, tally, time_share=0.5):
     api = moment.api
-    by_time = world.rng.random() < 0.3
-    when = datetime.fromtimestamp(moment.time_ns / SECOND, UTC).isoformat()
-    arguments = f"--v{api} {selection.flag} {selection.key}@{when if by_time else moment.revision}"
+    by_time = world.rng.random() < time_share
+    # Once v2's history has dropped the changes with the right time, nothing reveals a past error.
+    if api == 2 and world.wrong_periods and not (moment.is_within_limits or world.clock_errors):
+        by_time = False
+    selected = f"--v{api} {selection.flag} {selection.key}"
+    arguments = f"{selected}@{as_time(moment) if by_time else moment.revision}"
     before = world.keys[api]
     expected = differences(moment.keys, before, selection)
 
@@ -296,10 +436,14 @@ def check_undo(world, moment, selection, tally):
     diff = world.vardctl(f"diff {arguments}")
     shown = set(re.findall(r"(?m)^(?:---|\+\+\+) (\S+)@", diff.out))
     assert shown <= expected.keys(), (arguments, diff.err)
-    for key in expected.keys() - shown:
+    for key in () if choices_in(diff.err) else expected.keys() - shown:
         assert (diff.status, is_announced(key, diff.err)) == (4, True), (arguments, key, diff.err)
 
     result = world.vardctl(f"restore --yes {arguments}")
+    if choices_in(result.err):
+        arguments = f"{selected}@{check_question(world, moment, selection, result, tally)}"
+        diff = world.vardctl(f"diff {arguments}")
+        result = world.vardctl(f"restore --yes {arguments}")
     after, _ = world.read(api)
     written = differences(after, before, Selection("/"))
     assert written.items() <= expected.items(), (arguments, result.err)
@@ -311,6 +455,8 @@ def check_undo(world, moment, selection, tally):
 
     is_only_deleted = not any(map(in_page.includes, moment.overwritten))
     is_retained = clocks.time_ns() - moment.needed_from_ns < 29 * DAY
+    # A time that may be much earlier needs a history that reaches that far.
+    is_retained &= not (by_time and world.wrong_periods)
     is_promised = (moment.is_within_limits and is_retained) or (
         api == 3 and moment.has_deleted_keys and is_only_deleted and not by_time
     )
@@ -349,5 +495,53 @@ def test_an_undo_is_complete_or_says_what_may_be_missing(first_seed, tmp_path):
                 else:
                     moment = rng.choice(world.moments[-rng.choice((2, 6, 100)) :])
                     check_undo(world, moment, draw_selection(rng, moment.api), tally)
+            for api in (2, 3):
+                undo_with_wrong_clock(world, api, tally)
+    check_tally(tally)
+
+
+def undo_with_wrong_clock(world, api, tally):
+    """Undoes an accident by time, while the clock is still wrong or after its correction."""
+    rng = world.rng
+    steps = [
+        lambda: world.put(api, ["/app/good"]),
+        lambda: world.remember(api),
+        lambda: world.put(api, ["/app/good", "/app/bad"]),
+        lambda: world.churn(api),
+    ]
+    steps.insert(rng.choice((0, 2, 3)), world.set_clock_wrong)
+    for step in steps:
+        step()
+    if rng.random() < 0.5:
+        world.correct_clock()
+    check_undo(world, world.moments[-1], Selection("/app", "-r"), tally, time_share=1)
+    world.correct_clock()
+
+
+@pytest.mark.parametrize(
+    "first_seed",
+    [
+        pytest.param(seed, marks=[pytest.mark.ci] if seed == 0 else [])
+        for seed in range(FIRST_SEED, END_SEED, SEEDS_PER_TEST)
+    ],
+)
+def test_an_undo_from_a_standby_that_lags_never_guesses(first_seed, tmp_path):
+    tally = Counter()
+    with pytest.MonkeyPatch.context() as monkeypatch, ExitStack() as resources:
+        world = StandbyWorld(first_seed + 1, monkeypatch, tmp_path, resources)
+        rng = world.rng
+        for _ in range(4):
+            world.lag(3)
+            check_undo(world, world.moments[-1], Selection("/"), tally, time_share=1)
+            for _ in range(3):
+                world.step()
+            world.delete(3)
+            for moment in (world.moments[-1], rng.choice(world.moments)):
+                check_undo(world, moment, draw_selection(rng, 3), tally, time_share=1)
+    assert tally["asked"]
+    check_tally(tally)
+
+
+def check_tally(tally):
     print(dict(tally))
     assert tally["needless"] <= MAX_NEEDLESS_SHARE * (tally["needless"] + tally["complete"]), tally

@@ -19,6 +19,7 @@ from tests.harness.servers.standby import (
     follow_advice,
     succeeds,
     url_of,
+    vardctl,
 )
 from tests.harness.servers.transfers import run
 from tests.harness.waiting import wait_until
@@ -46,7 +47,16 @@ def test_an_undo_refuses_a_time_among_the_copied_changes(etcd):
         assert "without their times" in fails(etcd, *undo, f"k@{before}")
         put(etcd, "k", "repaired")
         assert "without their times" in fails(etcd, *undo, f"k@{before}")
+        await_equal(etcd, standby)
+        succeeds(standby, "history", "--v3", "k")  # A query has whole milliseconds.
         after = format_time(time.time_ns())
+
+        def dates_new_changes_later():
+            key = f"probe-{time.time_ns()}"
+            put(etcd, key, "v")
+            return vardctl(etcd, *undo, "--dry-run", f"{key}@{after}").status == 0
+
+        wait_until(dates_new_changes_later)
         succeeds(etcd, *undo, f"k@{good}")
         assert succeeds(etcd, "get", "--v3", "k") == "good\n"
         succeeds(etcd, *undo, f"k@{after}")
@@ -159,7 +169,7 @@ def test_a_backup_knows_when_the_standby_was_behind(etcd, tmp_path, monkeypatch)
         standby.start()
         await_equal(etcd, standby)
     assert keys(place, "--to-time", format_time(while_current)) == "a"
-    assert "may be missing" in rejection(place, "--to-time", format_time(while_behind))
+    assert "may be missing" in rejection(place, "--to-time", format_time(while_behind), status=4)
     assert keys(place) == "ab"
 
 

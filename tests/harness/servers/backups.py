@@ -94,7 +94,7 @@ def keys(*arguments):
     return "".join(restored(*arguments)["keys"])
 
 
-def rejection(*arguments):
+def rejection(*arguments, status=1):
     """Returns the message of a restore that must fail."""
     with tempfile.TemporaryDirectory() as directory:
-        return run("restore", *arguments, "--data-dir", directory, status=1)
+        return run("restore", *arguments, "--data-dir", directory, status=status)

@@ -21,6 +21,7 @@ from vard_http._apis.httpapi.history_request import (
     HistoryUnavailable,
     key_range,
 )
+from vard_http._apis.httpapi.history_times import at_revision
 from vard_http._apis.httpapi.history_v2 import oldest_change, read_v2_past
 from vard_http._apis.web.scans import read_when_storage_idle
 from vard_http._base.gocompat.encoding import KEYS_PREFIX
@@ -54,10 +55,6 @@ _PAGE_BYTES: Final = 4 << 20
 
 _BEGINS_AT: Final = "The history does not go back that far: it begins at {}"
 _KEYS_BEGIN_LATER: Final = "The history does not go back that far for all of these keys"
-_UNDATED: Final = (
-    "The changes up to revision {0} were copied without their times, and may be later than that:"
-    " give a revision, such as {0} for the state that was copied"
-)
 _COMPACTED_MEANWHILE: Final = "The keys were compacted while their history was read: try again"
 
 
@@ -72,26 +69,18 @@ async def stored_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIt
     first, end = key_range(query)
 
     def read(span: Span) -> list[Change]:
-        if query.api == V2:
-            return history.read_with_expired(span, V2, first, end)
         if query.below and end == NO_END:
             changes = history.read(span)
             return [change for change in changes if change.api == query.api and change.key >= first]
         return history.read(span, query.api, first, end)
 
-    # Clocks differ, so a change can expire before an earlier one, whose value only it holds.
-    expired_keys: set[bytes] = set()
     for span in reversed(await read_when_storage_idle(replica, history.spans)):
         for change in await read_when_storage_idle(replica, partial(read, span)):
             if query.api == V3:
                 yield change
             elif change.key != query.key and not change.key.startswith(directory):
                 continue  # /ab is in the range of the prefix /a, but is not below it.
-            elif query.omitted_prefix(change.key):
-                continue
-            elif change.at < history.expired_before:
-                expired_keys.add(change.key)
-            elif change.key not in expired_keys:
+            elif not query.omitted_prefix(change.key):
                 yield change
         await asyncio.sleep(0)
 
@@ -119,6 +108,7 @@ async def read_past(replica: ServerReplica, query: HistoryQuery) -> Past:
     Raises HistoryUnavailable if none of them can be determined, or if some are missing and the
     query has neither `partial` nor `start`.
     """
+    query = await at_revision(replica, query)
     if query.api == V2:
         past = await read_v2_past(replica, query, _require_history(replica, query))
         past = _without_hidden_keys(past, query)
@@ -148,11 +138,12 @@ def _without_hidden_keys(past: Past, query: HistoryQuery) -> Past:
         return past
     omitted = query.omitted_prefix
     unknown = {omitted(prefix) or prefix for prefix in past.unknown_prefixes}
-    unknown.update(filter(None, map(omitted, (*past.keys, *past.expired_keys))))
+    unknown.update(filter(None, map(omitted, (*past.keys, *past.expired_keys, *past.directories))))
     return past._replace(
         keys={key: old for key, old in past.keys.items() if not omitted(key)},
         expired_keys=tuple(key for key in past.expired_keys if not omitted(key)),
         unknown_prefixes=tuple(sorted(unknown)),
+        directories={key: ttl for key, ttl in past.directories.items() if not omitted(key)},
     )
 
 
@@ -195,15 +186,8 @@ async def _read_v3_page(replica: ServerReplica, query: HistoryQuery) -> Past:
     revision = revision_of_query(revisions, query)
     # The MVCC store alone covers every revision that has not been compacted.
     unknown = () if revision >= revisions.compacted else _require_history(replica, query)
-    # Rows that were copied from etcd have no times, so they seem older than any time.
-    may_be_undated = query.then is None and revision > FIRST_REVISION
-    if revision >= revisions.obsolete.history_start:
-        if may_be_undated and not 0 < revisions.history_start_time() <= query.time_ns:
-            raise HistoryUnavailable(_UNDATED.format(revision))
-    elif not revisions.obsolete.has_expired:
+    if revision < revisions.obsolete.history_start and not revisions.obsolete.has_expired:
         return await _v3_past_from_table(replica, query, revision, unknown)
-    elif may_be_undated and not next(revisions.since(revision)).at:
-        raise HistoryUnavailable(_UNDATED.format(revision))
     return await _v3_page(revisions, query, revision, unknown)
 
 
@@ -235,8 +219,7 @@ async def _v3_past_from_table(
     needed = _last_change_not_undone(
         replica.mvcc.revisions, query, revision, first_changes, unknown
     )
-    by_time = query.then is None
-    if needed > revision and not (by_time and await _had_reached(replica, needed, query.time_ns)):
+    if needed > revision:
         raise HistoryUnavailable(_BEGINS_AT.format(needed))
     # A snapshot or the history's limits may have removed rows while the table was read.
     if revisions is not replica.mvcc.revisions or revisions.obsolete.has_expired:
@@ -272,20 +255,6 @@ def _last_change_not_undone(
         if is_deletion(item.oldest) or fields_of(revisions.kv(item.oldest)).version > 1:
             remaining[key] = oldest
     return max((last for key, last in remaining.items() if not key.startswith(unknown)), default=0)
-
-
-async def _had_reached(replica: ServerReplica, revision: int, time_ns: int) -> bool:
-    """Returns whether a purge or the table proves that a v3 revision existed at a time."""
-    history = replica.key_history
-    for purge in history.purges:
-        if purge.v3_revision >= revision and purge.at <= time_ns:
-            return True
-    for span in await read_when_storage_idle(replica, history.spans):
-        for change in await read_when_storage_idle(replica, partial(history.read, span)):
-            if change.api == V3 and change.revision >= revision and change.at <= time_ns:
-                return True
-        await asyncio.sleep(0)
-    return False
 
 
 def _changed(revisions: Revisions, query: HistoryQuery, revision: int) -> dict[bytes, int]:
@@ -405,10 +374,7 @@ async def _require_table_from(replica: ServerReplica, query: HistoryQuery) -> No
 def prefixes_without_history(replica: ServerReplica, query: HistoryQuery) -> tuple[bytes, ...]:
     """Returns the prefixes that overlap the query and are excluded, or were purged after it."""
     history = replica.key_history
-    if query.then is None:
-        purges = [purge for purge in history.purges if purge.at > query.time_ns]
-    else:
-        purges = [purge for purge in history.purges if purge.last(query.api) > query.then]
+    purges = [purge for purge in history.purges if query.precedes(purge.last(query.api), purge.at)]
     below = query.key.rstrip(b"/") + b"/" if query.api == V2 else query.key
     return tuple(
         prefix

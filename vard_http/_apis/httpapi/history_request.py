@@ -89,6 +89,14 @@ class HistoryQuery(msgspec.Struct):
     """
     hidden: bool = True
     """Includes v2's hidden keys below `key`. The member clears it unless the client is root."""
+    states: bool = False
+    """Requests the first and the last revision that `at` can stand for, instead of values."""
+    until: int = 0
+    """Asks whether the keys differ between the states from `then` to this revision."""
+    now: int | None = None
+    """The client's clock, in milliseconds since 1970."""
+    behind: int = 0
+    """The member sets this to the milliseconds by which its clock is behind `now`."""
 
     def omitted_prefix(self, key: bytes) -> bytes:
         """Returns a hidden key up to the underscore that hides it, or b"" for one to be listed."""

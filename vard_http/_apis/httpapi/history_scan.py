@@ -6,7 +6,7 @@ A Kubernetes namespace is a small part of the keys under many prefixes, so the m
 from collections.abc import Iterator
 from typing import Any, Final
 
-from vard_http._apis.httpapi.history_queries import prefixes_without_history
+from vard_http._apis.httpapi.history_queries import prefixes_without_history, revision_of_query
 from vard_http._apis.httpapi.history_request import (
     NANOSECONDS_PER_MILLISECOND,
     HistoryQuery,
@@ -16,7 +16,6 @@ from vard_http._apis.httpapi.history_request import (
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.key_index import Item, bounds
 from vard_http._member.statemachine.mvcc.keys.keyvalue import fields_of
-from vard_http._member.statemachine.mvcc.keys.revisions import FIRST_REVISION
 from vard_http._member.statemachine.mvcc.keys.rows import Row
 from vard_http._member.statemachine.mvcc.keys.stamps import (
     is_deletion,
@@ -35,13 +34,7 @@ def scan_history(replica: ServerReplica, query: HistoryQuery, scan: Scan) -> dic
     """Returns the body of the response. It is not `complete` if the history begins too late."""
     revisions = replica.mvcc.revisions
     begins_at = revisions.history_start_time()
-    wanted = query.then or 0
-    is_dated = True
-    if query.then is None and query.at is not None:
-        time_ns = query.at * NANOSECONDS_PER_MILLISECOND
-        wanted = revisions.revision_at(time_ns)
-        # Rows that were copied from etcd have no times, so they seem older than any time.
-        is_dated = wanted == FIRST_REVISION or time_ns >= begins_at
+    wanted = revision_of_query(revisions, query)
     first = min(max(wanted, revisions.obsolete.history_start), revisions.revision)
     last = min(scan.until or revisions.revision, revisions.revision) if scan.changes else first
     rows, lost, after = _read_page(replica, query, scan, first, last)
@@ -51,7 +44,7 @@ def scan_history(replica: ServerReplica, query: HistoryQuery, scan: Scan) -> dic
         "after": after,
         "then": first,
         "until": last,
-        "complete": is_dated and first <= wanted,
+        "complete": first <= wanted,
         "begins_at": begins_at // NANOSECONDS_PER_MILLISECOND,
         "unknown": [*unknown, *(key for key in lost if not key.startswith(unknown))],
     }

@@ -5,12 +5,13 @@ dropped. Three sources therefore check each other:
 
 | source | shows |
 | --- | --- |
-| the table | the old values, and from which index or time on it has all changes |
+| the table | the old values, and from which index on it has all changes |
 | the last 1000 events, which watches use | which keys were changed before the table begins |
 | the tree | keys that were modified after the moment, but have no recorded change |
 """
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
@@ -24,10 +25,11 @@ from vard_http._apis.httpapi.history_request import (
 )
 from vard_http._apis.web.scans import flush_history, read_when_storage_idle
 from vard_http._base.gocompat.encoding import KEYS_PREFIX
+from vard_http._base.moments import States, TimedChange
 from vard_http._base.undo import OldKey, Past
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.key_history import is_recorded
-from vard_http._member.statemachine.mvcc.keys.key_history import PERMANENT, V2, Change
+from vard_http._member.statemachine.mvcc.keys.key_history import PERMANENT, V2, V2_DIRECTORY, Change
 from vard_http._member.statemachine.v2 import Directory, Event, Node
 from vard_http._member.statemachine.v2.event import DELETE, EXPIRE
 from vard_http._member.statemachine.v2.snapshot import StoreSnapshot
@@ -46,7 +48,7 @@ _NOT_STORED: Final = "This member cannot write its history to its disk: ask anot
 async def read_v2_past(
     replica: ServerReplica, query: HistoryQuery, unknown: tuple[bytes, ...]
 ) -> Past:
-    """Returns the keys that have changed since the query's moment. Raises HistoryUnavailable.
+    """Returns the keys that have changed since the query's index. Raises HistoryUnavailable.
 
     The result says what is missing from it, apart from the keys with the `unknown` prefixes.
     """
@@ -58,6 +60,8 @@ async def read_v2_past(
     reading = _Reading(query, state)
     async for change in _selected_changes(replica, query):
         reading.add(change)
+    directories = await _deleted_directories(replica, query, state)
+    is_too_old = await read_when_storage_idle(replica, history.age_check)
     # This comes second, because the oldest changes may have been dropped during the first read.
     incomplete_until = await _incomplete_until(replica, query, state.index)
     if history.replacements != replacements:
@@ -69,7 +73,7 @@ async def read_v2_past(
     for key, change in reading.first_changes.items():
         # A key may have been deleted unnoticed before the change that creates it.
         may_have_existed = change.before is None and 0 < gaps.deletions_start < change.revision
-        if may_have_existed or change.at < history.expired_before:
+        if may_have_existed or is_too_old(change):
             lost.add(key)
         elif key not in keys:
             keys[key] = OldKey(change.before, 0, _old_ttl(replica, change), key in reading.created)
@@ -79,7 +83,64 @@ async def read_v2_past(
         unknown,
         expired_keys=tuple(key for key in sorted(lost) if not key.startswith(unknown)),
         deletions_start=gaps.deletions_start,
+        directories=directories,
     )
+
+
+async def _deleted_directories(
+    replica: ServerReplica, query: HistoryQuery, state: StoreSnapshot
+) -> dict[bytes, int | None]:
+    """Returns the directories that existed at the query's index and are gone, with their TTLs."""
+    directories = {}
+    async for change in _selected_changes(replica, query, V2_DIRECTORY):
+        key = change.key.rstrip(b"/")
+        existed = change.since <= (query.then or 0) < change.revision <= state.index
+        if existed and not isinstance(find(state.root, KEYS_PREFIX + key), Directory):
+            ttl = 0 if change.action == EXPIRE else seconds_left(replica, change.expires)
+            directories[key] = ttl
+    return directories
+
+
+async def v2_changes_between(
+    replica: ServerReplica, query: HistoryQuery, states: States
+) -> set[int]:
+    """Returns the indexes that have changed the query's keys, unless all `states` are alike."""
+    state = replica.store.freeze()
+    if not await flush_history(replica):
+        raise HistoryUnavailable(_NOT_STORED)
+    between = range(states.first + 1, states.last + 1)
+    changed_at = set()
+    differs = False
+    # For each key, this has the hash of its value and whether it had a TTL, after the next change.
+    following: dict[bytes, tuple[int, bool]] = {}
+    async for change in _selected_changes(replica, query):
+        if not states.first < change.revision <= state.index or query.omitted_prefix(change.key):
+            continue
+        old = (hash(change.before), change.expires > 0)
+        if change.revision in between:
+            changed_at.add(change.revision)
+            differs |= old != (following.get(change.key) or _content(state, change.key))
+        following[change.key] = old
+    async for change in _selected_changes(replica, query, V2_DIRECTORY):
+        if indexes := [index for index in (change.since, change.revision) if index in between]:
+            changed_at.update(indexes)
+            differs = True
+    return changed_at if differs else set()
+
+
+def _content(state: StoreSnapshot, key: bytes) -> tuple[int, bool]:
+    node = find(state.root, KEYS_PREFIX + key)
+    return (hash(node.value), node.expires > 0) if isinstance(node, Node) else (hash(None), False)
+
+
+async def complete_since(replica: ServerReplica) -> list[TimedChange]:
+    """Returns the last change that the table lacks, if a time is known by which that was made."""
+    oldest = await oldest_change(replica, V2)
+    complete_after = await read_when_storage_idle(replica, replica.key_history.complete_after)
+    if complete_after == math.inf:
+        return []
+    last_missing = oldest.revision - 1 if oldest else replica.store.index
+    return [TimedChange(last_missing, int(complete_after), math.inf)]
 
 
 class _Gaps(NamedTuple):
@@ -130,25 +191,11 @@ class _Reading:
         self.first_changes: dict[bytes, Change] = {}
         self.created: set[bytes] = set()
         self._size = 0
-        # These indexes enclose the moment, as far as the changes and events have shown it.
-        self._last_earlier = query.then or 0
-        self._first_later = state.index + 1
-        for event in state.history:
-            if event.now:
-                self._note(event.index, event.now)
-
-    def _note(self, index: int, time_ns: int) -> bool:
-        """Narrows down the moment's index, and returns whether this change is after the moment."""
-        is_later = self._query.precedes(index, time_ns)
-        if is_later:
-            self._first_later = min(self._first_later, index)
-        else:
-            self._last_earlier = max(self._last_earlier, index)
-        return is_later
+        self._then = query.then or 0
 
     def add(self, change: Change) -> None:
         """Takes the next older change. Raises HistoryUnavailable if the values are too large."""
-        if change.revision > self._state.index or not self._note(change.revision, change.at):
+        if not self._then < change.revision <= self._state.index:
             return
         if change.before is None:
             self.created.add(change.key)
@@ -165,12 +212,9 @@ class _Reading:
         `has_gap` says that neither the table nor the events show what followed the moment. Without
         a gap, a newer key with a TTL has only been refreshed, which is not recorded.
         """
-        then = self._last_earlier
-        if self._query.then is None and not has_gap:
-            then = max(then, self._first_later - 1)
 
         def is_newer(modified: int, has_ttl: bool) -> bool:
-            return modified > then and (has_gap or not has_ttl)
+            return modified > self._then and (has_gap or not has_ttl)
 
         keys = {
             key
@@ -185,11 +229,13 @@ class _Reading:
         return keys
 
 
-async def _selected_changes(replica: ServerReplica, query: HistoryQuery) -> AsyncIterator[Change]:
+async def _selected_changes(
+    replica: ServerReplica, query: HistoryQuery, api: int = V2
+) -> AsyncIterator[Change]:
     """Yields the stored changes of the query's keys, newest first, including those too old."""
     history = replica.key_history
     for span in reversed(await read_when_storage_idle(replica, history.spans)):
-        read = partial(history.read_with_expired, span, V2, *key_range(query))
+        read = partial(history.read_with_expired, span, api, *key_range(query))
         for change in await read_when_storage_idle(replica, read):
             if _selects(query, change.key):
                 yield change
@@ -201,7 +247,8 @@ async def _incomplete_until(replica: ServerReplica, query: HistoryQuery, index: 
     history = replica.key_history
     oldest = await oldest_change(replica, V2)
     first = await read_when_storage_idle(replica, history.first_recorded)
-    if first and first.revision <= _MAX_FIRST_USER_INDEX and first.at >= history.expired_before:
+    is_too_old = await read_when_storage_idle(replica, history.age_check)
+    if first and first.revision <= _MAX_FIRST_USER_INDEX and not is_too_old(first):
         return 0
     complete_after = await read_when_storage_idle(replica, history.complete_after)
     if oldest is None:
@@ -210,10 +257,7 @@ async def _incomplete_until(replica: ServerReplica, query: HistoryQuery, index: 
         # The deletion of a directory has a change for each key, and may have lost some of them.
         is_whole = oldest.action not in (DELETE, EXPIRE) or oldest.at > complete_after
         last_missing = oldest.revision - is_whole
-        complete_after = min(complete_after, oldest.at)
-    if query.then is None:
-        return 0 if query.time_ns >= complete_after else last_missing
-    return 0 if query.then >= last_missing else last_missing
+    return 0 if (query.then or 0) >= last_missing else last_missing
 
 
 async def oldest_change(replica: ServerReplica, api: int) -> Change | None:
@@ -231,9 +275,7 @@ async def oldest_change(replica: ServerReplica, api: int) -> Change | None:
 def _events_reach(query: HistoryQuery, state: StoreSnapshot) -> bool:
     """Returns whether the store still has every event after the query's moment."""
     first = state.history[0].index if state.history else state.index + 1
-    if query.then is not None or first == 1:
-        return first <= (query.then or 0) + 1
-    return any(0 < event.now <= query.time_ns for event in state.history)
+    return first <= (query.then or 0) + 1
 
 
 def _later_events(query: HistoryQuery, events: Sequence[Event]) -> Iterator[Event]:

@@ -10,9 +10,15 @@ import msgspec
 
 from vard_http._apis.httpapi.history_changes import list_changes
 from vard_http._apis.httpapi.history_queries import read_past
-from vard_http._apis.httpapi.history_request import HistoryQuery, HistoryUnavailable, key_range
+from vard_http._apis.httpapi.history_request import (
+    NANOSECONDS_PER_MILLISECOND,
+    HistoryQuery,
+    HistoryUnavailable,
+    key_range,
+)
 from vard_http._apis.httpapi.history_scan import scan_history
 from vard_http._apis.httpapi.history_summary import summarize
+from vard_http._apis.httpapi.history_times import at_revision, changes_between, states_of
 from vard_http._apis.httpapi.object_history import list_object_changes, render_revisions
 from vard_http._apis.httpapi.service import Service
 from vard_http._apis.httpapi.undo_plan import undo_plan
@@ -20,6 +26,7 @@ from vard_http._apis.httpapi.undo_space import check_space
 from vard_http._apis.v2.admin_access import require_administrator
 from vard_http._apis.web.request import CONTENT_JSON, Request, Response, message_response, not_found
 from vard_http._apis.web.scans import flush_history
+from vard_http._base.moments import States
 from vard_http._base.undo import OldKey
 from vard_http._member.replica import ReplicaError, await_callback
 from vard_http._member.statemachine.mvcc.keys.key_history import V2, V3
@@ -62,12 +69,20 @@ async def history(service: Service, request: Request) -> Response:
     (undo_plan.py), and nothing is written. With `start`, it has a Past's gaps and next key, as
     "expired", "deletions_start" and "next". With `partial`, it has the first two of these.
 
+    "directories" lists the v2 directories that have been deleted since, each with "key" and "ttl".
+
+    The status is also 404 if the keys differ between the states that `at` can stand for. With
+    `states`, the response is {"first": REVISION, "last": REVISION}, which encloses those states.
+    With `then` and `until`, "changed_at" has revisions in between if the keys differ there.
+
     Only a client that may take a backup gets the hidden v2 keys below `key`. For others, "unknown"
     has those that have changed, cut off after their underscore.
     """
     query = _parse_query(request.body)
     if query is None:
         return message_response(400, 'The body must be JSON: {"key": "IN BASE64", "api": 2 or 3}')
+    now = service.replica.clock.time_ns() // NANOSECONDS_PER_MILLISECOND
+    query.behind = 0 if query.now is None else query.now - now
     if query.api == V2:
         if not service.v2:
             return not_found()
@@ -120,15 +135,19 @@ def _parse_query(body: bytes) -> HistoryQuery | None:
 
 async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
     """Returns the body of the response. Raises HistoryUnavailable."""
-    if query.scan:
-        return scan_history(service.replica, query, query.scan)
+    if query.states:
+        return (await states_of(service.replica, query))._asdict()
     if query.summary:
         return await summarize(service.replica, query, query.summary)
+    if query.then is None and query.at is not None:
+        query = await _at_revision(service, query)
+    if query.scan:
+        return scan_history(service.replica, query, query.scan)
     if query.space:
         return await check_space(service, query, query.space)
     if query.render:
         return await render_revisions(service, query)
-    if query.then is None and query.at is None:
+    if query.then is None:
         return await (list_object_changes if query.objects else list_changes)(service, query)
     replica = service.replica
     if query.api == V2 and service.v2_api.store is not replica.store:
@@ -136,7 +155,7 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
     past = await read_past(replica, query)
     latest = replica.store.index if query.api == V2 else replica.mvcc.revisions.revision
     if query.undo:
-        if (query.then or 0) > latest:
+        if query.then > latest:
             raise HistoryUnavailable(f"{query.then} is in the future: the latest is {latest}")
         return await undo_plan(replica, query.api, past, query.key)
     keys = [
@@ -148,12 +167,29 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
         result["revision"] = latest
     if past.unknown_prefixes:
         result["unknown"] = past.unknown_prefixes
+    if past.directories:
+        result["directories"] = [{"key": key, "ttl": ttl} for key, ttl in past.directories.items()]
+    if query.until and not query.start:
+        states = States(query.then, query.until)
+        result["changed_at"] = await changes_between(replica, query, states)
     if query.start is not None:
         result["next"] = past.next_key
     if query.start is not None or query.partial:
         result["expired"] = past.expired_keys
         result["deletions_start"] = past.deletions_start
     return result
+
+
+async def _at_revision(service: Service, query: HistoryQuery) -> HistoryQuery:
+    """Works like `at_revision`, which reads the whole history, but only once for all pages."""
+    question = (query.api, query.key, query.below, query.at)
+    asked, revision = service.last_history_time
+    if query.start and asked == question:
+        return msgspec.structs.replace(query, then=revision, at=None)
+    located = await at_revision(service.replica, query)
+    if query.start is not None:
+        service.last_history_time = (question, located.then)
+    return located
 
 
 def _expiry_to_json(old: OldKey) -> dict[str, Any]:

@@ -76,6 +76,8 @@ class Service:
         self.search_lock = ScanLock(self.memory.shares)
         self.history_lock = ScanLock(self.memory.shares)
         """Only one search of the v2 keys and one query of the key history run at a time."""
+        self.last_history_time: tuple[object, int | None] = (None, None)
+        """The last query for pages of the history at a time, and the revision that it stood for."""
         self.cors = Cors(cors)
         self.clock = DateClock()
         self.hosts = frozenset(host.encode() for host in host_whitelist)

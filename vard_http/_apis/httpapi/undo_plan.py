@@ -30,6 +30,7 @@ async def undo_plan(
         "unknown": plan.unknown_prefixes,
         "expired": past.expired_keys,
         "deletions_start": past.deletions_start,
+        "directories": list(plan.directories),
     }
 
 

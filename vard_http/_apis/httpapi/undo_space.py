@@ -16,6 +16,7 @@ from vard_http._base.pb.messages import AlarmType
 from vard_http._member.replica import ServerReplica
 from vard_http._member.replica.maintenance.history_limits import spare_disk_bytes
 from vard_http._member.statemachine.mvcc.bulk_writes import BulkWrite, Fit
+from vard_http._member.statemachine.mvcc.keys.ages import OldRows
 from vard_http._member.statemachine.mvcc.keys.key_history import DeletionLimits
 from vard_http._member.statemachine.mvcc.keys.key_index import bounds
 from vard_http._member.statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
@@ -53,6 +54,15 @@ async def _obstacle(service: Service, query: HistoryQuery, writes: BulkWrite) ->
     return "alarm" if replica.mvcc.alarms.has(AlarmType.NOSPACE) else None
 
 
+async def _last_older_than(replica: ServerReplica, age_ns: int) -> int:
+    revisions = replica.mvcc.revisions
+    now = replica.clock.time_ns()
+    old = OldRows()
+    while old.advance(revisions.rows, revisions.next_number, now, age_ns, _SLICE_ROWS):  # noqa: ASYNC110
+        await asyncio.sleep(0)
+    return old.revision
+
+
 async def _survives_compaction(
     replica: ServerReplica, query: HistoryQuery, writes: BulkWrite
 ) -> bool:
@@ -64,9 +74,8 @@ async def _survives_compaction(
     rules = replica.v3.history_rules
     then = revision_of_query(revisions, query)
     first, end = bounds(*key_range(query))
-    now = replica.clock.time_ns()
-    expired = revisions.revision_at(now - rules.max_age_ns)
-    unprotected = revisions.revision_at(now - rules.deletion_age_ns)
+    expired = await _last_older_than(replica, rules.max_age_ns)
+    unprotected = await _last_older_than(replica, rules.deletion_age_ns)
     if spare_disk_bytes(replica, writes.added) < 0:
         rules = replace(rules, deletions=DeletionLimits())
 

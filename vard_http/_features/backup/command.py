@@ -16,7 +16,7 @@ from vard_http._base.util.output import is_closed_output
 from vard_http._features.backup import archive, options
 from vard_http._features.backup.bump import bump_revision
 from vard_http._features.backup.download import download_backup
-from vard_http._features.backup.errors import TransferError
+from vard_http._features.backup.errors import SeveralStates, TransferError
 from vard_http._features.backup.etcd import read_data_directory
 from vard_http._features.backup.etcd.apply_rules import Release, parse_release
 from vard_http._features.backup.new_cluster import (
@@ -47,6 +47,7 @@ from vard_http._member.storage import StorageError
 from vard_http.client import Client, ClientError
 
 _DEFAULT_ENDPOINT: Final = "http://127.0.0.1:2379"
+_EXIT_SEVERAL_STATES: Final = 4
 _EXIT_INTERRUPTED: Final = 130
 _EXPECTED_ERRORS: Final = (
     TransferError,
@@ -63,7 +64,8 @@ _EXPECTED_ERRORS: Final = (
 def run_command(command: click.Command, arguments: Sequence[str]) -> int:
     """Runs a command and returns its exit status.
 
-    The status is 0 on success, 1 on failure, 2 for invalid arguments and 130 after Ctrl-C.
+    The status is 0 on success, 1 on failure, 2 for invalid arguments and 130 after Ctrl-C. As in
+    vardctl, it is 4 if a time can stand for several states.
     """
     name = f"vard-http {command.name}"
     try:
@@ -79,7 +81,7 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
     except _EXPECTED_ERRORS as error:
         if not is_closed_output(error):
             print_status(f"{name}: {error}")
-        return 1
+        return _EXIT_SEVERAL_STATES if isinstance(error, SeveralStates) else 1
     except KeyboardInterrupt:
         print_status(f"{name}: interrupted")
         return _EXIT_INTERRUPTED

@@ -12,5 +12,9 @@ class DamagedFile(TransferError):
     """A file's content is wrong, so reading it again would not help, but another file may."""
 
 
+class SeveralStates(TransferError):
+    """The wanted time can stand for several states. The message names revisions to choose from."""
+
+
 class KeyNeeded(TransferError):
     """A file is encrypted, and none of the given identities opens it."""

@@ -122,18 +122,25 @@ class EventCopier:
         if changes := self._changes:
             await self._copy_new_leases(changes)
             after = changes[0].revision - 1
-            await self._local.propose(commands.Append(after, self._local.now_ns(), changes))
+            at_ns = self._local.now_ns()
+            await self._local.propose(commands.Append(after, at_ns, changes, self._lag_ns(at_ns)))
             self._changes = []
             self._cost = 0
             self._unapplied.clear()
 
+    def _lag_ns(self, now_ns: int) -> int:
+        """Returns for how long the source can have had a change that the copy lacks, or 0."""
+        reached_ns = self._local.progress.reached_ns
+        return max(0, now_ns - reached_ns) if reached_ns else 0
+
     async def _stage(self, revision: int, entries: Iterable[list[Change]]) -> None:
         at_ns = self._local.now_ns()
+        lag_ns = self._lag_ns(at_ns)
         count = 0
         for changes in entries:
             self._check(changes)
             await self._copy_new_leases(changes)
-            await self._local.propose(commands.Stage(revision - 1, count, at_ns, changes))
+            await self._local.propose(commands.Stage(revision - 1, count, at_ns, changes, lag_ns))
             count += len(changes)
         self._unapplied.clear()
         await self._local.commit(commands.Commit(revision - 1, count, revision))

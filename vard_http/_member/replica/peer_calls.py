@@ -11,7 +11,8 @@ else can write one that would be confirmed.
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Any, Final, Generic, TypeVar
 
@@ -100,6 +101,10 @@ _CONFIRM: Final = PeerMethod(
 )
 
 
+_ANY_RESPONSE: Final = replace(_CONFIRM, timeout_seconds=1.0)
+"""Every version responds to this at once. A silent member delays the caller by the timeout."""
+
+
 def new_nonce() -> str:
     return secure_rng.randbytes(_NONCE_BYTES).hex()
 
@@ -141,6 +146,14 @@ class PeerCalls:
             return await self._try_urls(member, method, body)
         finally:
             self._pending.remove(body)
+
+    async def read_clock(self, member: int) -> int | None:
+        """Returns a member's time in whole seconds since 1970, or None if it does not respond."""
+        try:
+            response, _ = await self.exchange(member, _ANY_RESPONSE, msgspec.Raw(b"null"))
+            return int(parsedate_to_datetime(response.headers.get("date", "")).timestamp())
+        except (Unreachable, ValueError):
+            return None
 
     async def _try_urls(
         self, member: int, method: PeerMethod[Any, Any], body: bytes

@@ -15,6 +15,7 @@ from vard_http._member.statemachine import appliers
 from vard_http._member.statemachine.mvcc.keys.key_history import (
     PERMANENT,
     V2,
+    V2_DIRECTORY,
     Change,
     KeyHistory,
     Span,
@@ -118,7 +119,7 @@ class KeyHistoryApplier:
         prev = event.prev
         action = event.action
         if removed is not None:
-            changes.add_all(_deleted_files(event, removed, by, self._directory_expiry(path)))
+            changes.add_all(_deleted_nodes(event, removed, by, self._directory_expiry(path)))
         elif prev is not None and prev.value is not None:
             key = path.removeprefix(KEYS_PREFIX)
             expires = prev.expires or PERMANENT
@@ -193,12 +194,14 @@ class KeyHistoryApplier:
         yield ""
 
 
-def _deleted_files(event: Event, top: Directory, by: str, parent_expires: int) -> Iterator[Change]:
-    """Yields a change for each file that was deleted with the directory `top`."""
+def _deleted_nodes(event: Event, top: Directory, by: str, parent_expires: int) -> Iterator[Change]:
+    """Yields a change for the directory `top`, and for each directory and file deleted with it."""
     stack = [(event.path.removeprefix(KEYS_PREFIX), top, parent_expires)]
     while stack:
         path, directory, inherited = stack.pop()
         expires = earliest(inherited, directory.node.expires)
+        deleted = (path + b"/", directory.node.created, None, expires)
+        yield Change(V2_DIRECTORY, event.index, event.now, by, event.action, *deleted)
         for name, child in directory.children.items():
             key = b"%b/%b" % (path, name)
             if isinstance(child, Directory):

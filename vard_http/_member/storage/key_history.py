@@ -33,9 +33,9 @@ import math
 import sqlite3
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from itertools import filterfalse
 from operator import attrgetter
 from typing import Final, cast
@@ -43,10 +43,12 @@ from zlib import crc32
 
 import msgspec
 
+from vard_http._base.moments import TimedChange
 from vard_http._base.util import clocks
+from vard_http._member.statemachine.mvcc.keys.ages import FUTURE_NANOSECONDS
 from vard_http._member.statemachine.mvcc.keys.key_history import (
     DEFAULT_EXCLUDED_PREFIXES,
-    V2,
+    V3,
     Change,
     DeletionLimits,
     HistoryRules,
@@ -94,11 +96,13 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _encode_into: Final = msgspec.msgpack.Encoder().encode_into
 _decode: Final = msgspec.msgpack.Decoder(list[Change]).decode
 
+_time_of: Final = attrgetter("at")
+
 _Column = str | bytes | None
 
 
 class _StoredSpan(msgspec.Struct, gc=False):
-    """Describes a span on disk: its last number, its size, and the time of its last change."""
+    """Describes a span on disk: its last number, its size, and the highest time in it."""
 
     last: int
     size: int
@@ -106,7 +110,7 @@ class _StoredSpan(msgspec.Struct, gc=False):
 
 
 class Batch(msgspec.Struct, gc=False):
-    """Accumulates encoded changes as one MessagePack array. `at` is the time of the last one."""
+    """Accumulates encoded changes as one MessagePack array. `at` is their highest time."""
 
     data: bytearray = msgspec.field(default_factory=lambda: bytearray(_ARRAY_HEADER))
     count: int = 0
@@ -116,7 +120,7 @@ class Batch(msgspec.Struct, gc=False):
         """Appends a change and returns whether the batch is now full."""
         # The offset -1 appends.
         _encode_into(change, self.data, -1)
-        self.at = change.at
+        self.at = max(self.at, change.at)
         self.count += 1
         return self.count >= _BATCH_CHANGES or len(self.data) >= _BATCH_BYTES
 
@@ -124,7 +128,7 @@ class Batch(msgspec.Struct, gc=False):
         """Appends changes that do not fill the batch, with one call of the encoder."""
         # The header of a MessagePack array has one byte for up to 15 items, and then three.
         self.data += _encode(changes)[1 if len(changes) <= 15 else 3 :]
-        self.at = changes[-1].at
+        self.at = max(self.at, *map(_time_of, changes))
         self.count += len(changes)
 
 
@@ -213,11 +217,13 @@ class SqliteKeyHistory:
                 continue
             # The window has large values, so it is divided by size.
             size = 0
+            highest = 0
             for number, row_size, at in query(sizes_sql, window):
                 size += row_size
+                highest = max(highest, at)
                 if size >= _BATCH_BYTES or number == last:
-                    yield number, size, at
-                    size = 0
+                    yield number, size, highest
+                    size = highest = 0
 
     def set_limits(self, size: int, age: int) -> None:
         """Retains at most `size` bytes, and no change that is older than `age` nanoseconds.
@@ -265,7 +271,11 @@ class SqliteKeyHistory:
         """Returns whether the oldest span is beyond a limit at the time `now`."""
         if not self._spans:
             return False
-        return self.size > self._table_limit_bytes or self._spans[0].at < now - self._max_age_ns
+        if self.size > self._table_limit_bytes:
+            return True
+        # A span with a time in the future is at least as old as the next one.
+        times = (span.at for span in self._spans if span.at <= now + FUTURE_NANOSECONDS)
+        return next(times, now) < now - self._max_age_ns
 
     @property
     def expired_before(self) -> int:
@@ -281,25 +291,51 @@ class SqliteKeyHistory:
 
     def complete_after(self) -> float:
         """Returns a time after which no change is missing or too old, or infinity if unknown."""
-        if any(change.at < self.expired_before for change in self._oldest_span()[:1]):
+        if any(map(self.age_check(), self._oldest_span()[:1])):
             return self.expired_before
         return math.inf if self._lost_until is None else max(self._lost_until, self.expired_before)
 
     def _oldest_span(self) -> list[Change]:
         return self._stored((self._first, self._spans[0].last)) if self._spans else []
 
-    def _is_hidden(self, change: Change) -> bool:
-        """Returns whether a change is of an excluded key, too old or purged."""
-        # A span is deleted only when its last change is too old.
-        return change.at < self.expired_before or self._is_excluded_or_purged(change)
+    def age_check(self) -> Callable[[Change], bool]:
+        """Returns a function that says whether a stored change is too old, without a read.
+
+        A span is deleted only when all of its changes are. A v2 change is too old only if all
+        earlier ones are, so that a slow clock leaves no hole in the series.
+        """
+        # Until the first sweep has reported the time, nothing is too old.
+        first_retained = self._first_retained() if self._now else 0
+        return self._age_check(lambda: first_retained)
+
+    def _age_check(self, find_first_retained: Callable[[], float]) -> Callable[[Change], bool]:
+        limit = self.expired_before
+        first_retained = cache(find_first_retained)
+        return lambda change: (
+            change.at < limit and (change.api == V3 or change.revision < first_retained())
+        )
+
+    def _first_retained(self) -> float:
+        """Returns the first v2 index whose change is not too old, or infinity."""
+        recent = range(self.expired_before, self._now + FUTURE_NANOSECONDS)
+        first = self._first
+        for span in self._spans.copy():
+            for change in self._stored((first, span.last)) if span.at >= recent.start else ():
+                if change.api != V3 and change.at in recent:
+                    return change.revision
+            first = span.last + 1
+        return math.inf
 
     def _is_excluded_or_purged(self, change: Change) -> bool:
         if change.key.startswith(self.excluded):
             return True
         return bool(self.purges) and any(purge.covers(change) for purge in self.purges)
 
+    def _recordable(self, changes: Iterable[Change]) -> Iterator[Change]:
+        return filterfalse(self._is_excluded_or_purged, changes)
+
     def _visible(self, changes: Iterable[Change]) -> Iterator[Change]:
-        return filterfalse(self._is_hidden, changes)
+        return filterfalse(self._age_check(self._first_retained), self._recordable(changes))
 
     @property
     def latest(self) -> int:
@@ -340,7 +376,7 @@ class SqliteKeyHistory:
                 self._close_batch()
 
     def _buffer_all(self, changes: Iterator[Change]) -> None:
-        changes = self._visible(changes)
+        changes = self._recordable(changes)
         # `any` stops when the open batch is full. The rest is encoded later, as it is written.
         if any(map(self._open_batch.add, changes)):
             self._close_batch()
@@ -354,10 +390,10 @@ class SqliteKeyHistory:
         # Find the newest span that has a v2 change.
         for span in reversed(self.spans()):
             changes = self._stored(span)
-            last = max((change.revision for change in changes if change.api == V2), default=0)
+            last = max((change.revision for change in changes if change.api != V3), default=0)
             if last >= index:
                 complete = [
-                    change for change in changes if change.api != V2 or change.revision < last
+                    change for change in changes if change.api == V3 or change.revision < last
                 ]
                 # On a full disk they stay, and are stored twice. Readers allow for that.
                 with suppress(StorageFull):
@@ -437,6 +473,14 @@ class SqliteKeyHistory:
         matching = (change for change in packed if change.api == api and first <= change.key < end)
         return list(filterfalse(self._is_excluded_or_purged, (*matching, *rows)))
 
+    def times(self, span: Span, api: int) -> list[TimedChange]:
+        """Returns the times of a span's writes of one API in order, including the hidden ones."""
+        packed = self._read_packed(span)
+        sql = "SELECT revision, at FROM history WHERE number BETWEEN ? AND ? AND api = ?"
+        times = set(self._database.read(sql, (*_before(packed, span), api)))
+        times.update((change.revision, change.at) for change in packed if change.api == api)
+        return [TimedChange(*each) for each in sorted(times)]
+
     def _stored(self, span: Span) -> list[Change]:
         """Returns all changes of a span in order, including the hidden ones."""
         packed = self._read_packed(span)
@@ -485,7 +529,9 @@ class SqliteKeyHistory:
         if not self.is_enabled:
             return
         for chunk in changes:
-            self._pending.extend(iter((batch,)) for batch in _encode_batches(self._visible(chunk)))
+            self._pending.extend(
+                iter((batch,)) for batch in _encode_batches(self._recordable(chunk))
+            )
             # On a full disk they stay in memory: history must not keep a member from catching up.
             with suppress(StorageFull):
                 if self._database.checkpoint_due:
@@ -496,7 +542,7 @@ class SqliteKeyHistory:
 
     def stage(self, batches: deque[Batch], changes: Sequence[Change]) -> None:
         """Encodes `changes` for `overwrite`, and drops the oldest batches beyond the limit."""
-        batches.extend(batch for batch in _encode_batches(self._visible(changes)) if batch.count)
+        batches.extend(batch for batch in _encode_batches(self._recordable(changes)) if batch.count)
         size = sum([len(batch.data) for batch in batches])
         while size > min(self._max_bytes, self.max_staged_bytes):
             size -= len(batches.popleft().data)
@@ -588,7 +634,7 @@ class SqliteKeyHistory:
         self.size += len(data)
         self._spans.append(_StoredSpan(last, len(data), batch.at))
         self._database.on_rollback(self._spans.pop)
-        self._expire(connection, batch.at)
+        self._expire(connection, self._now)
 
     def _insert_packed(self, connection: sqlite3.Connection, batch: Batch, last: int) -> None:
         data = batch.data

@@ -80,7 +80,7 @@ def test_changes_replayed_after_a_restart_are_recorded_once(storages: list[Stora
     before = recorded_changes(storage)
     apply_all(make_machine(storage), SET, Set(6, b"/1/d/b", b"2"), Delete(7, b"/1/d", True, True))
     assert recorded_changes(storage) == before
-    assert len(before) == 3
+    assert [change.key for change in before] == [b"/a", b"/d/b", b"/d/", b"/d/b"]
 
 
 def test_a_snapshot_replaces_an_older_history_but_not_a_newer_one(storages: list[Storage]) -> None:

@@ -100,6 +100,7 @@ def test_changes_beyond_the_age_limit_expire_at_the_next_write(opened: Database)
     history = SqliteKeyHistory(opened)
     history.set_limits(10_000, HOUR)
     for hours in (0, 1, 3):
+        history.share_limits(0, hours * HOUR)
         write(history, opened, change(hours, at=hours * HOUR))
     assert revisions(history) == [3]
 
@@ -234,3 +235,19 @@ def test_a_span_from_before_a_snapshot_is_not_scrubbed(opened: Database) -> None
     assert revisions(history) == [7]
     history.scrub(history.spans()[0])
     assert revisions(SqliteKeyHistory(opened)) == [7]
+
+
+@pytest.mark.parametrize("error", [-900 * HOUR, 900 * HOUR])
+def test_a_wrong_time_takes_no_change_out_early(opened: Database, error: int) -> None:
+    now = 1000 * HOUR
+    history = SqliteKeyHistory(opened)
+    history.set_limits(1 << 20, 10 * HOUR)
+    history.share_limits(0, now)
+    write(history, opened, change(1, at=now), change(2, at=now + error))
+    history.add_all(iter([change(3, at=now + error)]))
+    write(history, opened)
+    write(history, opened, change(4, at=now))
+    assert revisions(history) == [1, 2, 3, 4]
+    history.share_limits(0, now + 11 * HOUR)
+    write(history, opened, change(5, at=now + 11 * HOUR))
+    assert revisions(history) == [5]

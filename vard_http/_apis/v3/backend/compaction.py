@@ -24,6 +24,7 @@ from vard_http._member.replica.maintenance.history_limits import (
     fit_deleted_keys_to_disk,
     fit_deleted_keys_to_memory,
 )
+from vard_http._member.statemachine.mvcc.keys.ages import AgingClock
 from vard_http._member.statemachine.mvcc.log.apply import SWEEP_SLICE_ROWS, V3Applier
 from vard_http._member.storage import StorageError
 
@@ -63,6 +64,7 @@ class Compactor:
         self._replica = replica
         self._applier = applier
         self._loop = asyncio.get_running_loop()
+        self._aging_clock = AgingClock()
         self._scheduled = False
         self._is_subtracting = False
         self._closed = False
@@ -113,7 +115,8 @@ class Compactor:
         """Starts a slice. Its search of the disk, if one is due, runs in the reader thread."""
         if self._closed:
             return
-        now = self._replica.clock.time_ns()
+        clock = self._replica.clock
+        now = self._aging_clock.read(clock.time_ns(), clock.monotonic())
         revisions = self._applier.store.revisions
         rules = self._applier.history_rules
         if revisions.is_age_check_due(rules, now):

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
@@ -18,7 +17,7 @@ from vard_http._features.backup.continuous.pieces import (
 )
 from vard_http._features.backup.continuous.reading import load_segment, open_full
 from vard_http._features.backup.continuous.segment import Record, SegmentHeader
-from vard_http._features.backup.errors import DamagedFile, KeyNeeded, TransferError
+from vard_http._features.backup.errors import DamagedFile, KeyNeeded, SeveralStates, TransferError
 from vard_http._features.backup.places.times import format_time
 from vard_http._features.backup.places.transfer import Source
 from vard_http._features.backup.recovery.catalog import Timeline
@@ -29,6 +28,7 @@ from vard_http._features.backup.recovery.write_times import (
     WriteTime,
     count_until,
     cut_records,
+    positions_around,
     write_time,
 )
 from vard_http._features.backup.status import progress_bar
@@ -227,9 +227,10 @@ class Rebuild:
                 raise self._unreachable(last)
             is_certain = self._cut.is_exact and not replay.v3.store.is_standby
             if not (is_certain or self._cut.is_witnessed):
-                raise TransferError(
+                raise SeveralStates(
                     f"cannot restore {target}: changes before it may be missing, because a standby"
-                    " was behind its source or a member had restarted. The last state known to"
+                    " was behind its source or a member had restarted. It may stand for any"
+                    f" revision up to {self._timeline.pieces[-1].revision}. The last state known to"
                     f" precede it is {describe_state(replay.revision, self._cut.time_ns)}:"
                     f" give --to-revision {replay.revision} --cluster {self._timeline.label}"
                 )
@@ -262,16 +263,15 @@ class Rebuild:
 
     def _clock_jump(self, wanted_ns: int) -> TransferError:
         pieces = self._timeline.pieces
-        near: list[Piece] = []
-        for pair in pairwise(pieces):
-            if (pair[0].time_ns <= wanted_ns) != (pair[1].time_ns <= wanted_ns):
-                near += pair
-        shown = dict.fromkeys([*near[:_MAX_NAMED_STATES], pieces[-1]])
+        times_ns = [piece.time_ns for piece in pieces]
+        near = [pieces[at] for at in positions_around(times_ns, wanted_ns, clocks.time_ns())]
+        half = _MAX_NAMED_STATES // 2
+        shown = dict.fromkeys([*near[:half], *near[-half:], pieces[-1]])
         states = ", ".join(describe_state(each.revision, each.time_ns) for each in shown)
-        return TransferError(
+        return SeveralStates(
             f"cannot restore {self._target}: a member's clock has jumped, so several states may be"
-            f" meant. In their true order, the backup has {states}: give --to-revision, or exactly"
-            " one of these times"
+            f" meant. In their true order, the backup has {states}: give --to-revision with one of"
+            " these or one in between, or exactly one of these times"
         )
 
 

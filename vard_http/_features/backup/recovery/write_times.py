@@ -9,6 +9,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from vard_http._base.moments import MAX_DISORDER_NANOSECONDS as MAX_DISORDER_NANOSECONDS
+from vard_http._base.moments import Clocks, States, TimedChange, find_states
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._features.backup.continuous.segment import Record
 from vard_http._member.statemachine import (
@@ -28,9 +30,6 @@ from vard_http.raft import NORMAL
 
 PRECISION_NANOSECONDS: Final = NANOSECONDS_PER_SECOND
 """The time of a write may be uncertain by this much."""
-
-MAX_DISORDER_NANOSECONDS: Final = 2 * PRECISION_NANOSECONDS
-"""Times that are out of order by more than this show a wrong clock."""
 
 _KINDS_WITHOUT_DATA: Final = (KIND_CHECKPOINTS, backup_progress.KIND, incarnation.KIND)
 
@@ -85,21 +84,25 @@ def write_time(machine: ServerMachine, record: Record) -> WriteTime | None:
 def count_until(times_ns: Sequence[int], wanted_ns: int, now_ns: int) -> int | None:
     """Returns how many of `times_ns`, which are in the log's order, lead up to `wanted_ns`.
 
-    Returns None if a time next to that position is out of order. One that is still in the future is
-    plainly the wrong one, and casts no doubt on the others.
+    Returns None if that time can stand for several positions. A restore selects all keys, and
+    concurrent writes overtake each other all the time. So the first position is taken if all
+    writes in doubt are as close to the wanted time as that explains.
     """
-    future_ns = now_ns + MAX_DISORDER_NANOSECONDS
-    positions = (at for at, each in enumerate(times_ns) if wanted_ns < each <= future_ns)
-    count = next(positions, len(times_ns))
-    earlier = times_ns[:count]
-    later = times_ns[count:]
-    if earlier:
-        limit_ns = earlier[-1] + MAX_DISORDER_NANOSECONDS
-        if earlier[-1] > future_ns or any(limit_ns < each <= future_ns for each in earlier):
-            return None
-    if later and min(later) < later[0] - MAX_DISORDER_NANOSECONDS:
-        return None
-    return count
+    first, last = _counts_until(times_ns, wanted_ns, now_ns)
+    doubtful_ns = [wanted_ns, *times_ns[first:last]]
+    return first if max(doubtful_ns) - min(doubtful_ns) <= MAX_DISORDER_NANOSECONDS else None
+
+
+def positions_around(times_ns: Sequence[int], wanted_ns: int, now_ns: int) -> range:
+    """Returns the positions from the last time before `wanted_ns` to the first one after it."""
+    first, last = _counts_until(times_ns, wanted_ns, now_ns)
+    return range(len(times_ns))[max(0, first - 1) : last + 1]
+
+
+def _counts_until(times_ns: Sequence[int], wanted_ns: int, now_ns: int) -> States:
+    # Unlike the key history, a backup has no unknown times, which 0 would mean.
+    changes = (TimedChange(count, at_ns or 1) for count, at_ns in enumerate(times_ns, 1))
+    return find_states(changes, wanted_ns, Clocks(max(now_ns, wanted_ns)), States(0, len(times_ns)))
 
 
 def cut_records(

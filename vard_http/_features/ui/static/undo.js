@@ -9,6 +9,7 @@ import { forEachNode, line, listed, requirePermission } from "./transfer.js";
 const USE_UNDELETE =
   "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners, addresses and volumes.";
 const TOO_SHORT = "the history does not go back that far";
+const EMPTY = "only `vardctl restore` brings back a directory without keys";
 const UNCHECKED =
   "Keys may be missing: this member runs a version that cannot tell whether its history is complete.";
 
@@ -45,6 +46,7 @@ export async function planUndo(api, key, query) {
   const omissions = [
     ...gapsOf(api, plan),
     ...plan.unknown.map((prefix) => describeUnknown(api, atob(prefix))),
+    ...(plan.directories ?? []).map((key) => `${api.show(atob(key))}/ is left out: ${EMPTY}.`),
     ...plan.skipped.map((each) => `${api.show(atob(each.key))} is skipped: ${each.reason}.`),
   ];
   return { writes, omissions };
@@ -115,7 +117,7 @@ export const showPointInTime = (api, top, revision) =>
         // Adding 999 ms includes the whole of the given second.
         const moment = /^\d+$/.test(text)
           ? { then: Number(text) }
-          : { at: Date.parse(text.replace(" ", "T")) + 999 };
+          : { at: Date.parse(text.replace(" ", "T")) + 999, now: Date.now() };
         if (Number.isNaN(moment.at))
           throw new Error("Enter a time such as 2026-12-24 18:00, or an index or revision.");
         if (moment.at - 999 > Date.now()) throw new Error("That time is in the future.");

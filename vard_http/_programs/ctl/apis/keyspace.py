@@ -41,6 +41,8 @@ class Moment(NamedTuple):
 
     revision: int | None = None
     at: float = 0.0
+    until: int = 0
+    """If a time has led to `revision`, it can also stand for the revisions up to this one."""
 
 
 class Outline(NamedTuple):

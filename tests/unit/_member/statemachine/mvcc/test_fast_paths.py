@@ -56,12 +56,3 @@ def test_the_start_of_a_watch_is_found_wherever_it_is_guessed(max_rows):
         assert [*revisions.since(start)] == [row for row in rows if row.revision >= start]
         if max_rows == 1 and 2 <= start <= revisions.revision:
             assert probes.call_count <= 2
-
-
-def test_a_wrong_clock_at_the_oldest_row_does_not_hide_the_times_of_the_others():
-    revisions = Revisions(MemoryRows())
-    for at in (10**18, *range(3, 100)):
-        revisions.at = at
-        revisions.put(b"%d" % at, b"", 0)
-        revisions.commit()
-    assert [revisions.revision_at(at) for at in range(5, 100)] == [*range(5, 100)]

@@ -16,6 +16,11 @@ import msgspec
 # These are the values of `Change.api`.
 V2: Final = 2
 V3: Final = 3
+V2_DIRECTORY: Final = 1
+"""Marks the deletion of a v2 directory, which versions up to 0.12 keep but do not read.
+
+Its `key` ends with a slash, `since` is the index that created it, and `expires` is 0 without a TTL.
+"""
 
 DEFAULT_EXCLUDED_PREFIXES: Final = (
     b"/registry/secrets/",
@@ -74,7 +79,7 @@ class Purge(msgspec.Struct, array_like=True, frozen=True):
 
     def last(self, api: int) -> int:
         """Returns the last purged revision of an API."""
-        return self.v2_index if api == V2 else self.v3_revision
+        return self.v3_revision if api == V3 else self.v2_index
 
     def covers(self, change: Change) -> bool:
         """Returns whether this purge removes `change`."""
@@ -160,7 +165,7 @@ class KeyHistory(Protocol):
 
     @property
     def latest(self) -> int:
-        """Returns the time of the last change on disk, or 0 if there is none."""
+        """Returns the highest time in the last span on disk, or 0 if there is none."""
 
     def add(self, change: Change) -> None: ...
 

@@ -18,7 +18,9 @@ from itertools import islice, starmap, takewhile
 from operator import attrgetter
 from typing import Final
 
+from vard_http._base.moments import Clocks, States, TimedChange, find_states, lag_of
 from vard_http._member.statemachine.mvcc.errors import COMPACTED, FUTURE_REVISION
+from vard_http._member.statemachine.mvcc.keys.ages import OldRows
 from vard_http._member.statemachine.mvcc.keys.index_loading import (
     IndexEntry,
     IndexLoader,
@@ -58,6 +60,12 @@ NO_HISTORY: Final = HistoryRules()
 # Finding the rows that are too old for the history reads from the disk, so not every sweep does it.
 _AGE_CHECKS_PER_RETENTION: Final = 100
 _MAX_AGE_CHECK_INTERVAL_NS: Final = 60 * 10**9
+
+# One check reads this many rows, in about 30 ms. If more are old, the next follows this soon.
+_AGE_CHECK_ROWS: Final = 20_000
+_UNFINISHED_AGE_CHECK_INTERVAL_NS: Final = 10**8
+
+_END_OF_TIME_NS: Final = 1 << 63
 
 # One slice of a fingerprint covers at most this many keys and bytes.
 _HASH_SLICE_KEYS: Final = 500
@@ -131,10 +139,12 @@ class Revisions:
         self.obsolete = ObsoleteRows()
         self.swept_to = NEVER_COMPACTED
         """Every row that a compaction at this revision frees is dropped or part of the history."""
-        self._expiry = (0, 0)
-        """A time, and the revision that was too old for the history then."""
-        self._unprotected = 0
-        """The deletions up to this revision were too old to be protected then."""
+        self._age_checked_at = 0
+        self._is_age_check_unfinished = False
+        self._too_old = OldRows()
+        """These rows were too old for the history at the last check."""
+        self._unprotected = OldRows()
+        """The deletions among these were too old to be protected."""
         self._copied_revision = 0
         self.staged = 0
         """A standby has stored this many rows from `next_number` on, which nobody can read yet."""
@@ -531,7 +541,7 @@ class Revisions:
         expired = self._expired(rules, now)
         self._record_live(self.current)
         rows, more = self.obsolete.take_droppable(
-            rules, boundary, expired, limit, self._unprotected
+            rules, boundary, expired, limit, self._unprotected.revision
         )
         sizes = {}
         for row in rows:
@@ -556,25 +566,31 @@ class Revisions:
             return self.compacted
         if self.is_age_check_due(rules, now):
             self.check_age(rules, now)
-        _, expired = self._expiry
-        return expired
+        return self._too_old.revision
 
     def is_age_check_due(self, rules: HistoryRules, now: int) -> bool:
-        searched_at, expired = self._expiry
-        if not rules.max_row_bytes or expired >= self.compacted:
+        if not rules.max_row_bytes or self._too_old.revision >= self.compacted:
             return False
         interval = min(rules.max_age_ns // _AGE_CHECKS_PER_RETENTION, _MAX_AGE_CHECK_INTERVAL_NS)
+        if self._is_age_check_unfinished:
+            interval = min(interval, _UNFINISHED_AGE_CHECK_INTERVAL_NS)
         # The clock may also have been set back.
-        return abs(now - searched_at) > interval
+        return abs(now - self._age_checked_at) > interval
 
     def check_age(self, rules: HistoryRules, now: int) -> None:
         """Searches the disk for what is too old for the history, so that `sweep` does not have to.
 
         It does not use the index, so another thread may run it between two sweeps.
         """
+        searches = [(self._too_old, rules.max_age_ns)]
         if rules.deletions.max_bytes:
-            self._unprotected = self.revision_at(now - rules.deletion_age_ns)
-        self._expiry = (now, self.revision_at(now - rules.max_age_ns))
+            searches.append((self._unprotected, rules.deletion_age_ns))
+        unfinished = [
+            old.advance(self.rows, self.next_number, now, age_ns, _AGE_CHECK_ROWS)
+            for old, age_ns in searches
+        ]
+        self._is_age_check_unfinished = any(unfinished)
+        self._age_checked_at = now
 
     def is_hidden(self, row: RowSummary, compacted: int, rules: HistoryRules) -> bool:
         """Returns whether a row is freed by a compaction and has excluded or purged history."""
@@ -640,15 +656,19 @@ class Revisions:
             if item.last >= bound:
                 yield item.key, item.before(bound)
 
-    def revision_at(self, at: int) -> int:
-        """Returns the revision of the last stored row as of a time in nanoseconds since 1970.
+    def times(self) -> Iterator[TimedChange]:
+        """Yields the time of each stored row that is committed, in order."""
+        last = self.revision
+        for row in takewhile(lambda row: row.revision <= last, self.rows.summaries(0)):
+            yield TimedChange(row.revision, row.at, lag_of(row.by))
 
-        The revisions right after it may have lost their rows, and with them their times.
+    def revision_at(self, at: int) -> int:
+        """Returns the first revision that a time in nanoseconds since 1970 can stand for.
+
+        It reads all rows at once. A member does that in slices, and also considers later revisions.
         """
-        end = self._first_row(lambda row: row.at > at)
-        if not end:
-            return FIRST_REVISION
-        return min(self.revision, next(self.rows.summaries(end - 1)).revision)
+        whole = States(FIRST_REVISION, self.revision)
+        return find_states(self.times(), at, Clocks(_END_OF_TIME_NS), whole).first
 
     def history_start_time(self) -> int:
         """Returns from when on the history is complete, in nanoseconds since 1970, or 0."""

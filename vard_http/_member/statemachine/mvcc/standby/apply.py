@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from vard_http._base.moments import STANDBY_AUTHOR, standby_author
 from vard_http._base.pb import messages as pb
 from vard_http._base.pb.administration import Role, User
 from vard_http._base.pb.protobuf import decode
@@ -25,7 +26,7 @@ from vard_http._member.statemachine.mvcc.store import MvccStore
 # These two decide what an entry does, so they are part of the log format.
 PLACEHOLDER_TTL_SECONDS: Final = 60
 """A lease that had ended on the source before its keys arrived gets this TTL."""
-AUTHOR: Final = "the source"
+AUTHOR: Final = STANDBY_AUTHOR
 
 
 def apply_standby_command(
@@ -86,7 +87,7 @@ def _set_state(store: MvccStore, command: commands.SetState) -> bool:
 def _append(store: MvccStore, command: commands.Append, publish: Callable[[], None]) -> None:
     revisions = store.revisions
     revisions.at = command.at_ns
-    revisions.by = AUTHOR
+    revisions.by = standby_author(command.lag_ns)
     for _, changes in groupby(command.changes, attrgetter("revision")):
         # One revision may delete, put and delete the same key, so the order matters.
         for change in changes:
@@ -111,8 +112,9 @@ def _move_lease(store: MvccStore, key: bytes, old: int, new: int) -> None:
 
 def _stage(store: MvccStore, command: commands.Stage) -> None:
     revisions = store.revisions
+    by = standby_author(command.lag_ns)
     rows = [
-        Row(number, each.revision, each.position, not each.version, each.kv, command.at_ns, AUTHOR)
+        Row(number, each.revision, each.position, not each.version, each.kv, command.at_ns, by)
         for number, each in enumerate(command.changes, revisions.next_number + revisions.staged)
     ]
     revisions.stage(rows)

@@ -50,6 +50,11 @@ class Append(msgspec.Struct, tag="append"):
     after: _Count
     at_ns: _Count
     changes: list[Change]
+    lag_ns: _Count = 0
+    """The source made the changes at most this long before `at_ns`. It is 0 if that is unknown.
+
+    It only describes the rows. Versions up to 0.12 ignore it, which leaves their lag unknown.
+    """
 
 
 class Stage(msgspec.Struct, tag="stage"):
@@ -59,6 +64,8 @@ class Stage(msgspec.Struct, tag="stage"):
     offset: _Count
     at_ns: _Count
     changes: list[Change]
+    lag_ns: _Count = 0
+    """It has the same meaning as in `Append`."""
 
 
 class Commit(msgspec.Struct, tag="commit"):

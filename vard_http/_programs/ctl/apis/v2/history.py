@@ -25,7 +25,9 @@ _UNCHECKED_INDEXES: Final = 64
 
 def past_of_subtree(session: Session, key: str, moment: Moment) -> Past:
     """Returns the keys at or below `key` that have changed since `moment`, as they were."""
-    call = history.past(key, revision=moment.revision, at=moment.at, partial=True)
+    call = history.past(
+        key, revision=moment.revision, at=moment.at, partial=True, until=moment.until
+    )
     call = replace(call, timeout=QUERY_TIMEOUT_SECONDS)
     past = session.client.call(call)
     if past.reports_gaps:

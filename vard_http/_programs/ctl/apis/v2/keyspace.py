@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from http import HTTPStatus
 
 from vard_http._base.undo import Past
@@ -19,6 +20,7 @@ from vard_http._programs.ctl.apis.keyspace import (
     Scope,
 )
 from vard_http._programs.ctl.apis.recent_writes import v3_history_hint
+from vard_http._programs.ctl.apis.times import read_past_at
 from vard_http._programs.ctl.apis.v2.history import past_of_subtree
 from vard_http._programs.ctl.apis.v2.trailing_slash import call_for_key
 from vard_http._programs.ctl.apis.v2.watching import watch_events
@@ -198,7 +200,9 @@ class V2Keyspace(Keyspace):
     def past(self, key: str, moment: Moment, scope: Scope = Scope.KEY) -> Past:
         if scope is Scope.PREFIX:
             raise needs_api(V3, "--prefix")
-        return past_of_subtree(self._session, self.normalize(key), moment)
+        path = self.normalize(key)
+        read = partial(past_of_subtree, self._session, path)
+        return read_past_at(self._session.client.call, 2, raw(path), moment, read)
 
     def _read(self, key: str, call: Call[Result]) -> Result:
         return call_for_key(self._session.client.call, call, key)

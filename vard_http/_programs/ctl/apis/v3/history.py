@@ -105,7 +105,7 @@ def _has_changes(
     start: bytes | None = b""
     with suppress(ClientError):
         while start is not None:
-            page = _page(client, prefix, moment, start, prefix=True)
+            page = _page(client, prefix, moment._replace(until=0), start, prefix=True)
             changed = (*page.keys, *page.expired_keys)
             if any(not (except_subtree and is_in_subtree(key, prefix)) for key in changed):
                 return True
@@ -118,7 +118,13 @@ def _has_changes(
 def _page(client: v3.Client, key: bytes, moment: Moment, start: bytes, *, prefix: bool) -> Past:
     """Returns the page of `_past` that begins at `start`. From etcd, all keys are one page."""
     call = history.past(
-        key, revision=moment.revision, at=moment.at, api=3, start=start, prefix=prefix
+        key,
+        revision=moment.revision,
+        at=moment.at,
+        api=3,
+        start=start,
+        prefix=prefix,
+        until=moment.until,
     )
     try:
         return client.call(replace(call, timeout=QUERY_TIMEOUT_SECONDS))

@@ -7,6 +7,7 @@ All reads are linearizable and sorted.
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
@@ -24,6 +25,7 @@ from vard_http._programs.ctl.apis.keyspace import (
     Outline,
     Scope,
 )
+from vard_http._programs.ctl.apis.times import read_past_at
 from vard_http._programs.ctl.apis.v3 import history
 from vard_http._programs.ctl.apis.v3.leases import LeaseTtls, format_lease
 from vard_http._programs.ctl.apis.v3.ranges import KeyRange, Snapshot, directory_of, is_in_subtree
@@ -233,7 +235,8 @@ class V3Keyspace(Keyspace):
         return history.changes(self._client, _single_key(key), before)
 
     def past(self, key: str, moment: Moment, scope: Scope = Scope.KEY) -> Past:
-        return history.past_of_subtree(self._client, raw(key), moment, scope)
+        read = partial(history.past_of_subtree, self._client, raw(key), scope=scope)
+        return read_past_at(self._client.call, 3, raw(key), moment, read)
 
     def _ttls(self) -> LeaseTtls | None:
         """Returns a lookup for TTLs, or None if the output format does not show them."""

@@ -65,7 +65,8 @@ def diff(
     WHEN is an index from `vardctl history`, a time such as 2026-12-24T18:00, or an age such as
     1h30m. Without KEY, @WHEN means all keys.
 
-    The exit status is 4 if the history may lack some of the changes.
+    The exit status is 4 if the history may lack some of the changes, or if a time can stand for
+    several states in which the keys differ.
     """
     key, when = split_key_at_time(key_at_time)
     scope = scope_of(recursive=recursive, prefix=prefix)
@@ -77,6 +78,9 @@ def diff(
         manager = "" if is_raw else manager_of(changed.key, *values)
         now = f"now\tby {manager}" if manager else "now"  # In a diff, a tab ends the file's name.
         print_diff(changed.key, *values, when, now, raw=is_raw, show_secrets=show_secrets)
+    if past.directories:
+        count = pluralize(len(past.directories), "directory", "directories")
+        echo_error(f"{count} deleted: {summarize_paths(sorted(past.directories))}")
     report_unknown(past.unknown_prefixes)
     report_expired(past)
     if not past.is_complete:
@@ -124,12 +128,13 @@ def read_past(keyspace: Keyspace, key: str, when: str, scope: Scope = Scope.KEY)
     """
     moment = parse_when(when)
     try:
+        reject_future(moment, None)
         past = keyspace.past(key, moment, scope)
         reject_future(moment, past.latest_revision)
     except (ApiError, CommandError):
         print_hint(keyspace.history_hint(key, moment).lstrip())
         raise
-    if not past.keys:
+    if not (past.keys or past.directories):
         _explain_no_changes(keyspace, key, moment, past)
     if lacks_only_kubernetes(raw(key), past) and not _may_have_registry(keyspace):
         echo_error(f"Parts of {_REGISTRY} have no history (--history-exclude), but it seems unused")

@@ -14,7 +14,7 @@ from vard_http._base.undo import CurrentKey, SkipReason, UndoPlan, Write, plan_u
 from vard_http._base.util.formatting import pluralize, printable_path
 from vard_http._features.backup.tree import text_of
 from vard_http._programs.ctl.apis.backends import pass_keyspace
-from vard_http._programs.ctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState, Scope
+from vard_http._programs.ctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState, Moment, Scope
 from vard_http._programs.ctl.apis.v3 import undo
 from vard_http._programs.ctl.apis.v3.leases import format_lease
 from vard_http._programs.ctl.apis.v3.standby_history import (
@@ -49,7 +49,7 @@ from vard_http._programs.ctl.output.console import (
 from vard_http._programs.ctl.output.objects import decodes_by_default, is_kubernetes_object
 from vard_http._programs.ctl.output.progress import progress_bar
 from vard_http._programs.ctl.session import V3, Session, pass_session
-from vard_http.client import ClientError, NotDirectory, NotFile, v3
+from vard_http.client import ClientError, NodeExists, NotDirectory, NotFile, v3
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.requests import raw
 
@@ -94,7 +94,8 @@ def restore(
 
     In v3, nothing is written unless all of it fits. An interrupted run can be repeated.
 
-    The exit status is 4 if the history may lack some of the keys.
+    The exit status is 4 if the history may lack some of the keys. If a time can stand for several
+    states in which the keys differ, nothing is written, and the status is 4 too.
     """
     key, when = split_key_at_time(key_at_time)
     scope = scope_of(recursive=recursive, prefix=prefix)
@@ -105,8 +106,10 @@ def restore(
         if is_v3:
             await_standby(session, history, raw(key))
         past = read_past(type(keyspace)(history), key, fixed_when, scope)
-    if not past.keys and keyspace.history_hint(key, moment):
+    if not (past.keys or past.directories) and keyspace.history_hint(key, moment):
         raise command_error(ExitCode.SERVER_ERROR, "nothing restored: repeat this with --v3")
+    if past.revision is not None:
+        moment = Moment(past.revision)
     read_at = time.monotonic()
     states = read_present(keyspace, key, past)
     present = {path: _current_key(state) for path, state in states.items()}
@@ -116,14 +119,14 @@ def restore(
 
     _print_plan(plan, when, show_secrets, shortens=sys.stdout.isatty() and not dry_run)
     report_expired(past)
-    if past.is_complete and not (plan.writes or plan.skipped):
+    if past.is_complete and not (plan.writes or plan.skipped or plan.directories):
         echo_error(
             f"Nothing to restore in {keyspace.name}: no key here differs from what it was at {when}"
         )
     _warn_of_deletions(plan, key, scope, when, past.latest_revision)
     if not past.has_leases:
         echo_error("This member is too old to report leases and TTLs: keys return without them")
-    if plan.writes and not dry_run:
+    if (plan.writes or plan.directories) and not dry_run:
         argument = _arguments(key, scope, fixed_when)
         if is_v3:
             undo.require_space(session, raw(key), moment, plan.writes, argument)
@@ -133,6 +136,7 @@ def restore(
         if not yes:
             _confirm(plan)
         _apply(plan, results, argument)
+        _create_directories(session, plan)
     if not past.is_complete or SkipReason.DIRECTORY in plan.skipped.values():
         raise command_error(ExitCode.SERVER_ERROR, "not all keys can be restored")
 
@@ -165,6 +169,8 @@ def _print_plan(plan: UndoPlan, when: str, show_secrets: bool, *, shortens: bool
             echo_error(f"{printable_path(write.key)}: {_describe_expiry(write)}")
     if len(shown) < len(plan.writes):
         echo_error(f"... and {len(plan.writes) - len(shown)} more, which --dry-run shows")
+    for key in plan.directories:
+        echo_error(f"{printable_path(key)}/: returns as a directory without keys")
     for key, reason in plan.skipped.items():
         echo_error(f"{printable_path(key)}: skipped, because {reason}")
     report_unknown(plan.unknown_prefixes)
@@ -202,7 +208,10 @@ def _confirm(plan: UndoPlan) -> None:
     if not sys.stdin.isatty():
         reason = "cannot prompt for confirmation without a terminal: use --yes or --dry-run"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
-    if not ask(f"Restore {pluralize(len(plan.writes), 'key', 'keys')}?"):
+    count = pluralize(len(plan.writes), "key", "keys")
+    if plan.directories:
+        count += f" and {pluralize(len(plan.directories), 'directory', 'directories')}"
+    if not ask(f"Restore {count}?"):
         raise click.Abort
 
 
@@ -234,6 +243,22 @@ def _apply(
         raise command_error(ExitCode.SERVER_ERROR, f"{len(problems)} of {total} not restored")
     skipped = f", {len(plan.skipped)} skipped" if plan.skipped else ""
     echo_error(f"{pluralize(len(plan.writes), 'key', 'keys')} restored{skipped}")
+
+
+def _create_directories(session: Session, plan: UndoPlan) -> None:
+    """Creates the v2 directories that no restored key has brought back. Raises CommandError."""
+    failed = 0
+    for key, ttl in plan.directories.items():
+        try:
+            session.client.make_directory(text_of(key), ttl=ttl, prev_exist=False)
+        except (NodeExists, NotDirectory):
+            echo_error(f"{printable_path(key)}/: something else is in its place, nothing written")
+            failed += 1
+    if failed:
+        reason = f"{pluralize(failed, 'directory', 'directories')} not restored"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
+    if plan.directories:
+        echo_error(f"{pluralize(len(plan.directories), 'directory', 'directories')} restored")
 
 
 def _try_write(keyspace: Keyspace, write: Write, read_at: float) -> ClientError | None:

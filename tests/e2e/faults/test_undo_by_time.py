@@ -1,0 +1,163 @@
+"""An undo by time on real processes, with a wrong clock or a standby that was down.
+
+Each case also runs with 0.12's members, and with 0.12's vardctl.
+"""
+
+import re
+import subprocess
+import sys
+import time
+from contextlib import closing
+
+import pytest
+
+from loadtest.releases import source_of
+from tests.e2e.faults.shim import MISSING, Shim, compiled
+from tests.harness.clients.vardctl import run
+from tests.harness.servers.cluster import Cluster
+from tests.harness.servers.processes import Server
+from tests.harness.servers.standby import await_equal, await_status, client, url_of
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http._features.backup.places.times import format_time
+
+DAY_NS = 24 * 3600 * 10**9
+OLD = "0.12.0"
+TIMEOUTS = (f"--timeout={TIMEOUT_SECONDS}s", f"--total-timeout={TIMEOUT_SECONDS}s")
+
+versions = pytest.mark.parametrize(
+    "old", [pytest.param(None, marks=pytest.mark.ci, id="current"), "member", "vardctl"]
+)
+
+
+def vardctl(server, line):
+    result = run(server, *TIMEOUTS, *line.split())
+    assert result.status == 0, result
+    return result.out
+
+
+def restore(server, line, old=None):
+    """Returns the exit status, and the revisions that the command offers."""
+    arguments = [*TIMEOUTS, "restore", "--yes", *line.split()]
+    if old == "vardctl":
+        command = [
+            sys.executable,
+            "-P",
+            "-m",
+            "vard_http._programs.ctl",
+            "--endpoints",
+            url_of(server),
+        ]
+        environment = {"PYTHONPATH": str(source_of(OLD)), "XDG_CONFIG_HOME": "/none"}
+        ended = subprocess.run(
+            [*command, *arguments], env=environment, capture_output=True, text=True, check=False
+        )
+        status, message = ended.returncode, ended.stderr
+    else:
+        result = run(server, *arguments)
+        status, message = result.status, result.err
+    offered = re.search(r"give one of the revisions ([\d, .]+)", message)
+    return status, re.findall(r"\d+", offered[1]) if offered else []
+
+
+def now():
+    """Returns a time that is apart from the writes around it, as a query has milliseconds."""
+    time.sleep(0.005)
+    moment = format_time(time.time_ns())
+    time.sleep(0.005)
+    return moment
+
+
+def start_with_shims(cluster, old=None):
+    """Starts the cluster, and returns its leader, a follower, and that one's shim."""
+    library = compiled()
+    if library is None:
+        pytest.skip(MISSING)
+    shims = {}
+    for server in cluster.servers:
+        server.source = source_of(OLD) if old == "member" else None
+        shim = shims[server] = Shim(
+            library, server.directory / "data", server.directory / "control"
+        )
+        command = ["env", *shim.environment(), *server.command()]
+        server.command = command.copy
+    cluster.start()
+    follower = cluster.followers()[0]
+    return cluster.leader(), follower, shims[follower]
+
+
+@versions
+def test_a_follower_whose_clock_is_behind_hides_no_bad_value(old):
+    with closing(Cluster("vard", 3)) as cluster:
+        leader, follower, shim = start_with_shims(cluster, old)
+        shim.set(clock_offset_ns=-DAY_NS)
+        for api in ("--v2", "--v3"):
+            vardctl(leader, f"put {api} /app/flag good")
+            good = vardctl(leader, f"history {api} /app/flag").splitlines()[1].split()[0]
+            moment = now()
+            vardctl(leader, f"put {api} /app/flag bad")
+            for number in range(4):
+                vardctl(follower, f"put {api} /other/{number} v")
+            for server in (leader, follower):
+                status, choices = restore(server, f"{api} /app/@{moment}", old)
+                assert (status, good in choices) == (4, True)
+                assert restore(server, f"{api} /unchanged/@{moment}", old) == (0, [])
+            assert vardctl(leader, f"get {api} /app/flag") == "bad\n"
+            assert restore(leader, f"{api} /app/@{good}", old) == (0, [])
+            assert vardctl(leader, f"get {api} /app/flag") == "good\n"
+
+
+@pytest.mark.parametrize("error_ns", [-DAY_NS, DAY_NS])
+def test_a_wrong_clock_that_has_stamped_all_changes_is_noticed(error_ns):
+    with closing(Cluster("vard", 3)) as cluster:
+        leader, follower, shim = start_with_shims(cluster)
+        shim.set(clock_offset_ns=error_ns)
+        vardctl(follower, "put --v3 /app/flag good")
+        moment = now()
+        vardctl(follower, "put --v3 /app/flag bad")
+        for server in (leader, follower):
+            status, choices = restore(server, f"--v3 /app/@{moment}")
+            assert (status, "2" in choices) == (4, True)
+
+
+def test_a_clock_that_jumps_ahead_expires_no_history():
+    with closing(Cluster("vard", 3)) as cluster:
+        leader, follower, shim = start_with_shims(cluster)
+        for api in ("--v2", "--v3"):
+            vardctl(leader, f"put {api} /app/flag good")
+            vardctl(leader, f"put {api} /app/flag bad")
+            vardctl(leader, f"history {api} /app/flag")
+        shim.set(clock_offset_ns=400 * DAY_NS)
+        vardctl(follower, "put --v2 /other v")
+        with client(follower) as connected:
+            connected.compact(connected.put("other", ""), physical=True)
+        for server in (leader, follower):
+            for api in ("--v2", "--v3"):
+                assert "good" in vardctl(server, f"history {api} /app/flag")
+
+
+@pytest.mark.etcd
+@versions
+def test_a_standby_that_was_down_deletes_no_good_keys(old):
+    with Server("etcd") as etcd:
+        etcd.start()
+        with (
+            Server("vard", extra_flags=[f"--standby-of={url_of(etcd)}"]) as standby,
+            client(etcd) as connected,
+        ):
+            standby.source = source_of(OLD) if old == "member" else None
+            standby.start()
+            await_status(standby, healthy=True)
+            connected.put("/app/first", "v")
+            await_equal(etcd, standby)
+            standby.kill()
+            for number in range(30):
+                good = connected.put(f"/app/{number}", "good")
+            moment = now()
+            connected.put("/app/0", "bad")
+            standby.start()
+            undo = f"--v3 --history-from {url_of(standby)} /app/@"
+            status, choices = restore(etcd, undo + moment, old)
+            assert (status, str(good) in choices) == (4, True)
+            assert len(list(connected.range("/app/"))) == 31
+            assert restore(etcd, f"{undo}{good}", old) == (0, [])
+            assert {kv.text for kv in connected.range("/app/")} == {"v", "good"}

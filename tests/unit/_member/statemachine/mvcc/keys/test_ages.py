@@ -1,0 +1,41 @@
+"""A wrong clock takes nothing out of the key history early, and keeps nothing in it for long."""
+
+import random
+
+from tests.harness.in_process.v3_rows import MemoryRows
+from vard_http._member.statemachine.mvcc.keys.ages import AgingClock, OldRows
+from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
+
+SECOND = 10**9
+DAY = 24 * 3600 * SECOND
+START = 1000 * DAY
+
+
+def test_rows_age_by_the_right_clock():
+    rng = random.Random(0)
+    for _ in range(200):
+        revisions = Revisions(MemoryRows())
+        errors = [0, rng.choice((-START + 1, -50 * DAY, 9999 * DAY))]
+        right_days = {}
+        old = OldRows()
+        for day in range(40):
+            error = rng.choice(errors) if day % 4 else 0
+            revisions.at = now = START + day * DAY
+            revisions.at += error
+            revisions.put(b"key", b"", 0)
+            revisions.commit()
+            if not error:
+                right_days[revisions.revision] = day
+            while old.advance(revisions.rows, revisions.next_number, now, 10 * DAY, 5):
+                pass
+            for revision, written in right_days.items():
+                assert (revision <= old.revision) == (day - written >= 10)
+
+
+def test_a_jump_ahead_counts_only_after_a_day():
+    clock = AgingClock()
+    assert clock.read(START, 0) == START
+    assert clock.read(START + 99 * DAY, 10) == START + 10 * SECOND
+    assert clock.read(START + 20 * SECOND, 20) == START + 20 * SECOND
+    assert clock.read(START + 99 * DAY, 30) == START + 30 * SECOND
+    assert clock.read(START + 100 * DAY, 30 + DAY / SECOND) == START + 100 * DAY

@@ -1,0 +1,67 @@
+"""Decides which changes are too old for the key history, although clocks can be wrong.
+
+A change is too old only if all earlier ones are. So one with a time from a slow clock takes neither
+itself nor others out of the history early.
+"""
+
+from itertools import islice
+from typing import Final
+
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._member.statemachine.mvcc.keys.rows import Rows
+
+FUTURE_NANOSECONDS: Final = 3600 * NANOSECONDS_PER_SECOND
+"""A time that is further ahead than this is ignored, or it would keep all later changes."""
+
+_MIN_JUMP_SECONDS: Final = 60
+"""A smaller step of the clock is an ordinary correction."""
+
+_JUMP_ACCEPTED_AFTER_SECONDS: Final = 24 * 3600
+"""An operator has a day to correct a clock that has jumped ahead."""
+
+
+class AgingClock:
+    """Follows the wall clock, but follows a jump ahead only after that has lasted for a day."""
+
+    def __init__(self) -> None:
+        self._offset_ns: int | None = None
+        """The accepted wall clock minus the monotonic clock."""
+        self._agreed_at = 0.0
+
+    def read(self, wall_ns: int, monotonic: float) -> int:
+        """Returns the time by which the history ages, in nanoseconds since 1970."""
+        monotonic_ns = int(monotonic * NANOSECONDS_PER_SECOND)
+        if self._offset_ns is not None:
+            steady_ns = monotonic_ns + self._offset_ns
+            has_jumped = wall_ns - steady_ns > _MIN_JUMP_SECONDS * NANOSECONDS_PER_SECOND
+            if has_jumped and monotonic - self._agreed_at < _JUMP_ACCEPTED_AFTER_SECONDS:
+                return steady_ns
+        self._offset_ns = wall_ns - monotonic_ns
+        self._agreed_at = monotonic
+        return wall_ns
+
+
+class OldRows:
+    """Finds the leading rows that have an age, and continues where it has stopped before."""
+
+    def __init__(self) -> None:
+        self.revision = 0
+        """The rows up to this revision have the age."""
+        self._next_number = 0
+        self._highest_ns = 0
+
+    def advance(self, rows: Rows, end: int, now: int, age_ns: int, limit: int) -> bool:
+        """Reads up to `limit` rows below the number `end`, and returns whether more may be old."""
+        if now - age_ns < self._highest_ns:  # The clock was set back.
+            self.revision = self._next_number = self._highest_ns = 0
+        start = self._next_number
+        count = 0
+        for row in islice(rows.summaries(start), limit):
+            if row.number >= end or now - age_ns < row.at <= now + FUTURE_NANOSECONDS:
+                return False
+            count += 1
+            if row.at <= now - age_ns:
+                self.revision = row.revision
+                self._next_number = row.number + 1
+                self._highest_ns = max(self._highest_ns, row.at)
+        return count == limit and self._next_number > start
