@@ -22,6 +22,8 @@ from vard_http import embed
 from vard_http._apis.httpapi import history_scan
 from vard_http._base.kube.decoding import decode
 from vard_http._base.kube.objects import parse_time
+from vard_http._base.util import clocks
+from vard_http._features.backup.places.times import format_time
 from vard_http._programs.ctl.commands.kubernetes import present, undelete
 
 TERMINATING = {"deletionTimestamp": "2026-01-01T00:00:00Z"}
@@ -633,3 +635,59 @@ def test_the_owner_of_a_namespace_takes_its_volumes_along(store):
     assert "Retain" not in store.vardctl(line).err
     store.write({"clusterroles/shop": in_json("ClusterRole", "shop", meta=TERMINATING)})
     assert "1 volume set to Retain" in store.vardctl(line).err
+
+
+@pytest.mark.ci
+def test_dependents_without_a_history_are_named(store):
+    owned = {"secrets/shop/token": in_json("Secret", "token", "Deployment/web")}
+    before = store.write(owned)
+    store.client.compact(
+        store.write(dict.fromkeys(["deployments/shop/web", *owned])), physical=True
+    )
+    result = store.vardctl("kubernetes undelete deployment web -n shop --yes")
+    assert (result.status, "may be missing" in result.err) == (4, True)
+    assert "/registry/secrets/*" in result.out
+    assert "deployments/shop/web" in store.shop()
+    assert store.vardctl(f"kubernetes changes -n shop --since {before}").status == 4
+
+
+def test_encrypted_objects_that_may_be_dependents_are_named(store):
+    store.write({"secrets/shop/token": b"k8s:enc:aescbc:v1:key:\xff"})
+    store.write({"deployments/shop/web": None, "secrets/shop/token": None})
+    result = store.vardctl("kubernetes undelete deployment web -n shop --yes")
+    assert (result.status, "secrets/token" in result.out) == (4, True)
+    assert store.vardctl("kubernetes undelete secret token -n shop --yes").status == 0
+    assert store.vardctl("kubernetes undelete deployment web -n shop --yes").status == 0
+
+
+def test_the_dependents_of_an_encrypted_object_are_named(store):
+    store.write({"deployments/shop/web": b"k8s:enc:aescbc:v1:key:\xff"})
+    store.write({"deployments/shop/web": None, "replicasets/shop/web-1": None})
+    result = store.vardctl("kubernetes undelete deployment web -n shop --yes")
+    assert (result.status, "replicaset/web-1" in result.out) == (4, True)
+
+
+def test_an_object_outside_the_namespaces_returns_with_its_dependents(store):
+    store.write({"clusterroles/shop": None, "configmaps/shop/owned": None})
+    assert store.vardctl("kubernetes undelete clusterrole shop --yes").status == 0
+    assert "configmaps/shop/owned" in store.shop()
+
+
+@pytest.mark.parametrize("slip", ["-n shpo", "--etcd-prefix /regsitry"])
+def test_changes_does_not_call_a_wrong_name_unchanged(store, slip):
+    assert store.vardctl("kubernetes changes -n shop --since 0s").status == 0
+    assert store.vardctl(f"kubernetes changes {slip}").status == 4
+
+
+@pytest.mark.parametrize(
+    "line", ["changes -n shop --since", "export -n shop --at", "undelete ns shop --yes --at"]
+)
+def test_a_time_that_can_stand_for_several_states_is_not_guessed(store, line):
+    good = store.write({})
+    moment = format_time(time.time_ns())
+    with mock.patch.object(clocks, "time_ns", return_value=time.time_ns() - 24 * 3600 * 10**9):
+        store.delete_shop()
+    result = store.vardctl(f"kubernetes {line} {moment}")
+    assert (result.status, "give one of the revisions" in result.err) == (4, True)
+    assert store.shop() == {}
+    assert store.vardctl(f"kubernetes {line} {good}").status == 0

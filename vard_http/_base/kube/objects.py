@@ -161,8 +161,13 @@ def is_regenerated(each: Object, others: Mapping[str, Object]) -> bool:
 def with_dependents(root: Object, objects: Mapping[str, Object]) -> list[Object]:
     """Returns an object with all that its deletion takes along."""
     dependents: dict[str, list[Object]] = {}
-    for each in objects.values():
-        for uid in each.owner_uids:
+    # Decoding a whole cluster takes long, and most objects own nothing.
+    may_own = any(root.uid.encode() in each.value for each in objects.values() if each is not root)
+    for each in objects.values() if may_own else ():
+        for owner in each.owners:
+            # The UID of an encrypted object is unknown, but its kind and name are not.
+            is_root = owner.get("name") == root.name and root.is_of_kind(str(owner.get("kind")))
+            uid = "" if is_root and not root.uid else str(owner.get("uid"))
             dependents.setdefault(uid, []).append(each)
     found = [root]
     endpoints = objects.get(f"{ENDPOINTS}/{root.namespace}/{root.name}")

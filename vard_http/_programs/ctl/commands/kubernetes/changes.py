@@ -4,9 +4,12 @@ from typing import Final, NamedTuple
 
 import click
 
+from vard_http._base.kube.objects import NAMESPACES
 from vard_http._base.kube.routine import is_routine
 from vard_http._base.util.formatting import pluralize
 from vard_http._features.backup.tree import text_of
+from vard_http._programs.ctl.apis.keyspace import Moment
+from vard_http._programs.ctl.apis.times import several_states
 from vard_http._programs.ctl.commands.data.diff import parse_when, print_diff, reject_future
 from vard_http._programs.ctl.commands.kubernetes.options import (
     namespace_option,
@@ -14,9 +17,16 @@ from vard_http._programs.ctl.commands.kubernetes.options import (
     printable,
 )
 from vard_http._programs.ctl.commands.kubernetes.past import History
+from vard_http._programs.ctl.commands.kubernetes.present import StoredPresent
 from vard_http._programs.ctl.commands.kubernetes.scan import Change, Selection
 from vard_http._programs.ctl.options import show_secrets_option
-from vard_http._programs.ctl.output.console import echo, echo_error, echo_json
+from vard_http._programs.ctl.output.console import (
+    ExitCode,
+    command_error,
+    echo,
+    echo_error,
+    echo_json,
+)
 from vard_http._programs.ctl.output.formatting import format_table, format_time
 from vard_http._programs.ctl.session import Session
 from vard_http.client.requests import raw
@@ -63,14 +73,20 @@ def changes(
 
     Without --namespace, it covers the whole cluster. Events and Leases are left out. Kubernetes
     does not store who deleted an object.
+
+    The exit status is 4 if the history may lack some of the changes, or if some of those listed
+    may be earlier than --since.
     """
     moment = parse_when(since)
-    scan = history.since(Selection(namespace), moment)
+    first, last = history.locate(moment)
+    scan = history.since(Selection(namespace), Moment(first))
     found = {
         _line(change, history.prefix): change.values if with_diff else None
         for change in scan.changes()
     }
     reject_future(moment, scan.revision)
+    if not found and scan.is_complete:
+        _require_objects(StoredPresent(session.v3, history.prefix), history.prefix, namespace)
     wants_all = with_routine or session.wants_json()
     lines = sorted(line for line in found if wants_all or not line.routine)
     if session.wants_json():
@@ -95,6 +111,20 @@ def changes(
         echo_error(f"Earlier changes are missing: {scan.reach}")
     else:
         echo_error(f"{pluralize(len(lines), 'change', 'changes')} since {since}; {scan.reach}")
+    if scan.unknown or not scan.is_complete:
+        raise command_error(ExitCode.SERVER_ERROR, "not all changes can be shown")
+    if doubtful := [line.revision for line in lines if line.revision <= last]:
+        raise several_states(first, doubtful)
+
+
+def _require_objects(present: StoredPresent, prefix: bytes, namespace: str) -> None:
+    """Raises CommandError if nothing has changed only because a name is wrong."""
+    if present.is_empty():
+        reason = f"there are no keys below {printable(text_of(prefix))}: check --etcd-prefix"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
+    if namespace and present.get(f"{NAMESPACES}/{namespace}") is None:
+        reason = f"found neither the namespace {printable(namespace)} nor a change in it"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
 
 
 def _line(change: Change, prefix: bytes) -> _Line:

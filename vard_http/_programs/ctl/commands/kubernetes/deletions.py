@@ -1,6 +1,6 @@
 """Finds in the key history the moment to which an undelete returns."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -88,11 +88,7 @@ def _guess_state(
     )
     if not deletions:
         return None
-    recent = [
-        deletion
-        for deletion in deletions
-        if deletion.new.at >= deletions[-1].new.at - _LOOK_BACK_SECONDS
-    ]
+    recent = _last_burst(deletions)
     state = read_state(Moment(revision=recent[0].new.object.revision - 1))
     # Helm first marks its record of the release, and would refuse to upgrade one with that mark.
     if marked := [
@@ -108,6 +104,19 @@ def _guess_state(
         f" {_describe(recent[0])}. To undo that, give --at {state.revision}"
     )
     return state
+
+
+def _last_burst(deletions: Sequence[Change]) -> Sequence[Change]:
+    """Returns the deletions from the first one that may be shortly before the last."""
+    end_times = [deletions[-1].new.at]
+    start = len(deletions) - 1
+    for position in reversed(range(start)):
+        at = deletions[position].new.at
+        if at > max(end_times) + _LOOK_BACK_SECONDS:
+            end_times.append(at)  # Another clock has stamped it, by which the burst ends later.
+        if any(abs(at - end) <= _LOOK_BACK_SECONDS for end in end_times):
+            start = position
+    return deletions[start:]
 
 
 def _was_uninstalled(record: Object, present: Present) -> bool:
@@ -146,12 +155,9 @@ def _begins_deletion(change: Change) -> bool:
 
 
 def _report_preceding_deletions(history: History, deletion: Change) -> None:
-    since = Moment(at=deletion.new.at - _LOOK_BACK_SECONDS)
+    since = Moment(revision=0, until=deletion.new.object.revision - 1)
     changes = history.since(Selection(deletion.subject.name), since).changes()
-    end = deletion.new.object.revision
-    if latest := _lasting_deletions(
-        change for change in changes if change.new.object.revision < end
-    ):
+    if latest := _last_burst([*_lasting_deletions(changes), deletion])[:-1]:
         first = latest[0]
         echo_error(
             f"{pluralize(len(latest), 'object', 'objects')} had been deleted shortly before,"

@@ -6,10 +6,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from vard_http._base.kube.objects import CLUSTER_IDENTITY, Object, by_key
+from vard_http._base.moments import States
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.tree import text_of
 from vard_http._programs.ctl.apis.keyspace import Moment
+from vard_http._programs.ctl.apis.times import locate_time, several_states
 from vard_http._programs.ctl.commands.data.diff import reject_future
 from vard_http._programs.ctl.commands.kubernetes.scan import Scan, Selection
 from vard_http._programs.ctl.output.console import ExitCode, command_error, echo_error
@@ -37,8 +39,22 @@ class History:
     def since(self, selection: Selection, moment: Moment) -> Scan:
         return Scan(self._client, self.prefix, selection, moment)
 
+    def locate(self, moment: Moment) -> States:
+        """Returns the states that a moment can stand for."""
+        reject_future(moment, None)
+        if moment.revision is not None:
+            return States(moment.revision, moment.revision)
+        located = locate_time(self._client.call, 3, self.prefix, moment.at)
+        # If the history cannot be read, the scan says why.
+        return located.states if located else States(0, 0)
+
     def state(self, selection: Selection, moment: Moment) -> State:
-        scan = self.since(selection, moment)
+        first, last = self.locate(moment)
+        scan = self.since(selection, Moment(first))
+        if last > first:
+            changes = self.since(selection, Moment(first, until=last)).changes()
+            if changed_at := [change.new.object.revision for change in changes]:
+                raise several_states(first, changed_at)
         objects = by_key(scan.objects())
         if not scan.is_complete:
             reason = f"{scan.reach}; for an earlier moment, give --backup"

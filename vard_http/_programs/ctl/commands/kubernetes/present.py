@@ -31,12 +31,25 @@ class StoredPresent:
         self._prefix = prefix
         self._ranges: dict[KeyRange, dict[str, Object]] = {}
         self._directories: dict[str, list[str]] = {}
+        self._names: dict[str, set[str]] = {}
 
     def get(self, key: str) -> Object | None:
         return self._read(KeyRange(self._prefix + raw(key))).get(key)
 
     def below(self, directory: str) -> Mapping[str, Object]:
         return self._read(KeyRange.of_prefix(self._prefix + raw(f"{directory}/")))
+
+    def has(self, each: Object) -> bool:
+        """Returns whether an object's key exists. It lists the keys beside it, without values."""
+        directory = f"{each.key.rpartition('/')[0]}/"
+        if directory not in self._names:
+            key_range = KeyRange.of_prefix(self._prefix + raw(directory))
+            listed = self._snapshot.keys(key_range, values=False)
+            self._names[directory] = {self._relative(kv.key) for kv in listed}
+        return each.key in self._names[directory]
+
+    def is_empty(self) -> bool:
+        return next(self._snapshot.children(self._prefix), None) is None
 
     def find_owner(self, reference: Document, namespace: str) -> Object | None:
         # A reference has a kind, from which the resource in the key cannot be derived.

@@ -115,6 +115,7 @@ class _Undelete(Change):
 class Scan:
     """Reads the selected objects at a moment, or their changes since, from the key history.
 
+    The changes end at the moment's `until`, if it has one.
     Its attributes are valid once it has been read, which raises CommandError and ClientError.
     """
 
@@ -168,8 +169,9 @@ class Scan:
             "suffix": to_base64(raw(selection.name and f"/{selection.name}")),
             "changes": changes,
         }
-        revision, at = self._moment
+        revision, at, until = self._moment
         start = {"at": int(at * 1000)} if revision is None else {"then": revision}
+        scan["until"] = until
         while True:
             page = self._page({**start, "scan": scan})
             self.revision = page["then"]

@@ -99,7 +99,8 @@ def undelete(
     """Bring back a deleted namespace, or one object with its dependents.
 
     It shows its plan, asks, and writes to the store while the cluster runs. No object is
-    overwritten, so it can be run again. The exit status is 4 if something cannot be restored.
+    overwritten, so it can be run again. The exit status is 4 if something cannot be restored,
+    or if the history cannot show all dependents.
 
     While the deletion is in progress, it first offers to set the volumes to Retain.
     """
@@ -108,7 +109,8 @@ def undelete(
     if is_namespace:
         namespace = ""
     scope = name if is_namespace else namespace
-    selection = Selection(scope) if scope else Selection(name=name)
+    # An object outside the namespaces can have dependents in all of them.
+    selection = Selection(scope)
     # Seconds count, and reading the past can take longer. Any other kind may own claims.
     is_storage = any(Object(f"{each}/{name}", b"").is_of_kind(kind) for each in (CLAIMS, VOLUMES))
     only = name if is_storage else ""
@@ -130,8 +132,8 @@ def undelete(
         reason = f"found no {kind} {name} at revision {state.revision}{hint}"
         raise command_error(ExitCode.SERVER_ERROR, reason)
     objects = list(state.objects.values()) if is_namespace else with_dependents(root, state.objects)
-    # Of single objects, only custom resources tend to own Secrets.
-    unknown = state.unknown if is_namespace or (root.is_custom and namespace) else ()
+    unknown = state.unknown
+    unreadable = _possible_dependents(state, objects, stored)
     export = f"`vardctl kubernetes export {f'-n {scope}' if scope else root} --at {state.revision}`"
 
     def make_plan() -> Plan:
@@ -149,7 +151,9 @@ def undelete(
             raise command_error(ExitCode.SERVER_ERROR, f"{error}. See also {export}") from None
 
     plan = make_plan()
-    _print_decisions(plan.decisions, [text_of(history.prefix) + prefix for prefix in unknown])
+    _print_decisions(
+        [*plan.decisions, *unreadable], [text_of(history.prefix) + prefix for prefix in unknown]
+    )
     count = pluralize(len(_keys(plan, Action.RESTORE)), "object", "objects")
     if not plan.puts:
         echo_error("Nothing to restore")
@@ -166,7 +170,27 @@ def undelete(
         raise command_error(ExitCode.SERVER_ERROR, reason)
     if unknown:
         reason = f"the history lacks {', '.join(unknown)}: run this again with --backup"
+        if not is_namespace:
+            reason = f"dependents of {printable(root)} may be missing, because {reason}"
         raise command_error(ExitCode.SERVER_ERROR, reason)
+    if unreadable:
+        kinds = ", ".join(sorted({printable(each.object.resource) for each in unreadable}))
+        reason = f"dependents of {printable(root)} may be missing among the deleted {kinds}"
+        raise command_error(ExitCode.SERVER_ERROR, reason)
+
+
+def _possible_dependents(
+    state: State, planned: Sequence[Object], present: StoredPresent
+) -> list[Decision]:
+    """Lists the other objects that have been deleted since, and whose owners cannot be read."""
+    keys = {each.key for each in planned}
+    deleted = (
+        each
+        for each in state.objects.values()
+        if each.key not in keys and not present.has(each) and not each.document
+    )
+    note = "it is encrypted or unreadable, and may be a dependent: if so, undelete it by its name"
+    return [Decision(each, Action.CANNOT, note) for each in deleted]
 
 
 def _read_state(
