@@ -119,14 +119,19 @@ def test_a_wrong_clock_that_has_stamped_all_changes_is_noticed(error_ns):
             assert (status, "2" in choices) == (4, True)
 
 
-def test_a_clock_that_jumps_ahead_expires_no_history():
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_clock_that_jumps_ahead_expires_no_history(restarts):
     with closing(Cluster("vard", 3)) as cluster:
         leader, follower, shim = start_with_shims(cluster)
         for api in ("--v2", "--v3"):
             vardctl(leader, f"put {api} /app/flag good")
             vardctl(leader, f"put {api} /app/flag bad")
-            vardctl(leader, f"history {api} /app/flag")
+        for server in (leader, follower):  # This writes their histories to the disk.
+            vardctl(server, "diff --v2 /app/flag@0")
         shim.set(clock_offset_ns=400 * DAY_NS)
+        if restarts:
+            follower.terminate()
+            follower.start()
         vardctl(follower, "put --v2 /other v")
         with client(follower) as connected:
             connected.compact(connected.put("other", ""), physical=True)

@@ -102,7 +102,7 @@ class Scenario:
         with step("delete and undelete its Deployment"):
             self.request("DELETE", f"{APPS}/deployments/web", {"propagationPolicy": "Foreground"})
             self.plane.wait(lambda: self.is_missing(f"{APPS}/deployments/web"), "its end")
-            self.kubernetes("undelete", "deployment", "web", "--namespace=shop", "--yes")
+            self.without_secrets("undelete", "deployment", "web", "--namespace=shop", "--yes")
             self.plane.wait(self.is_running, "its pods")
             if self.objects() != before:
                 raise Failure("the Deployment is not as it was")
@@ -137,6 +137,13 @@ class Scenario:
 
     def kubernetes(self, *arguments, may_fail=False):
         return self.vardctl("kubernetes", *arguments, *self.history, may_fail=may_fail)
+
+    def without_secrets(self, *arguments):
+        """Runs a command that may fail only because a compaction has dropped old Secrets."""
+        result = self.kubernetes(*arguments, may_fail=True)
+        if result.status and "secrets/" not in result.err:
+            raise Failure(f"vardctl kubernetes {' '.join(arguments)}:\n{result.out}{result.err}")
+        return result
 
     @contextlib.contextmanager
     def writing_elsewhere(self):
@@ -209,7 +216,7 @@ class Scenario:
             del served["metadata"]["managedFields"]
             if decoded != served:
                 raise Failure(f"{key} is decoded as {decoded}, but served as {served}")
-        lines = self.kubernetes("changes", "--namespace=shop").out.splitlines()
+        lines = self.without_secrets("changes", "--namespace=shop").out.splitlines()
         if ["helm", "created", "shop", "deployment/web"] not in (
             each.split()[3:] for each in lines
         ):
@@ -243,7 +250,7 @@ class Scenario:
         paths = [f"{SHOP}/configmaps/{name}" for name in names]
         self.request("DELETE", f"{SHOP}/configmaps/top")
         self.plane.wait(lambda: all(map(self.is_missing, paths)), "the garbage collector")
-        self.kubernetes("undelete", "configmap", "top", "--namespace=shop", "--yes")
+        self.without_secrets("undelete", "configmap", "top", "--namespace=shop", "--yes")
         if any(map(self.is_missing, paths)):
             raise Failure("the dependents of a ConfigMap are not back")
 

@@ -59,7 +59,7 @@ class UndeleteRelease:
         return self._scenario.kubernetes(*arguments, may_fail=may_fail)
 
     def _changes(self):
-        lines = self._scenario.kubernetes("changes", "--namespace=blog").out.splitlines()
+        lines = self._scenario.without_secrets("changes", "--namespace=blog").out.splitlines()
         return [line.split()[3:] for line in lines[1:]]
 
     def _check_changes(self):

@@ -1,14 +1,19 @@
 """Undo in the web UI, and the values that belong to Kubernetes."""
 
 import re
+import time
+from unittest import mock
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.ui.steps import kubernetes_object, open_v3, put_v3, value_v3
+from tests.harness.clients.browser import open_page
 from tests.harness.samples.kube_values import pod, secret
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http import embed
 from vard_http._base.pb.kubernetes import describe, is_owned
+from vard_http._base.util import clocks
 from vard_http.client import v3
 
 
@@ -62,6 +67,21 @@ def test_a_kubernetes_object_can_be_restored_but_not_edited(cluster, page):
     assert value_v3(cluster.leader(), key) == old
 
 
+def test_a_time_that_can_stand_for_several_states_is_not_guessed(browser):
+    with embed.Server() as server, v3.Client(server.endpoint, timeout=TIMEOUT_SECONDS) as client:
+        for age_seconds, value in ((7200, "good"), (24 * 3600, "bad")):
+            with mock.patch.object(
+                clocks, "time_ns", return_value=time.time_ns() - age_seconds * 10**9
+            ):
+                client.put("app/flag", value)
+        with open_page(browser, server.endpoint, "/ui#prefix/app%2F") as page:
+            page.locator("#keys-v3").get_by_role("button", name="Point in time").click()
+            dialog = page.get_by_role("dialog")
+            dialog.get_by_role("button", name="Show").click()
+            expect(dialog).to_contain_text("give one of the revisions 2, 3")
+            expect(dialog.get_by_role("button", name="Restore everything")).to_be_disabled()
+
+
 def test_a_plan_lists_what_the_history_may_lack(page):
     script = """async ([name, gaps]) => {
       const { planUndo } = await import("/ui/undo.js");
@@ -72,6 +92,7 @@ def test_a_plan_lists_what_the_history_may_lack(page):
     text = page.evaluate(script, ["v2", {"expired": ["L2E="], "deletions_start": 7}])
     assert re.search("deleted up to 7 may be missing.* /a is left out", text)
     assert page.evaluate(script, ["v2", {"expired": [], "deletions_start": 0}]) == ""
+    assert "/a/ is left out" in page.evaluate(script, ["v2", {"directories": ["L2E="]}])
     # A member of 0.11 sends neither field.
     assert "cannot tell" in page.evaluate(script, ["v2", {}])
     assert page.evaluate(script, ["v3", {}]) == ""

@@ -64,7 +64,7 @@ class Compactor:
         self._replica = replica
         self._applier = applier
         self._loop = asyncio.get_running_loop()
-        self._aging_clock = AgingClock()
+        self._aging_clock = AgingClock(applier.last_change_time())
         self._scheduled = False
         self._is_subtracting = False
         self._closed = False

@@ -23,7 +23,12 @@ _JUMP_ACCEPTED_AFTER_SECONDS: Final = 24 * 3600
 class AgingClock:
     """Follows the wall clock, but follows a jump ahead only after that has lasted for a day."""
 
-    def __init__(self) -> None:
+    def __init__(self, last_change_ns: int = 0) -> None:
+        """Takes the time of the last stored change, or 0.
+
+        A start long after that counts as a jump, because nothing tells it from an outage.
+        """
+        self._last_change_ns = last_change_ns
         self._offset_ns: int | None = None
         """The accepted wall clock minus the monotonic clock."""
         self._agreed_at = 0.0
@@ -31,6 +36,10 @@ class AgingClock:
     def read(self, wall_ns: int, monotonic: float) -> int:
         """Returns the time by which the history ages, in nanoseconds since 1970."""
         monotonic_ns = int(monotonic * NANOSECONDS_PER_SECOND)
+        long_ago_ns = wall_ns - _JUMP_ACCEPTED_AFTER_SECONDS * NANOSECONDS_PER_SECOND
+        if self._offset_ns is None and 0 < self._last_change_ns < long_ago_ns:
+            self._offset_ns = self._last_change_ns - monotonic_ns
+            self._agreed_at = monotonic
         if self._offset_ns is not None:
             steady_ns = monotonic_ns + self._offset_ns
             has_jumped = wall_ns - steady_ns > _MIN_JUMP_SECONDS * NANOSECONDS_PER_SECOND

@@ -288,6 +288,11 @@ class V3Applier:
             self._history.share_limits(revisions.obsolete.unprotected_bytes, now)
         return more
 
+    def last_change_time(self) -> int:
+        """Returns the time of either API's last stored change in nanoseconds since 1970, or 0."""
+        v2_time = 0 if self._history is None else self._history.latest
+        return max(self.store.revisions.last_time(), v2_time)
+
     def _free_slice(self) -> bool:
         """Frees a slice of the stores that are out of use, and returns whether there are any."""
         if self._replaced and not self._sweep_holds:

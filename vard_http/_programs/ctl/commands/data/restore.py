@@ -242,7 +242,8 @@ def _apply(
     if problems:
         raise command_error(ExitCode.SERVER_ERROR, f"{len(problems)} of {total} not restored")
     skipped = f", {len(plan.skipped)} skipped" if plan.skipped else ""
-    echo_error(f"{pluralize(len(plan.writes), 'key', 'keys')} restored{skipped}")
+    if plan.writes:
+        echo_error(f"{pluralize(len(plan.writes), 'key', 'keys')} restored{skipped}")
 
 
 def _create_directories(session: Session, plan: UndoPlan) -> None:

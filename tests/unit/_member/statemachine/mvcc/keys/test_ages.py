@@ -39,3 +39,10 @@ def test_a_jump_ahead_counts_only_after_a_day():
     assert clock.read(START + 20 * SECOND, 20) == START + 20 * SECOND
     assert clock.read(START + 99 * DAY, 30) == START + 30 * SECOND
     assert clock.read(START + 100 * DAY, 30 + DAY / SECOND) == START + 100 * DAY
+
+
+def test_a_start_long_after_the_last_change_counts_as_a_jump():
+    assert AgingClock(START).read(START + DAY // 2, 0) == START + DAY // 2
+    clock = AgingClock(START)
+    assert clock.read(START + 99 * DAY, 5) == START
+    assert clock.read(START + 100 * DAY, 5 + DAY / SECOND) == START + 100 * DAY
