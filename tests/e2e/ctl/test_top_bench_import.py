@@ -66,7 +66,7 @@ def test_import_skips_hidden_and_expired_keys(server: Server, snapshot: str) -> 
         0,
         f"starting to import snapshot {snapshot} with 2 clients\nfinished importing 3 keys\n",
     )
-    assert run(server, "ls", "--sort", "-r").out == "/a\n/dir\n/dir/b\n/later\n"
+    assert run(server, "ls", "--sort", "-r").out == "/a\n/dir\n/dir/b\n/dir/empty\n/later\n"
     assert run(server, "get", "/dir/b").out == "grüße\n"
     assert "TTL: 0\n" not in run(server, "-o", "extended", "get", "/later").out
 
@@ -74,6 +74,23 @@ def test_import_skips_hidden_and_expired_keys(server: Server, snapshot: str) -> 
 def test_import_copies_named_hidden_keys(server: Server, snapshot: str) -> None:
     assert run(server, "import", "--snap", snapshot, "--hidden", "/_hidden").status == 0
     assert run(server, "get", "/_hidden/c").out == "3\n"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("name", "status"), [(f"{900:020d}", 0), ("2", 1)], ids=["long", "short"])
+def test_import_keeps_a_queues_ttl_and_order_or_names_it(tmp_path, name, status):
+    queue = _legacy_node("", {name: _legacy_node("old")}, expires="2099-01-01T00:00:00Z")
+    path = tmp_path / "old.snap"
+    root = _legacy_node("", {"queue": queue})
+    path.write_text(json.dumps({"Root": root, "CurrentIndex": 900, "CurrentVersion": 2}))
+    with start_server("vard") as server, Client(server.endpoint.client_url) as client:
+        for _ in range(2):
+            result = run(server, "import", "--snap", str(path))
+            assert (result.status, "in /queue would sort" in result.err) == (status, bool(status))
+        client.create_in_order("/queue", "new")
+        listed = client.get("/queue", sorted=True).node
+    assert listed.ttl
+    assert status or [node.value for node in listed.nodes] == ["old", "new"]
 
 
 def test_import_needs_a_readable_snapshot(tmp_path: Path) -> None:

@@ -21,22 +21,38 @@ class MigratedKey(NamedTuple):
     path: str
     value: str
     ttl: int | None
+    has_short_name: bool = False
+    """The key is an in-order key of etcd 0.4, whose name is its index without leading zeros."""
+
+
+class MigratedDirectory(NamedTuple):
+    """Holds a directory that its keys alone would not recreate: it is empty, or has a TTL."""
+
+    path: str
+    ttl: int | None
 
 
 def read_migration(file: Path, hidden: Sequence[str], now: int) -> list[MigratedKey]:
-    """Returns all keys that are not hidden, then those at and below the paths in `hidden`.
+    """Returns only the keys of `read_nodes`."""
+    return [node for node in read_nodes(file, hidden, now) if isinstance(node, MigratedKey)]
 
-    `now` is in nanoseconds since 1970, and keys that have expired by then are omitted. Raises
-    TransferError and OSError.
+
+def read_nodes(
+    file: Path, hidden: Sequence[str], now: int
+) -> list[MigratedKey | MigratedDirectory]:
+    """Returns all nodes that are not hidden, then those at and below the paths in `hidden`.
+
+    A directory precedes the nodes in it. `now` is in nanoseconds since 1970, and nodes that have
+    expired by then are omitted. Raises TransferError and OSError.
     """
     try:
         root = read_root(file.read_bytes())
     except (msgspec.DecodeError, RecursionError, ValueError) as error:
         raise TransferError(f"{file} is not a snapshot of etcd 0.4: {error}") from error
-    keys = list(_keys("", root, now, hidden=False))
+    nodes = list(_nodes("", root, now, hidden=False))
     for top in hidden:
-        keys += _keys("/" + top.strip("/"), _find_node(root, top, file), now, hidden=True)
-    return keys
+        nodes += _nodes("/" + top.strip("/"), _find_node(root, top, file), now, hidden=True)
+    return nodes
 
 
 def _find_node(root: Directory, path: str, file: Path) -> Node | Directory:
@@ -49,20 +65,31 @@ def _find_node(root: Directory, path: str, file: Path) -> Node | Directory:
     return current
 
 
-def _keys(path: str, top: Node | Directory, now: int, *, hidden: bool) -> Iterator[MigratedKey]:
+def _nodes(
+    path: str, top: Node | Directory, now: int, *, hidden: bool
+) -> Iterator[MigratedKey | MigratedDirectory]:
     stack = [(path, top)]
     while stack:
         path, current = stack.pop()
-        node = current.node if isinstance(current, Directory) else current
-        if node.expires and node.expires <= now:
+        if _has_expired(current, now):
             continue
-        if isinstance(current, Directory):
-            stack.extend(
-                (f"{path}/{name.decode()}", child)
-                for name, child in reversed(current.children.items())
-                if hidden or not name.startswith(b"_")
-            )
-        else:
-            seconds_rounded_up = -((now - node.expires) // NANOSECONDS_PER_SECOND)
-            ttl = seconds_rounded_up if node.expires else None
-            yield MigratedKey(path, (node.value or b"").decode(), ttl)
+        node = current.node if isinstance(current, Directory) else current
+        seconds_rounded_up = -((now - node.expires) // NANOSECONDS_PER_SECOND)
+        ttl = seconds_rounded_up if node.expires else None
+        if not isinstance(current, Directory):
+            has_short_name = path.endswith(f"/{node.created}")
+            yield MigratedKey(path, (node.value or b"").decode(), ttl, has_short_name)
+            continue
+        children = [
+            (f"{path}/{name.decode()}", child)
+            for name, child in reversed(current.children.items())
+            if (hidden or not name.startswith(b"_")) and not _has_expired(child, now)
+        ]
+        if path and (ttl is not None or not children):
+            yield MigratedDirectory(path, ttl)
+        stack += children
+
+
+def _has_expired(current: Node | Directory, now: int) -> bool:
+    node = current.node if isinstance(current, Directory) else current
+    return 0 < node.expires <= now

@@ -1,8 +1,10 @@
 """`vardctl import`, which loads an etcd 0.4 snapshot as etcdctl 2 did."""
 
+import posixpath
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -14,18 +16,19 @@ from vard_http._programs.ctl.options import no_arguments
 from vard_http._programs.ctl.output.console import (
     CommandError,
     ExitCode,
+    command_error,
     echo,
     echo_error,
     from_client_error,
 )
 from vard_http._programs.ctl.session import Session, pass_session
-from vard_http.client import Client, ClientError
+from vard_http.client import Client, ClientError, NotFile
 
 if TYPE_CHECKING:
-    from vard_http._features.backup.etcd.migration import MigratedKey
+    from vard_http._features.backup.etcd.migration import MigratedDirectory, MigratedKey
 
 _MIN_TTL_SECONDS: Final = 300
-"""A key that would expire sooner gets this TTL, so that it outlives the import."""
+"""A node that would expire sooner gets this TTL, so that it outlives the import."""
 
 
 @click.command("import", cls=GoCommand)
@@ -54,35 +57,81 @@ def import_snapshot(session: Session, snap: str, hidden: Sequence[str], clients:
     if not snap:
         echo("no snapshot file provided (use --snap)")
         raise CommandError(ExitCode.BAD_ARGUMENTS)
-    keys = _read_snapshot(Path(snap), hidden)
+    directories, keys = _read_snapshot(Path(snap), hidden)
     echo(f"starting to import snapshot {snap} with {clients} clients")
+    for directory in directories:
+        _copy_directory(session.cluster, directory)
     with ThreadPoolExecutor(max(clients, 1)) as pool:
         # The first failure, or Ctrl-C, cancels the copies that have not started.
         list(pool.map(partial(_copy_key, session.cluster), keys))
+    _keep_order_of_queues(session.cluster, keys)
     echo(f"finished importing {len(keys)} keys")
 
 
-def _read_snapshot(file: Path, hidden: Sequence[str]) -> "list[MigratedKey]":
+def _read_snapshot(
+    file: Path, hidden: Sequence[str]
+) -> "tuple[list[MigratedDirectory], list[MigratedKey]]":
     from vard_http._features.backup import TransferError
-    from vard_http._features.backup.etcd.migration import read_migration  # imports the whole server
+    from vard_http._features.backup.etcd import migration  # imports the whole server
 
     try:
-        return read_migration(file, hidden, time.time_ns())
+        nodes = migration.read_nodes(file, hidden, time.time_ns())
     except OSError as error:
         echo(f"cannot read snapshot file {file}")
         raise CommandError(ExitCode.BAD_ARGUMENTS, error.strerror) from error
     except TransferError as error:
         raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error
+    directories = [node for node in nodes if isinstance(node, migration.MigratedDirectory)]
+    return directories, [node for node in nodes if isinstance(node, migration.MigratedKey)]
+
+
+def _copy_directory(client: Client, directory: "MigratedDirectory") -> None:
+    ttl = _extended_ttl(directory.path, directory.ttl)
+    with _command_errors():
+        try:
+            client.make_directory(directory.path, ttl=ttl)
+        except NotFile:  # The directory exists.
+            client.make_directory(directory.path, ttl=ttl, prev_exist=True)
 
 
 def _copy_key(client: Client, key: "MigratedKey") -> None:
     echo_error(f"copying key: {key.path}")
-    ttl = key.ttl
-    if ttl is not None and ttl < _MIN_TTL_SECONDS:
-        ttl = _MIN_TTL_SECONDS
-        echo_error(f"extending key {key.path}'s ttl to {ttl} seconds")
+    with _command_errors():
+        client.set(key.path, key.value, ttl=_extended_ttl(key.path, key.ttl))
+
+
+def _extended_ttl(path: str, ttl: int | None) -> int | None:
+    if ttl is None or ttl >= _MIN_TTL_SECONDS:
+        return ttl
+    echo_error(f"extending key {path}'s ttl to {_MIN_TTL_SECONDS} seconds")
+    return _MIN_TTL_SECONDS
+
+
+def _keep_order_of_queues(client: Client, keys: "Sequence[MigratedKey]") -> None:
+    """Makes new in-order keys sort after the imported ones, or raises CommandError."""
+    from vard_http._apis.gateway.layout import in_order_number
+    from vard_http._base.util.formatting import summarize_paths
+    from vard_http._features.backup.queues import raise_next_name
+
+    numbers = {key: in_order_number(key.path.encode()) for key in keys}
+    highest = max(numbers.values(), default=0)
+    with _command_errors():
+        reached = highest and raise_next_name(client, highest)
+    # A name with leading zeros sorts before a short one at any index.
+    unordered = (key for key in keys if key.has_short_name or numbers[key] > reached)
+    if ahead := {posixpath.dirname(key.path).encode() for key in unordered}:
+        reason = (
+            f"all keys are imported, but new in-order keys in {summarize_paths(sorted(ahead))}"
+            " would sort before them. Let the consumers empty these queues before the producers"
+            " start"
+        )
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+
+
+@contextmanager
+def _command_errors() -> Iterator[None]:
     try:
-        client.set(key.path, key.value, ttl=ttl)
+        yield
     except ClientError as error:
         raise from_client_error(error, unavailable_status=ExitCode.SERVER_ERROR) from error
     except ValueError as error:  # a name such as ".."
