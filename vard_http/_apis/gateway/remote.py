@@ -12,6 +12,7 @@ from vard_http._apis.gateway.mirror import KeyChange
 from vard_http._apis.gateway.protocol import Changes, Unavailable, WatchUpdate, watch_error
 from vard_http._base.pb.jsonpb import to_json
 from vard_http._base.pb.messages import ResponseHeader, TxnRequest, TxnResponse
+from vard_http.client import ClusterUnavailable
 from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.v3 import messages as v3
 
@@ -34,13 +35,20 @@ class V3Client(Protocol):
 
 
 class RemoteUpstream:
-    """Implements `Upstream` on a client."""
+    """Implements `Upstream` on a client. `forget_token` makes that client log in again."""
 
-    def __init__(self, client: V3Client) -> None:
+    def __init__(self, client: V3Client, forget_token: Callable[[], None] = lambda: None) -> None:
         self._client = client
+        self._forget_token = forget_token
 
     async def call(self, call: Call[T]) -> T:
-        return await self._client.call(call)
+        try:
+            return await self._client.call(call)
+        except ClusterUnavailable:
+            # etcd's token has a Raft index. After a restore, etcd waits for that instead of
+            # rejecting the token, so every call would time out.
+            self._forget_token()
+            raise
 
     async def txn(self, request: TxnRequest) -> TxnResponse:
         call = Call(replace(_EMPTY_TXN, body=to_json(request)), v3.read_response)

@@ -251,6 +251,11 @@ class Api:
             return True  # Auth was enabled after the login, and the certificate names another user.
         return ErrorText.STALE_TOKEN.matches(error) or ErrorText.NO_USER.matches(error)
 
+    def forget_token(self) -> None:
+        """Makes the next call log in again, if there are credentials."""
+        if self._login is not None:
+            self.token = None
+
     def log_in(self) -> Operation[None]:
         """Obtains a new token, which is empty if the cluster has authentication disabled."""
         assert self._login is not None
