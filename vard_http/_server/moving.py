@@ -46,7 +46,9 @@ def move_keys(
     """
     url = etcd.endpoints[0]
     # Only this user can reach the gateway's socket, so the gateway needs no authentication.
-    upstream = UpstreamWatcher(RemoteUpstream(etcd), prefix, requires_auth=lambda: False)
+    upstream = UpstreamWatcher(
+        RemoteUpstream(etcd, etcd.api.forget_token), prefix, requires_auth=lambda: False
+    )
     wait_for(upstream.current_revision())  # fails early on a wrong address or password
     with TemporaryDirectory() as directory, ExitStack() as stack:
         serving = AsyncExitStack()
@@ -55,7 +57,13 @@ def move_keys(
         listening = socket.create_server(path, family=socket.AF_UNIX)
         wait_for(serve(serving, upstream, load([], {}), [BoundSocket(listening, True, False)]))
         gateway = Client([url], timeout=REQUEST_TIMEOUT_SECONDS, unix_socket=path)
-        copy_keys = partial(import_v2, hidden=hidden, overwrite=overwrite, follow=True)
+        copy_keys = partial(
+            import_v2,
+            hidden=hidden,
+            overwrite=overwrite,
+            follow=True,
+            has_one_history=lambda: upstream.has_one_history,
+        )
         if to_v3:
             copy_keys(v2_client, gateway, bulk_writer=partial(_create_files, upstream, url))
         else:

@@ -139,3 +139,43 @@ def test_a_restart_of_the_upstream_ends_no_watch_whatever_the_keys_are(kind):
         write(gateway, "after", "1")
         assert read_events(watch, 1)[0]["node"]["value"] == "1"
         assert "reloading" not in gateway.log()
+
+
+@pytest.mark.etcd
+def test_a_gateway_logs_in_again_after_a_restore(tmp_path):
+    with start_server("etcd", ["--enable-v2=false", "--bcrypt-cost=4"]) as upstream:
+        v3.add_users(upstream)
+        v3.enable_auth(upstream)
+        data = upstream.directory / "data"
+        upstream.terminate()
+        shutil.copytree(data, tmp_path / "backup")
+        upstream.start()
+        token = v3.log_in(upstream, "root")
+        for _ in range(50):
+            v3.put(upstream, f"{PREFIX}/key", "discarded", token=token)
+        (tmp_path / "password").write_text("root")
+        login = ["--user=root", f"--password-file={tmp_path / 'password'}"]
+        with Gateway([upstream.endpoint.client_url], login) as gateway:
+            gateway.start()
+            upstream.kill()
+            shutil.rmtree(data)
+            shutil.copytree(tmp_path / "backup", data)
+            upstream.start()
+            wait_until(lambda: "reloading" in gateway.log(), "the comparison")
+            wait_until(lambda: get(gateway, "/health").status == 200, "health")
+
+
+@each_upstream
+def test_a_compaction_just_after_the_copys_revision_ends_no_watch(kind):
+    with linked_gateway(kind, is_large=False) as (upstream, _, gateway):
+        write(gateway, "key", "1")
+        watch = open_watch(gateway.port, "/v2/keys/after?wait=true")
+        watch.wait_head()
+        v3.post_v3(upstream, "kv/compaction", revision=v3.put(upstream, "elsewhere", ""))
+        revision = revision_of(upstream)
+        wait_until(lambda: revision_of(upstream) > revision, "the gateway's put")
+        wait_until_current(gateway)
+        upstream.restart()
+        wait_until_current(gateway)
+        write(gateway, "after", "1")
+        assert read_events(watch, 1)[0]["node"]["value"] == "1"

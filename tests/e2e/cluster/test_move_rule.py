@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -209,3 +210,35 @@ def test_a_gateway_names_keys_after_a_copied_one_however_high_that_is() -> None:
         one.set(f"/queue/{10**9:020d}", "copied")
         one.set(f"/times/{10**20 - 1}", "not an index")
         assert other.create_in_order("/queue", "new").node.key == f"/queue/{10**9 + 1:020d}"
+
+
+@pytest.mark.parametrize(
+    ("restored", "later_writes"),
+    [pytest.param("new", 50, marks=pytest.mark.ci), ("new", 0), ("old", 0)],
+)
+@pytest.mark.parametrize("is_back", [False, True], ids=["forth", "back"])
+def test_a_restore_during_a_move_is_named(restored, later_writes, is_back, tmp_path):
+    with start_server("etcd") as old, start_server("etcd", ["--enable-v2=false"]) as new:
+        server = new if restored == "new" else old
+        data = server.directory / "data"
+        server.terminate()
+        shutil.copytree(data, tmp_path / "backup")
+        server.start()
+        for number in range(10):
+            if is_back:
+                v3.put(new, f"{PREFIX}/{number}", "1")
+            else:
+                write(old, str(number), "1")
+        old_url, new_url = old.endpoint.client_url, new.endpoint.client_url
+        arguments = [f"--from={old_url}", f"--to={new_url}", f"--prefix={PREFIX}"]
+        if is_back:
+            arguments = [f"--from={new_url}", f"--to={old_url}", f"--from-prefix={PREFIX}"]
+        migration = Migration(None, None, arguments, tmp_path / "log")
+        with migration.moving(status=1):
+            server.kill()
+            shutil.rmtree(data)
+            shutil.copytree(tmp_path / "backup", data)
+            server.start()
+            for _ in range(later_writes):
+                v3.put(new, "elsewhere", "")
+        assert "restored from a backup" in migration.log.read_text()

@@ -100,6 +100,8 @@ class UpstreamWatcher:
         self.leases = FileLeases(client, prefix)
         self.ready = asyncio.Event()
         self.header = ResponseHeader()
+        self.has_one_history = True
+        """False once the mirror could not be shown to belong to the upstream's history."""
         self._auth_enabled = False
         self.requires_auth = requires_auth or (lambda: self._auth_enabled)
         """Returns whether v2 clients must authenticate. By default, `probe` finds that out."""
@@ -262,9 +264,9 @@ class UpstreamWatcher:
                 newest = await self.current_revision()
                 if not self.ready.is_set() or self._needs_reload:
                     await self._reload(newest)
-                elif newest < self.mirror.index or not await self._has_same_history():
+                elif not await self._may_continue(newest):
                     log.warning(
-                        "etcd has another history than the copy; reloading",
+                        "etcd was restored or compacted; reloading",
                         revision=self.mirror.index,
                     )
                     self._needs_reload = True
@@ -282,6 +284,14 @@ class UpstreamWatcher:
                 if self._watch is not None:
                     self._watch.cancel()
             await asyncio.sleep(RETRY_INTERVAL_SECONDS)
+
+    async def _may_continue(self, newest: int) -> bool:
+        """Returns whether a new watch may continue the mirror. Raises ClientError."""
+        with contextlib.suppress(WatchCompacted):
+            if newest >= self.mirror.index and await self._has_same_history():
+                return True
+        self.has_one_history = False
+        return False
 
     async def probe(self) -> None:
         """Checks periodically whether auth is enabled. This also detects a partition while idle."""
@@ -376,10 +386,10 @@ class UpstreamWatcher:
         raise Unavailable("the connection was closed")
 
     async def _is_compacted(self) -> bool:
-        """Returns whether a new watch could not continue where the mirror is."""
+        """Returns whether the mirror could no longer be compared with the upstream."""
         key = v3.to_base64(self.prefix + SYNC_KEY)
         try:
-            await self.call("kv/range", key=key, count_only=True, revision=self.mirror.index + 1)
+            await self.call("kv/range", key=key, count_only=True, revision=self.mirror.index)
         except v3.Refused as error:
             if error.code != v3.COMPACTED:
                 raise

@@ -106,12 +106,16 @@ class V2Copier:
     _: KW_ONLY
     overwrite: bool = False
     bulk_writer: BulkWriter | None = None
+    has_one_history: Callable[[], bool] = lambda: True
+    """Returns False once a side may have been restored from a backup."""
 
     def __post_init__(self) -> None:
         self.written = 0
         self._ledger = Ledger()
         self._has_read = False
         self._source_index = 0
+        self._reached: dict[Client, int] = {self.source: 0, self.target: 0}
+        """The highest index that each side has shown."""
         self._highest_name = 0
         """The highest in-order name that the target was asked to exceed."""
         self._names_exceed = 0
@@ -255,7 +259,7 @@ class V2Copier:
         # They come first, so that the later reads show it if one has expired with its directory.
         for path in self.hidden:
             for client, nodes in ((self.source, source), (self.target, target)):
-                subtree = _list(client, path)
+                subtree = self._list(client, path)
                 nodes.update(item for item in subtree.nodes.items() if is_within(item[0], path))
                 tops.add(subtree.top)
 
@@ -278,14 +282,29 @@ class V2Copier:
 
     def _read_both(self, path: bytes) -> tuple[Subtree, Subtree]:
         """Reads the same subtree from the source and from the target. It includes `path`."""
-        originals = _list(self.source, path)
+        originals = self._list(self.source, path)
         if path == b"/":
             self._source_index = originals.etcd_index
             if not (originals.nodes or self._ledger or self.hidden or self._ledger.is_following):
                 return originals, originals  # with nothing to copy, the target needs no v2 API
-        copies = _list(self.target, originals.top)
+        copies = self._list(self.target, originals.top)
         self._names_exceed = max(self._names_exceed, copies.etcd_index)
         return (originals, copies) if copies.top == originals.top else self._read_both(copies.top)
+
+    def _list(self, client: Client, path: bytes) -> Subtree:
+        """Reads a subtree. Raises TransferError, also if a side has returned to an earlier state.
+
+        The ledger would take that for the writes of clients.
+        """
+        reached = self._reached[client]
+        subtree = _list(client, path)
+        if subtree.etcd_index < reached or not self.has_one_history():
+            raise TransferError(
+                "a server may have been restored from a backup during this run, so copied keys may"
+                " be missing. Run this again; if no client has moved yet, with --overwrite"
+            )
+        self._reached[client] = max(self._reached[client], subtree.etcd_index)
+        return subtree
 
     def _write(
         self, tops: Collection[bytes], source: Versions, target: Versions
@@ -312,6 +331,7 @@ class V2Copier:
             path = result.step.path
             if result.error is None:
                 self.written += 1
+                self._reached[self.target] = max(self._reached[self.target], result.modified)
                 ledger.succeeded(result.step, copy, clocks.monotonic())
             elif isinstance(result.error, _CONCURRENT_WRITE_ERRORS):
                 ledger.rejected(result.step)

@@ -273,8 +273,7 @@ class Ledger:
             record.must_write = True
         else:
             record.is_taken = True
-            if not in_order_number(path):  # a consumer may have taken the key for the second time
-                self._settle(path)
+            self._settle(path)
 
     def _observe_source(
         self, path: bytes, original: Version | None, was_taken: bool, has_expired: bool
@@ -396,7 +395,10 @@ class Ledger:
 
     def _settle(self, path: bytes) -> None:
         """Ends the doubt about a node that differed at the start."""
-        if self.problems.get(path) in _SETTLED_BY_A_WRITE:
+        problem = self.problems.get(path)
+        if problem is Problem.ONLY_IN_SOURCE and in_order_number(path):
+            return  # A consumer may have taken the key for the second time.
+        if problem in _SETTLED_BY_A_WRITE:
             del self.problems[path]
 
     def _recorded_within(self, top: bytes) -> Iterator[bytes]:

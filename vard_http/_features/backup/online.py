@@ -3,7 +3,7 @@
 It finds out which of the v2 and v3 APIs each server has, and runs copy_v2.py and copy_v3.py.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from vard_http._base.util.formatting import pluralize
@@ -102,10 +102,12 @@ def import_v2(
     overwrite: bool,
     follow: bool = False,
     bulk_writer: BulkWriter | None = None,
+    has_one_history: Callable[[], bool] = lambda: True,
 ) -> None:
     """Copies the v2 keys. With `follow` it also copies their changes, until Ctrl-C."""
     copier = _make_v2_copier(source, target, hidden, overwrite=overwrite)
     copier.bulk_writer = bulk_writer
+    copier.has_one_history = has_one_history
     report = follow_changes(copier) if follow else copier.copy()
     for line in report:
         print_status(line)

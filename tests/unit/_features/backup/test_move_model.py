@@ -87,7 +87,9 @@ class StoreClient:
         try:
             return self._around(send, is_write)
         except StoreError as error:
-            raise BY_CODE[error.code](error.code, "", error.cause[2:].decode()) from None
+            raise BY_CODE[error.code](
+                error.code, "", error.cause[2:].decode(), error.index
+            ) from None
 
     @staticmethod
     def _path(key):
@@ -562,3 +564,13 @@ def test_a_burst_of_in_order_keys_reaches_a_consumer_in_order(scene) -> None:
     for number in range(10):
         scene.source.create_in_order("/queue", str(number))
     assert (scene.end(), scene.run.overtaken) == ("", set())
+
+
+def test_a_key_that_a_consumer_may_have_got_twice_stays_named_after_both_sides_lose_it(scene):
+    scene.target.set("/still/0", "")
+    key = scene.source.create_in_order("/queue", "job").node.key
+    scene.start()
+    for client in (scene.target, scene.source):
+        client.delete(key)
+        scene.follow()
+    assert key.encode() in scene.run.copier.problems
