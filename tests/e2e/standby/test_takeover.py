@@ -1,4 +1,5 @@
 import asyncio
+import json
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -83,6 +84,11 @@ def test_clients_continue_at_the_same_address(http_server):
             assert [next(events).kv.revision for _ in revisions] == list(revisions)
         standby.restart()
         await_status(old, state="promoted", healthy=True)
+        for kind, state in (("NOSPACE", "promoted"), ("CORRUPT", "fenced")):
+            alarm = json.dumps({"action": "ACTIVATE", "memberID": 1, "alarm": kind})
+            send(standby, "POST", "/v3/maintenance/alarm", alarm)
+            assert kind in await_status(standby, state=state, healthy=False)["problem"]
+        assert "rejects writes" in fails(standby, *TAKEOVER, "true")
 
 
 def test_the_old_source_becomes_the_standby_and_takes_over_again():

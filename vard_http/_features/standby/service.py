@@ -233,7 +233,7 @@ class StandbyService:
         return status
 
     async def _confirmed(self, status: Status) -> Status:
-        """Returns `status`, but with a problem if it says "promoted" without a quorum."""
+        """Returns `status`, but with a problem if it says "promoted" and writes would fail."""
         if status.state != Phase.PROMOTED:
             return status
         try:
@@ -241,6 +241,11 @@ class StandbyService:
                 await self._replica.read_barrier()
         except (ReplicaError, TimeoutError):
             return replace(status, healthy=False, problem=NO_LEADER, advice=START_MEMBERS)
+        if self._replica.mvcc.alarms.has(AlarmType.NOSPACE):
+            problem = "the NOSPACE alarm makes the cluster reject writes"
+            return replace(
+                status, healthy=False, problem=problem, advice="see `vardctl alarm list`"
+            )
         return self.status()
 
     async def _answer_as_leader(self, query: Query) -> Status:

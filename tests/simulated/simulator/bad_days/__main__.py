@@ -11,6 +11,8 @@ from tests.simulated.simulator.bad_days.day import BadDay, play
 from tests.simulated.simulator.bad_days.procedures import PROCEDURES
 from tests.simulated.simulator.bad_days.search import enumerate_days, sample, starts
 
+_PROGRESS_INTERVAL = 100
+
 
 def _parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__)
@@ -19,14 +21,14 @@ def _parse_arguments():
     parser.add_argument("--samples", type=int, default=0, help="also play this many longer days")
     parser.add_argument("--procedure", choices=PROCEDURES, action="append", help="only this one")
     parser.add_argument("--step", help="only this one")
-    parser.add_argument("--last-release", action="store_true", help="run that release's code")
+    parser.add_argument("--release", choices=("0.12.0",), help="run that release's code")
     parser.add_argument("--jobs", type=int, default=multiprocessing.cpu_count())
     return parser.parse_args()
 
 
 def main():
     arguments = _parse_arguments()
-    play_one = partial(play, on_last_release=arguments.last_release)
+    play_one = partial(play, version=arguments.release)
     if arguments.day:
         outcome = play_one(arguments.day)
         print(outcome.trace, outcome.failure or "passed", sep="\n")
@@ -42,6 +44,8 @@ def main():
         for days, depth in ((first, arguments.depth), (sampled, 0)):
             for day, outcome in enumerate_days(days, depth, play_all):
                 counts["sampled" if days is sampled else f"of length {len(day.events)}"] += 1
+                if counts.total() % _PROGRESS_INTERVAL == 0:
+                    print(f"{dict(counts)}, now at {day}", file=sys.stderr)
                 if outcome.failure:
                     counts["failed"] += 1
                     print(day, outcome.failure, flush=True)

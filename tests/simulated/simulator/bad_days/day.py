@@ -22,7 +22,7 @@ from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.run import simulated_world
 from tests.simulated.simulator.members.script import until
 from tests.simulated.simulator.schedule import Schedule
-from tests.simulated.simulator.system.releases import CURRENT, last_release
+from tests.simulated.simulator.system.releases import CURRENT, earlier_release
 
 VICTIMS = ("vardctl", "leader", "target", "source")
 
@@ -41,6 +41,7 @@ _DISARM_SECONDS = 0.3
 _HOUR_SECONDS = WAIT_SECONDS + 3
 """All deadlines pass in this time. The dates advance by the rest of the hour."""
 
+_PROFILE = "members:size=1,skew_percent=0,budget_percent=0,kill"
 _ROUNDS_OF_ADVICE = 8
 _NANOSECONDS_PER_HOUR = 3600 * 10**9
 _MAX_SIMULATOR_EVENTS = 2_000_000
@@ -71,14 +72,12 @@ class Outcome(NamedTuple):
     trace: str
 
 
-def play(day, *, on_last_release=False):
-    """Plays a bad day in a new world, and returns its outcome."""
-    profile = (
-        f"members:size=1,skew_percent=0,budget_percent=0,mixed_releases={on_last_release:d},kill"
-    )
-    with simulated_world(profile, day.seed, Schedule()) as (world, run):
+def play(day, version=None):
+    """Plays a bad day in a new world, and returns its outcome. `version` names a release."""
+    releases = (CURRENT, earlier_release(version)) if version else (CURRENT,)
+    with simulated_world(_PROFILE, day.seed, Schedule(), releases) as (world, run):
         world.system.max_steps = _MAX_SIMULATOR_EVENTS
-        player = _Player(world, last_release() if on_last_release else CURRENT, day)
+        player = _Player(world, releases[-1], day)
         failure = ""
         try:
             run(player.play())

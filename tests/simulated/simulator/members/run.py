@@ -144,9 +144,13 @@ def _shorten_metrics(patch):
 
 
 @contextlib.contextmanager
-def simulated_world(profile, seed, schedule):
-    """Yields the world, and a function that runs a coroutine on the clients' machine."""
+def simulated_world(profile, seed, schedule, releases=None):
+    """Yields the world, and a function that runs a coroutine on the clients' machine.
+
+    `releases` replaces those that the profile lets the members run.
+    """
     choices = Choices(profile, seed)
+    choices.releases = releases or choices.releases
     with contextlib.ExitStack() as stack:
         root = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=SCRATCH)))
         patch = stack.enter_context(pytest.MonkeyPatch.context())

@@ -1,4 +1,4 @@
-"""The server's code: this source, or the last release under another package name."""
+"""The server's code: this source, or an earlier release under another package name."""
 
 import functools
 import importlib
@@ -31,9 +31,12 @@ class Release(NamedTuple):
 CURRENT = Release("vard_http")
 
 
-@functools.cache
 def last_release():
-    version = VERSIONS[-1]
+    return earlier_release(VERSIONS[-1])
+
+
+@functools.cache
+def earlier_release(version):
     package = "vard_http_" + version.replace(".", "_")
     _UNPACKED.mkdir(parents=True, exist_ok=True)
     if not (_UNPACKED / package).exists():
