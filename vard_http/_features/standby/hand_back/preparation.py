@@ -137,7 +137,10 @@ def _check_alarms(member: Endpoint) -> None:
 async def _check_upgraded(connection: SourceConnection) -> None:
     status = await connection.source.standby_status(connection.url)
     if status is None:
-        raise Refused(f"{connection.url} does not say which versions the members run")
+        raise Refused(
+            f"{connection.url} does not say which versions the members run: if v2 has"
+            " authentication enabled, --user must be root there too"
+        )
     if not status.has_strict_fences:
         raise Refused(
             "a member runs a version before 0.13, which lets `etcdctl alarm disarm` remove the"
