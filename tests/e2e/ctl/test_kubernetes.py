@@ -673,6 +673,18 @@ def test_an_object_outside_the_namespaces_returns_with_its_dependents(store):
     assert "configmaps/shop/owned" in store.shop()
 
 
+def test_the_resources_of_a_definition_are_named_until_they_are_back(store):
+    store.write(
+        {DEFINITION: in_json("CustomResourceDefinition", "widgets.example.com", meta=TERMINATING)}
+    )
+    store.write({"example.com/widgets/shop/blue": None, DEFINITION: None})
+    line = "kubernetes undelete crd widgets.example.com --yes"
+    result = store.vardctl(line)
+    assert (result.status, "widget/blue" in result.out) == (4, True)
+    assert store.vardctl("kubernetes undelete widget blue --namespace shop --yes").status == 0
+    assert store.vardctl(line).status == 0
+
+
 @pytest.mark.parametrize("slip", ["-n shpo", "--etcd-prefix /regsitry"])
 def test_changes_does_not_call_a_wrong_name_unchanged(store, slip):
     assert store.vardctl("kubernetes changes -n shop --since 0s").status == 0

@@ -11,6 +11,7 @@ import click
 from vard_http._base.kube.objects import (
     CLAIMS,
     CLUSTER_IDENTITY,
+    DEFINITIONS,
     SECRETS,
     VOLUMES,
     Object,
@@ -133,7 +134,7 @@ def undelete(
         raise command_error(ExitCode.SERVER_ERROR, reason)
     objects = list(state.objects.values()) if is_namespace else with_dependents(root, state.objects)
     unknown = state.unknown
-    unreadable = _possible_dependents(state, objects, stored)
+    left_out = _other_dependents(root, state, objects, stored)
     export = f"`vardctl kubernetes export {f'-n {scope}' if scope else root} --at {state.revision}`"
 
     def make_plan() -> Plan:
@@ -152,7 +153,7 @@ def undelete(
 
     plan = make_plan()
     _print_decisions(
-        [*plan.decisions, *unreadable], [text_of(history.prefix) + prefix for prefix in unknown]
+        [*plan.decisions, *left_out], [text_of(history.prefix) + prefix for prefix in unknown]
     )
     count = pluralize(len(_keys(plan, Action.RESTORE)), "object", "objects")
     if not plan.puts:
@@ -173,24 +174,32 @@ def undelete(
         if not is_namespace:
             reason = f"dependents of {printable(root)} may be missing, because {reason}"
         raise command_error(ExitCode.SERVER_ERROR, reason)
-    if unreadable:
-        kinds = ", ".join(sorted({printable(each.object.resource) for each in unreadable}))
+    if left_out:
+        kinds = ", ".join(sorted({printable(each.object.resource) for each in left_out}))
         reason = f"dependents of {printable(root)} may be missing among the deleted {kinds}"
         raise command_error(ExitCode.SERVER_ERROR, reason)
 
 
-def _possible_dependents(
-    state: State, planned: Sequence[Object], present: StoredPresent
+def _other_dependents(
+    root: Object, state: State, planned: Sequence[Object], present: StoredPresent
 ) -> list[Decision]:
-    """Lists the other objects that have been deleted since, and whose owners cannot be read."""
+    """Lists the missing objects that may have gone with `root`, but do not name it as an owner."""
     keys = {each.key for each in planned}
-    deleted = (
-        each
-        for each in state.objects.values()
-        if each.key not in keys and not present.has(each) and not each.document
-    )
-    note = "it is encrypted or unreadable, and may be a dependent: if so, undelete it by its name"
-    return [Decision(each, Action.CANNOT, note) for each in deleted]
+    plural, _, group = root.name.partition(".")
+    defined = f"{group}/{plural}" if root.resource == DEFINITIONS else None
+    decisions = []
+    for each in state.objects.values():
+        if each.key in keys or present.has(each):
+            continue
+        if each.resource == defined:
+            note = "it went with its definition: undelete it"
+        elif not each.document:
+            note = "it is encrypted or unreadable, and may be a dependent: if so, undelete it"
+        else:
+            continue
+        where = f" with --namespace {each.namespace}" if each.namespace else ""
+        decisions.append(Decision(each, Action.CANNOT, f"{note} by its name{where}"))
+    return decisions
 
 
 def _read_state(
