@@ -54,7 +54,7 @@ class _PassThroughCommand(click.Command):
     "--endpoints",
     required=True,
     metavar="URL,...",
-    help="Client URLs of the upstream etcd. HOST:PORT means HTTPS if a --peer-* TLS file is given.",
+    help="Client URLs of the upstream etcd. HOST:PORT means HTTPS if a TLS file is given for it.",
 )
 @click.option(
     "--prefix",
@@ -65,10 +65,20 @@ class _PassThroughCommand(click.Command):
 )
 @click.option("--user", metavar="NAME", help="User to log in as at the upstream etcd.")
 @click.option("--password-file", type=Path, metavar="FILE", help="File with that user's password.")
+@click.option("--cacert", metavar="FILE", help="That etcd's CA; sets --peer-trusted-ca-file.")
+@click.option("--cert", metavar="FILE", help="Client certificate for it; sets --peer-cert-file.")
+@click.option("--key", metavar="FILE", help="Key of that certificate; sets --peer-key-file.")
 @options.help_option
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED)
 def gateway(
-    endpoints: str, prefix: str, user: str | None, password_file: Path | None, flags: Sequence[str]
+    endpoints: str,
+    prefix: str,
+    user: str | None,
+    password_file: Path | None,
+    flags: Sequence[str],
+    cacert: str | None = None,
+    cert: str | None = None,
+    key: str | None = None,
 ) -> tuple[UpstreamConfig, Sequence[str]]:
     """Serve etcd's v2 API in front of an etcd that has only the v3 API.
 
@@ -81,7 +91,10 @@ def gateway(
         password = _read_password(password_file) if password_file else user
     except (ValueError, OSError) as error:
         raise click.UsageError(str(error)) from error
-    return UpstreamConfig(endpoints.split(","), parse_prefix(prefix), user, password), list(flags)
+    files = {"--peer-trusted-ca-file": cacert, "--peer-cert-file": cert, "--peer-key-file": key}
+    tls_flags = [f"{flag}={file}" for flag, file in files.items() if file is not None]
+    upstream = UpstreamConfig(endpoints.split(","), parse_prefix(prefix), user, password)
+    return upstream, [*tls_flags, *flags]
 
 
 def _read_password(file: Path) -> str:

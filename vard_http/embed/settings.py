@@ -37,7 +37,7 @@ class Settings(TypedDict, total=False):
     initial_election_tick_advance: bool
     max_txn_ops: int
     auth_token: str
-    auth_token_ttl: int
+    auth_token_ttl: str | int
     grpc_keepalive_min_time: str | timedelta
     grpc_keepalive_interval: str | timedelta
     grpc_keepalive_timeout: str | timedelta

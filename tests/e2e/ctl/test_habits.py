@@ -59,7 +59,6 @@ def test_json_is_printed_or_its_alternative_is_named(server):
     ("line", "suggestion"),
     [
         ("stauts", "status"),
-        ("del k", "rm --v3"),
         ("endpoint health", "cluster-health"),
         ("snapshot save f", "backup FILE"),
         ("user delete ann", "user remove"),

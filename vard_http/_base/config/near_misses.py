@@ -7,6 +7,7 @@ are the same on all members, gets a warning.
 import re
 from typing import Final
 
+from vard_http._base.gocompat.govalues import duration_hint as duration_hint
 from vard_http._base.util.mistyped import describe_mistyped_path, is_quoted
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 
@@ -43,15 +44,6 @@ def check_bare_duration(number: int, default_ns: int) -> None:
     smallest = default_ns // _MAX_FACTOR_BELOW_DEFAULT if default_ns else 100 * _MILLISECOND_NS
     if 0 < abs(number) < max(smallest, _MILLISECOND_NS):
         raise ValueError(f'a number without a unit means nanoseconds; did you mean "{number}s"?')
-
-
-def duration_hint(text: str) -> str:
-    """Returns the likely intent of an invalid duration as the end of a message, if there is one."""
-    if re.fullmatch(r"[0-9]+(\.[0-9]+)?", text):
-        return f'; it has no unit: did you mean "{text}s"?'
-    if days := re.fullmatch(r"([0-9]{1,6}) ?d(ays?)?", text):
-        return f'; the largest unit is h: did you mean "{24 * int(days[1])}h"?'
-    return ""
 
 
 def check_meaning(name: str, value: object) -> None:

@@ -9,9 +9,10 @@ from types import MappingProxyType
 from typing import Any, Final, Generic, TypeVar
 
 from vard_http._base.config.log.rotation import parse_log_rotation
-from vard_http._base.config.near_misses import check_bare_duration, check_meaning, duration_hint
+from vard_http._base.config.near_misses import check_bare_duration, check_meaning
 from vard_http._base.config.urls import MAX_PORT, parse_client_urls, parse_urls, split_host_port
 from vard_http._base.gocompat.govalues import (
+    duration_hint,
     parse_bool,
     parse_duration,
     parse_signed,
@@ -20,6 +21,7 @@ from vard_http._base.gocompat.govalues import (
 )
 from vard_http._base.util.invisible import describe_invisible
 from vard_http._base.util.mistyped import is_quoted
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 
 T = TypeVar("T")
 
@@ -181,6 +183,17 @@ def _parse_retention(text: str) -> int | Nanoseconds:
         return Nanoseconds(parse_duration(text))
 
 
+def _parse_seconds(text: str) -> int:
+    """Parses a number of seconds, or a duration that is one."""
+    try:
+        return parse_unsigned(text)
+    except ValueError:
+        seconds, fraction = divmod(parse_duration(text), NANOSECONDS_PER_SECOND)
+    if fraction or seconds < 0:
+        raise ValueError("parse error")
+    return seconds
+
+
 def _read_ciphers() -> dict[str, list[str]]:
     lines = Path(__file__).with_name("ciphers.txt").read_text("utf-8").splitlines()
     rows = [line.split() for line in lines if not line.startswith("#")]
@@ -206,6 +219,7 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
     "uint32": Kind(partial(_parse_at_most, 2**32 - 1), "a whole number below 2^32", (int,)),
     "signed": Kind(parse_signed, "a whole number", (int,)),
     "duration": Kind(parse_duration, 'a duration such as "300ms", "5s" or "1h30m"', (str, int)),
+    "seconds": Kind(_parse_seconds, 'whole seconds, as a number or such as "5m"', (str, int)),
     "retention": Kind(
         _parse_retention,
         'a whole number or a duration such as "5m"',

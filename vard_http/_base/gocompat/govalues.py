@@ -75,6 +75,15 @@ def parse_duration(text: str) -> int:
     return -total if text.startswith("-") else total
 
 
+def duration_hint(text: str) -> str:
+    """Returns the likely intent of an invalid duration as the end of a message, if there is one."""
+    if re.fullmatch(r"[0-9]+(\.[0-9]+)?", text):
+        return f'; it has no unit: did you mean "{text}s"?'
+    if days := re.fullmatch(r"([0-9]{1,6}) ?d(ays?)?", text):
+        return f'; the largest unit is h: did you mean "{24 * int(days[1])}h"?'
+    return ""
+
+
 def quote(text: str) -> str:
     """Returns `text` in double quotes with control characters escaped, as Go's %q does."""
     escaped = (_ESCAPES.get(character) or _escape_character(character) for character in text)

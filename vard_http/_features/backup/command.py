@@ -10,6 +10,7 @@ from typing import Final
 import click
 import msgspec
 
+from vard_http._base.command_line.spellings import connection_option, option_with_kept
 from vard_http._base.gocompat.govalues import parse_duration, parse_unsigned
 from vard_http._base.util import terminal
 from vard_http._base.util.output import is_closed_output
@@ -90,8 +91,11 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
 
 @click.command("backup", context_settings=options.HELP_LAYOUT)
 @click.argument("file")
-@click.option(
-    "--endpoint", metavar="URL", help=f"Client URL of the member (default: {_DEFAULT_ENDPOINT})."
+@connection_option(
+    "endpoints",
+    "endpoint",
+    metavar="URL,...",
+    help=f"Client URLs. The first that works sends the backup (default: {_DEFAULT_ENDPOINT}).",
 )
 @click.option(
     "--data-dir",
@@ -104,10 +108,11 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
     is_flag=True,
     help="Prompt for a new root password and store it in the backup. Needs --data-dir.",
 )
-@click.option(
+@option_with_kept(
     "--recipient",
     "--backup-recipient",
     "recipient_keys",
+    kept=["--backup-recipient"],
     multiple=True,
     metavar="age1...",
     help="Encrypt to this public key. May be repeated.",
@@ -127,9 +132,9 @@ def backup(
     FILE may be s3://BUCKET/KEY. In a directory, or below s3://BUCKET/PREFIX/, it gets a new name.
     """
     if endpoint == "" and data_dir is None:  # The default may be a member of another cluster.
-        raise click.UsageError("--endpoint is empty")
+        raise click.UsageError("--endpoints is empty")
     if endpoint and data_dir:
-        raise click.UsageError("--endpoint is not allowed with --data-dir")
+        raise click.UsageError("--endpoints is not allowed with --data-dir")
     recipients = Recipients(recipient_keys)
     address = file_address(file, recipients)
     save = partial(save_backup, address, recipients)
@@ -147,8 +152,8 @@ def backup(
         parts = archive.write_archive(content.header, content.chunks())
         saved = save(parts)
     else:
-        url = endpoint or _DEFAULT_ENDPOINT
-        client = connection.make_client(Client, url, connection.read_login())
+        urls = (endpoint or _DEFAULT_ENDPOINT).split(",")
+        client = connection.make_client(Client, urls, connection.read_login())
         saved = download_backup(client, save)
     print_status(str(saved))
 

@@ -4,12 +4,13 @@ import contextlib
 import functools
 import getpass
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
 import click
 
+from vard_http._base.command_line.spellings import connection_option
 from vard_http._base.gocompat.govalues import parse_bool
 from vard_http._base.util.invisible import describe_invisible
 from vard_http._base.util.mistyped import describe_mistyped_path
@@ -78,7 +79,7 @@ cluster_option: Final = click.option(
 
 def ignored_option(*names: str, **settings: Any) -> Callable[[CommandFunction], CommandFunction]:
     """Adds an option that exists only so that the command lines of etcd's tools are accepted."""
-    return click.option(*names, expose_value=False, help="No effect.", **settings)
+    return click.option(*names, expose_value=False, hidden=True, **settings)
 
 
 def check_arguments(arguments: Sequence[str]) -> None:
@@ -134,6 +135,8 @@ class ConnectionOptions:
     ca_file: Path | None
     cert_file: Path | None
     key_file: Path | None
+    password: str = field(default="", repr=False)
+    verifies_server: bool = True
 
     def read_login(self) -> Login | None:
         """Returns the login, or None without a user. Prompts for a missing password."""
@@ -141,20 +144,21 @@ class ConnectionOptions:
         if not name:
             return None
         if not colon:
-            password = read_password(f"Password for {name}")
+            password = self.password or read_password(f"Password for {name}")
         return Login(name, password)
 
     def make_client(
-        self, client_class: Callable[..., ClientT], url: str, login: Login | None
+        self, client_class: Callable[..., ClientT], url: str | Sequence[str], login: Login | None
     ) -> ClientT:
-        """Returns a client for the server at `url`. Raises TransferError for invalid options."""
+        """Returns a client for one URL or several. Raises TransferError for invalid options."""
         name, password = login or (None, None)
         tls = None
-        if self.ca_file or self.cert_file:
-            tls = Tls(self.ca_file, self.cert_file, self.key_file)
+        if self.ca_file or self.cert_file or not self.verifies_server:
+            tls = Tls(self.ca_file, self.cert_file, self.key_file, verify=self.verifies_server)
+        urls = [url] if isinstance(url, str) else url
         try:
             return client_class(
-                [url], username=name, password=password, tls=tls, timeout=REQUEST_TIMEOUT_SECONDS
+                urls, username=name, password=password, tls=tls, timeout=REQUEST_TIMEOUT_SECONDS
             )
         except ValueError as error:
             raise TransferError(str(error)) from error
@@ -163,38 +167,41 @@ class ConnectionOptions:
 def connection_options(
     parameter: str, prefix: str = ""
 ) -> Callable[[CommandFunction], CommandFunction]:
-    """Adds --user, --ca-file, --cert-file and --key-file, each with a `prefix` such as "from-".
+    """Adds the options for the login and for TLS, each with a `prefix` such as "from-".
 
-    The command receives all four as one ConnectionOptions, in the argument named `parameter`.
+    The command receives them as one ConnectionOptions, in the argument named `parameter`.
     """
 
-    def file_option(name: str, help: str) -> Callable[[CommandFunction], CommandFunction]:
-        return click.option(
-            f"--{prefix}{name}-file",
-            f"{parameter}_{name}",
-            type=parse_path,
-            metavar="FILE",
-            help=help,
-        )
+    def option(name: str, **settings: Any) -> Callable[[CommandFunction], CommandFunction]:
+        return connection_option(name, f"{parameter}_{name.replace('-', '_')}", prefix, **settings)
+
+    file_option = functools.partial(option, type=parse_path, metavar="FILE")
 
     def decorate(function: CommandFunction) -> CommandFunction:
-        @click.option(
-            f"--{prefix}user",
-            f"{parameter}_user",
+        @option(
+            "user",
             default="",
             metavar="NAME[:PASSWORD]",
             help="User to log in as. Prompts for the password if it is omitted.",
         )
-        @file_option("ca", "Certificates of the authorities to trust.")
-        @file_option("cert", "Client certificate.")
-        @file_option("key", "Key of the client certificate.")
+        @option("password", default="", metavar="PASSWORD", help="That user's password.")
+        @file_option("cacert", help="Certificates of the authorities to trust.")
+        @file_option("cert", help="Client certificate.")
+        @file_option("key", help="Key of the client certificate.")
+        @option(
+            "insecure-skip-tls-verify",
+            is_flag=True,
+            help="Accept any server certificate, and therefore also a man in the middle.",
+        )
         @functools.wraps(function)
         def with_connection(**arguments: Any) -> None:
             connection = ConnectionOptions(
                 user=arguments.pop(f"{parameter}_user"),
-                ca_file=arguments.pop(f"{parameter}_ca"),
+                ca_file=arguments.pop(f"{parameter}_cacert"),
                 cert_file=arguments.pop(f"{parameter}_cert"),
                 key_file=arguments.pop(f"{parameter}_key"),
+                password=arguments.pop(f"{parameter}_password"),
+                verifies_server=not arguments.pop(f"{parameter}_insecure_skip_tls_verify"),
             )
             function(**arguments, **{parameter: connection})
 

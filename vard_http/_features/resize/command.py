@@ -7,6 +7,8 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.seconds import Seconds
+from vard_http._base.command_line.spellings import connection_option
 from vard_http._base.config.urls import parse_urls
 from vard_http._base.dial.tls import Tls
 from vard_http._features.backup.status import print_status
@@ -55,12 +57,12 @@ def _peer_url(text: str) -> str:
     is_flag=True,
     help="For generated URLs: accept further members, and a cluster that is down.",
 )
-@click.option("--cacert", metavar="FILE", help="The peers' CA.")
-@click.option("--cert", metavar="FILE", help="A peer certificate.")
-@click.option("--key", metavar="FILE", help="Its key.")
+@connection_option("cacert", "cacert", metavar="FILE", help="The peers' CA.")
+@connection_option("cert", "cert", metavar="FILE", help="A peer certificate.")
+@connection_option("key", "key", metavar="FILE", help="Its key.")
 @click.option(
     "--wait",
-    type=click.IntRange(min=0),
+    type=Seconds(click.IntRange(min=0)),
     default=60,
     metavar="SECONDS",
     help="Give up after this long (default: 60).",

@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 _EQUIVALENTS: Final = {
-    "del": "vardctl rm --v3 KEY",
     "endpoint": "vardctl status",
     "endpoint health": "vardctl cluster-health",
     "endpoint hashkv": "etcdctl endpoint hashkv",

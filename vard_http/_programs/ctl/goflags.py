@@ -14,7 +14,13 @@ from typing import Any, TypeVar
 
 import click
 
-from vard_http._base.gocompat.govalues import parse_bool, parse_duration, parse_signed, quote
+from vard_http._base.gocompat.govalues import (
+    duration_hint,
+    parse_bool,
+    parse_duration,
+    parse_signed,
+    quote,
+)
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._programs.ctl.etcdctl_forms import equivalent_of
 from vard_http._programs.ctl.output.console import CommandError, echo
@@ -110,7 +116,10 @@ class GoValue(click.ParamType[T]):
 
 def parse_seconds(text: str) -> float:
     """Converts a Go duration, such as `1m30s` or `500ms`, to seconds. Raises ValueError."""
-    return parse_duration(text) / NANOSECONDS_PER_SECOND
+    try:
+        return parse_duration(text) / NANOSECONDS_PER_SECOND
+    except ValueError as error:
+        raise ValueError(f"{error}{duration_hint(text)}") from None
 
 
 GO_INT = GoValue("integer", parse_signed)

@@ -18,6 +18,7 @@ from typing import Any, Final
 import click
 
 from vard_http import __version__
+from vard_http._base.command_line.spellings import kept_command, option_with_kept
 from vard_http._base.util.invisible import clean_variables
 from vard_http._base.util.output import run_reporting_errors
 from vard_http._programs.ctl.api import api_flags
@@ -44,7 +45,6 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "Keys": {
         "get": "commands.data.keys:get",
         "set": "commands.data.keys:set_key",
-        "put": "commands.data.keys:set_key",  # vard's name for `set`
         "mk": "commands.data.keys:mk",
         "update": "commands.data.keys:update",
         "rm": "commands.data.keys:rm",
@@ -58,7 +58,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "find": "commands.data.find:find",
         "history": "commands.data.history:history",
         "diff": "commands.data.diff:diff",
-        "restore": "commands.data.restore:restore",
+        "undo": "commands.data.restore:restore",
         "kubernetes": "commands.kubernetes.group:kubernetes",
     },
     "Cluster": {
@@ -66,7 +66,6 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "member": "commands.cluster.members:member",
         "standby": "commands.cluster.standby:standby",
         "backup": "commands.cluster.backup:backup",
-        "import": "commands.data.import_snapshot:import_snapshot",
     },
     "Access": {
         "user": "commands.cluster.auth:user",
@@ -89,7 +88,6 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "alarm": "commands.cluster.maintenance:alarm",
         "compact": "commands.cluster.maintenance:compact",
         "defragment": "commands.cluster.maintenance:defragment",
-        "defrag": "commands.cluster.maintenance:defragment",  # etcdctl's name
     },
     "Monitoring": {
         "status": "commands.monitoring.status:status",
@@ -105,8 +103,23 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
 }
 """Maps each heading of the help page to its commands, and each command to `module:attribute`."""
 
-_COMMAND_LOCATIONS: Final[Mapping[str, str]] = {
+SECOND_NAMES: Final = {"set": "put", "rm": "del"}
+"""These commands have one name in etcdctl's v2 client, and another in its v3 client."""
+
+KEPT_COMMANDS: Final = {
+    "restore": "commands.data.restore:restore",  # `undo`
+    "defrag": "commands.cluster.maintenance:defragment",  # etcdctl's name
+    "import": "commands.data.import_snapshot:import_snapshot",  # It reads only etcd 0.4's files.
+}
+"""These keep working, but the help does not list them."""
+
+_LISTED_COMMANDS: Final = {
     name: location for commands in SECTIONS.values() for name, location in commands.items()
+}
+_COMMAND_LOCATIONS: Final[Mapping[str, str]] = {
+    **_LISTED_COMMANDS,
+    **{second: _LISTED_COMMANDS[name] for name, second in SECOND_NAMES.items()},
+    **KEPT_COMMANDS,
 }
 
 
@@ -132,18 +145,26 @@ class LazyGroup(GoGroup):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         for heading, names in SECTIONS.items():
             rows = [
-                (name, _load_command(name).get_short_help_str(_SHORT_HELP_COLUMNS))
+                (_all_names(name), _load_command(name).get_short_help_str(_SHORT_HELP_COLUMNS))
                 for name in names
             ]
             with formatter.section(heading):
                 formatter.write_dl(rows)
 
 
+def _all_names(name: str) -> str:
+    return f"{name}, {SECOND_NAMES[name]}" if name in SECOND_NAMES else name
+
+
 def _load_command(name: str) -> click.Command:
     module, _, attribute = _COMMAND_LOCATIONS[name].partition(":")
     command = getattr(importlib.import_module(f"vard_http._programs.ctl.{module}"), attribute)
     assert isinstance(command, click.Command)
-    _add_examples(command, name)
+    if name in KEPT_COMMANDS:
+        command = kept_command(command)
+    # A kept spelling shows the examples of its replacement.
+    shown = (each for each, at in _LISTED_COMMANDS.items() if at == _COMMAND_LOCATIONS[name])
+    _add_examples(command, next(shown, name) if command.hidden else name)
     return command
 
 
@@ -155,8 +176,8 @@ def _add_examples(command: click.Command, name: str) -> None:
     # click does not rewrap a paragraph that starts with \b.
     command.epilog = "\n".join(["\b", "Examples:", *examples])
     if isinstance(command, click.Group):
-        for subcommand_name, subcommand in command.commands.items():
-            _add_examples(subcommand, f"{name} {subcommand_name}")
+        for subcommand in command.commands.values():
+            _add_examples(subcommand, f"{name} {subcommand.name}")
 
 
 # click uses the first variable that is set, so VARDCTL_* takes precedence over ETCDCTL_*.
@@ -190,22 +211,24 @@ def _add_examples(command: click.Command, name: str) -> None:
     default=Options.no_sync,
     help="Use the endpoints as given, without fetching the member list first.",
 )
-@click.option(
+@option_with_kept(
     "--output",
     "-o",
     "--write-out",
     "-w",
+    kept=["--write-out", "-w"],
     metavar="FORMAT",
     default=Options.output,
     show_default=True,
     help="Output format: simple, extended or json.",
 )
-@click.option(
+@option_with_kept(
     "--endpoints",
     "--cluster",
     "--endpoint",
     "--peers",
     "-C",
+    kept=["--cluster", "--endpoint", "--peers", "-C"],
     metavar="URL,...",
     default=Options.endpoints,
     envvar=[
@@ -215,8 +238,7 @@ def _add_examples(command: click.Command, name: str) -> None:
         "ETCDCTL_ENDPOINT",
         "ETCDCTL_PEERS",
     ],
-    help="Client URLs of the cluster, or HOST:PORT,... as in vard. The aliases come from vard's"
-    f" vardctl and older versions of etcdctl. [default: {DEFAULT_ENDPOINTS}]",
+    help=f"Client URLs of the cluster, or HOST:PORT,... [default: {DEFAULT_ENDPOINTS}]",
 )
 @click.option(
     "--discovery-srv",
@@ -240,27 +262,30 @@ def _add_examples(command: click.Command, name: str) -> None:
     envvar=["VARDCTL_INSECURE_DISCOVERY", "ETCDCTL_INSECURE_DISCOVERY"],
     help="Also accept SRV records of endpoints without TLS.",
 )
-@click.option(
+@option_with_kept(
     "--cert-file",
     "--cert",
+    kept=["--cert-file"],
     type=click.Path(),
     metavar="FILE",
     default=Options.cert_file,
     envvar=["VARDCTL_CERT_FILE", "ETCDCTL_CERT_FILE", "ETCDCTL_CERT"],
     help="TLS client certificate.",
 )
-@click.option(
+@option_with_kept(
     "--key-file",
     "--key",
+    kept=["--key-file"],
     type=click.Path(),
     metavar="FILE",
     default=Options.key_file,
     envvar=["VARDCTL_KEY_FILE", "ETCDCTL_KEY_FILE", "ETCDCTL_KEY"],
     help="Private key of the client certificate.",
 )
-@click.option(
+@option_with_kept(
     "--ca-file",
     "--cacert",
+    kept=["--ca-file"],
     type=click.Path(),
     metavar="FILE",
     default=Options.ca_file,
@@ -274,10 +299,11 @@ def _add_examples(command: click.Command, name: str) -> None:
     envvar=["VARDCTL_INSECURE_SKIP_TLS_VERIFY", "ETCDCTL_INSECURE_SKIP_TLS_VERIFY"],
     help="Accept any server certificate, and therefore also a man in the middle.",
 )
-@click.option(
+@option_with_kept(
     "--username",
     "-u",
     "--user",
+    kept=["--username"],
     metavar="NAME[:PASSWORD]",
     default=Options.username,
     envvar=["VARDCTL_USERNAME", "VARDCTL_USER", "ETCDCTL_USERNAME", "ETCDCTL_USER"],
@@ -290,18 +316,20 @@ def _add_examples(command: click.Command, name: str) -> None:
     envvar=["VARDCTL_PASSWORD", "ETCDCTL_PASSWORD"],
     help="The password of a user that is given without one.",
 )
-@click.option(
+@option_with_kept(
     "--timeout",
     "--dial-timeout",
+    kept=["--dial-timeout"],
     type=GO_DURATION,
     metavar="DURATION",
     default=Options.timeout,
     envvar="ETCDCTL_DIAL_TIMEOUT",
     help="Timeout for a request to one member. [default: 2s]",
 )
-@click.option(
+@option_with_kept(
     "--total-timeout",
     "--command-timeout",
+    kept=["--command-timeout"],
     type=GO_DURATION,
     metavar="DURATION",
     default=Options.total_timeout,

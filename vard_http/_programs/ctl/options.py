@@ -6,6 +6,7 @@ from typing import Any, TypeVar
 
 import click
 
+from vard_http._base.command_line.seconds import Seconds
 from vard_http._programs.ctl.apis.keyspace import Scope
 from vard_http._programs.ctl.apis.v3.leases import parse_lease
 from vard_http._programs.ctl.completion import complete_key
@@ -33,7 +34,7 @@ show_secrets_option = click.option(
 # Like etcdctl, this treats zero and negative values as no TTL.
 ttl_option = click.option(
     "--ttl",
-    type=GO_INT,
+    type=Seconds(GO_INT),
     metavar="SECONDS",
     default=0,
     callback=lambda _ctx, _parameter, ttl: ttl if ttl > 0 else None,

@@ -108,7 +108,7 @@ def test_a_near_miss_of_a_destination_or_recipient_writes_nothing():
 
 def test_an_empty_endpoint_is_not_the_default_one(monkeypatch):
     monkeypatch.delattr("vard_http._features.backup.command.download_backup")
-    assert "--endpoint is empty" in run("backup", "--endpoint=", "file", status=2)
+    assert "--endpoints is empty" in run("backup", "--endpoint=", "file", status=2)
 
 
 def test_a_post_quantum_key_is_explained_and_spoils_no_other():

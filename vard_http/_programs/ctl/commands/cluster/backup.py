@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from vard_http._base.command_line.spellings import option_with_kept
 from vard_http._programs.ctl.goflags import GoCommand
 from vard_http._programs.ctl.options import positional
 from vard_http._programs.ctl.output.console import CommandError, ExitCode, command_error, echo_error
@@ -23,10 +24,11 @@ from vard_http.client import v3
 @click.option(
     "--with-v3", is_flag=True, expose_value=False, help="No effect: v3 data is always included."
 )
-@click.option(
+@option_with_kept(
     "--recipient",
     "--backup-recipient",
     "recipient_keys",
+    kept=["--backup-recipient"],
     multiple=True,
     metavar="age1...",
     help="Encrypt FILE to this public key. May be repeated.",

@@ -9,6 +9,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.spellings import option_with_kept
 from vard_http._base.gocompat.govalues import quote
 from vard_http._programs.ctl.api import api_flags, pass_backend
 from vard_http._programs.ctl.apis.membership import Membership
@@ -71,10 +72,11 @@ def list_members(membership: Membership) -> None:
 
 @member.command("add")
 @click.option("--learner", is_flag=True, help="Add it without a vote, so that the quorum stays.")
-@click.option(
+@option_with_kept(
     "--promote",
     "--wait",
     "promote",
+    kept=["--wait"],
     is_flag=True,
     help="Add it as a learner, wait until it has caught up, and give it its vote.",
 )

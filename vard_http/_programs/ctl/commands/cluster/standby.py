@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 import msgspec
 
+from vard_http._base.command_line.seconds import Seconds
 from vard_http._base.util.formatting import pluralize
 from vard_http._features.standby.messages import (
     AFTER_PROMOTION,
@@ -117,7 +118,7 @@ def _describe(status: Status) -> list[tuple[str, object]]:
 )
 @click.option(
     "--wait",
-    type=click.FloatRange(min=0, min_open=True),
+    type=Seconds(click.FloatRange(min=0, min_open=True)),
     metavar="SECONDS",
     help="Abort if the source is not drained, or not stopped, in this time."
     " [default: 60; no limit for a stop by hand, while vardctl runs]",
@@ -259,7 +260,7 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
 @click.option("--discard-v2", is_flag=True, help="Hand back even if v2 keys stay behind.")
 @click.option(
     "--wait",
-    type=click.FloatRange(min=0, min_open=True),
+    type=Seconds(click.FloatRange(min=0, min_open=True)),
     metavar="SECONDS",
     help="Give up if etcd has not replaced the cluster this long after the snapshot."
     " [default: 60, plus 1 for each 5 MiB]",

@@ -5,6 +5,8 @@ from typing import Any, Final
 
 import click
 
+from vard_http._base.command_line.seconds import Seconds
+from vard_http._base.command_line.spellings import kept_command
 from vard_http._base.util.formatting import pluralize, printable_path
 from vard_http._programs.ctl.api import v3_only
 from vard_http._programs.ctl.apis.v3.leases import format_lease
@@ -71,12 +73,12 @@ def show(session: Session, lease_id: int) -> None:
     _print_lease(session, lease_id)
 
 
-lease.add_command(show, "timetolive")  # etcdctl's name
+lease.add_command(kept_command(show), "timetolive")  # etcdctl's name
 
 
 @lease.command("grant")
 @v3_only
-@click.argument("ttl", metavar="SECONDS", type=click.IntRange(min=1))
+@click.argument("ttl", metavar="SECONDS", type=Seconds(click.IntRange(min=1)))
 @pass_session
 def grant(session: Session, ttl: int) -> None:
     """Grant a lease and print its ID, for `put --v3 --lease ID`."""

@@ -10,6 +10,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.seconds import Seconds
 from vard_http._programs.ctl.api import pass_backend
 from vard_http._programs.ctl.apis.lock_api import Locks
 from vard_http._programs.ctl.apis.v2.locks import V2Locks
@@ -44,7 +45,7 @@ class LockExitCode(IntEnum):
 _pass_locks = pass_backend(V2Locks, V3Locks)
 _ttl_option = click.option(
     "--ttl",
-    type=click.IntRange(min=1),
+    type=Seconds(click.IntRange(min=1)),
     metavar="SECONDS",
     default=10,
     show_default=True,
@@ -52,7 +53,7 @@ _ttl_option = click.option(
 )
 _timeout_option = optional_value_option(
     "--timeout",
-    type=click.FloatRange(min=0),
+    type=Seconds(click.FloatRange(min=0)),
     metavar="SECONDS",
     help="How long to wait before exiting with status 124. [default: no limit]",
 )
@@ -65,7 +66,7 @@ _timeout_option = optional_value_option(
 @_timeout_option
 @click.option(
     "--grace",
-    type=click.FloatRange(min=0),
+    type=Seconds(click.FloatRange(min=0)),
     metavar="SECONDS",
     default=3.0,
     show_default=True,

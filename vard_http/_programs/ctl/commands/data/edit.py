@@ -9,6 +9,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.seconds import Seconds
 from vard_http._programs.ctl.apis.backends import pass_keyspace
 from vard_http._programs.ctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState
 from vard_http._programs.ctl.completion import complete_key
@@ -24,7 +25,7 @@ _MAX_FILE_SUFFIX_CHARACTERS: Final = 64
 @click.argument("key", shell_complete=complete_key)
 @optional_value_option(
     "--ttl",
-    type=click.IntRange(min=1),
+    type=Seconds(click.IntRange(min=1)),
     metavar="SECONDS",
     help="Set a new TTL. [default: keep the current one]",
 )

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import click
 
+from vard_http._base.command_line.seconds import Seconds
 from vard_http._base.util.formatting import printable_path
 from vard_http._programs.ctl.apis.membership import locate_members
 from vard_http._programs.ctl.output.console import ExitCode, ask, command_error, echo, echo_error
@@ -28,7 +29,7 @@ _EMPTY_STORE_REVISION: Final = 1
 @click.option("--yes", is_flag=True, help="Do not prompt for confirmation.")
 @click.option(
     "--wait",
-    type=click.FloatRange(min=0),
+    type=Seconds(click.FloatRange(min=0)),
     default=120,
     metavar="SECONDS",
     help="How long to wait for all members to erase the data; 0 does not wait. [default: 120]",
