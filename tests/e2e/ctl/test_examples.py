@@ -20,7 +20,7 @@ EXAMPLES = [line for line in EXAMPLES_FILE.read_text().splitlines() if not line.
 # These commands would block, or need members or files that do not exist.
 NOT_RUN = (
     *("watch", "exec-watch", "elect", "status --watch", "--context", "check", "import", "standby"),
-    *("get --decode", "kubernetes undelete", "kubernetes export"),
+    *("get --decode", "kubernetes"),
     *("member add", "member promote", "member update", "member remove"),
     *("lock --revoke", "lease show", "lease timetolive", "lease keep-alive", "lease revoke"),
 )
