@@ -34,7 +34,7 @@ from vard_http._features.backup.background.unverified import NOT_LISTED, Backoff
 from vard_http._features.backup.continuous.service import ContinuousBackup
 from vard_http._features.backup.continuous.shipper import Schedule
 from vard_http._features.backup.endpoint import backup_parts
-from vard_http._features.backup.places.address import open_place
+from vard_http._features.backup.places.address import is_url, open_place
 from vard_http._features.backup.places.encryption import Recipients
 from vard_http._features.backup.places.transfer import Destination
 from vard_http._member.replica import ServerReplica
@@ -66,6 +66,12 @@ def check_backup_settings(config: Config) -> None:
         raise verification_error(f"--backup-recipient: {error}") from None
 
 
+def expect_old_backups(replica: ServerReplica, config: Config) -> None:
+    """Keeps a start on a full disk from dropping deleted keys before the backups are listed."""
+    is_local = bool(config.backup_dir) and not is_url(config.backup_dir)
+    replica.quota.old_backups.report(may_exist=is_local)
+
+
 def make_backups(
     replica: ServerReplica, config: Config, copied_until_ns: Callable[[], int] = lambda: 0
 ) -> ScheduledBackups | ContinuousBackup:
@@ -86,7 +92,16 @@ class ScheduledBackups:
     def __init__(self, replica: ServerReplica, config: Config) -> None:
         self._replica = replica
         destination = _destination(replica, config)
-        self._place = destination.place
+        self._status = BackupStatus(config.backup_dir, config.backup_interval, continuous=False)
+        self._room = Room(
+            replica,
+            destination.place,
+            self._status,
+            config.backup_keep,
+            lambda size: self._directory.free(size, self._now()),
+        )
+        self._place = self._room.place
+        destination = destination._replace(place=self._place)
         self._own = OwnFiles(Path(config.data_dir))
         self._directory = BackupDirectory(
             destination, config.name, replica.me, replica.clock.monotonic, self._own
@@ -101,14 +116,6 @@ class ScheduledBackups:
         )
         self._rotated_for: BackupFile | None = None
         self._foreign: set[BackupFile] = set()
-        self._status = BackupStatus(config.backup_dir, config.backup_interval, continuous=False)
-        self._room = Room(
-            replica,
-            self._place,
-            self._status,
-            self._keep,
-            lambda size: self._directory.free(size, self._now()),
-        )
 
     async def run(self) -> None:
         """Writes backups until cancelled."""
@@ -140,13 +147,11 @@ class ScheduledBackups:
         """Writes a backup and deletes old ones, if that is due. A failure is logged and counted."""
         try:
             await self._find_newest()
-            written_bytes = 0
             if not self._seconds_until_due():
                 self._newest = newest = await self._back_up()
                 log.info("backup written", path=self._place.path(newest.name), bytes=newest.size)
-                written_bytes = newest.size
             await self._rotate()
-            await self._room.make(written_bytes)
+            await self._room.make()
         except Exception as error:
             self._status.record_failure("backup", error)
         else:
@@ -222,6 +227,9 @@ class ScheduledBackups:
     async def _write(self) -> BackupFile:
         """Writes, verifies and publishes a backup with every write acknowledged so far."""
         await require_current_data(self._replica)
+        if await self._room.may_not_fit():
+            with contextlib.closing(await backup_parts(self._replica)) as parts:
+                await self._room.require_fit(parts)
         previous_ns = self._own.latest_before(self._now())
         with contextlib.closing(await backup_parts(self._replica, previous_ns)) as parts:
             store = partial(self._directory.write, self._now())

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import errno
-import os
 import resource
 import signal
 import subprocess
@@ -26,6 +24,7 @@ from tests.harness.clients.v2 import (
     write_with_retry,
 )
 from tests.harness.servers.cluster import Cluster
+from tests.harness.servers.disks import fill_disk, small_disk
 from tests.harness.servers.processes import Server
 from tests.harness.servers.stable_clusters import leader_first, stable_cluster
 from tests.harness.waiting import wait_until
@@ -41,28 +40,8 @@ DISK_BYTES = 2 * RESERVE_BYTES
 
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[Path]:
-    """Mounts a small tmpfs, which requires root."""
-    mount = ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "none", str(tmp_path)]
-    if os.geteuid() or subprocess.run(mount, capture_output=True, check=False).returncode:
-        pytest.skip("only root outside of a container may mount a file system")
-    yield tmp_path
-    subprocess.run(["umount", "--lazy", str(tmp_path)], check=True)
-
-
-def fill_disk(disk: Path, free_bytes: int) -> None:
-    """Grows the file "ballast" until only `free_bytes` are free."""
-    while True:
-        stats = os.statvfs(disk)
-        excess = stats.f_bavail * stats.f_frsize - free_bytes
-        if excess <= 0:
-            return
-        with (disk / "ballast").open("ab") as ballast:
-            try:
-                os.posix_fallocate(ballast.fileno(), ballast.tell(), excess)
-            except OSError as error:
-                # If the member has taken some of the space since, nothing is allocated at all.
-                if error.errno != errno.ENOSPC:
-                    raise
+    with small_disk(tmp_path, DISK_BYTES):
+        yield tmp_path
 
 
 def request_key(server: Server, method: str, target: str) -> Response:

@@ -14,7 +14,6 @@ from tests.harness.clients.vardctl import run_with_environment
 from tests.harness.servers.processes import start_server
 from tests.harness.waiting import wait_until
 from vard_http._apis.httpapi import history_queries
-from vard_http._features.backup.background import room
 from vard_http._programs.ctl.apis.recent_writes import history_query
 from vard_http._programs.ctl.apis.v3 import undo
 from vard_http.client import ClientError
@@ -215,19 +214,6 @@ def test_deleted_keys_give_way(cause, monkeypatch):
         assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 4
         restored = state(server).keys() - {b"/churn"}
         assert len(restored) * 2000 <= (0 if cause == "purge" else 20_000)
-
-
-def test_deleted_keys_do_not_make_room_for_the_next_backup(monkeypatch, tmp_path):
-    # Backups have to leave the store 128 MiB.
-    disk_usage = mock.Mock(return_value=mock.Mock(free=120 << 20))
-    monkeypatch.setattr(room, "shutil", mock.Mock(disk_usage=disk_usage))
-    with Server(backup_dir=tmp_path, **SMALL_HISTORY) as server:
-        keys, revision = fill_and_delete(server, ["/app/"])
-        checks = disk_usage.call_count
-        wait_until(lambda: disk_usage.call_count > checks + 4)
-        churn_and_compact(server)
-        assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 0
-        assert state(server).items() > keys.items()
 
 
 @pytest.mark.parametrize("seed", range(8))

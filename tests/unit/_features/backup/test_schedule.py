@@ -16,7 +16,7 @@ from hypothesis import given, strategies
 from tests.harness.in_process.http_api import running_replica
 from vard_http._base.config import load
 from vard_http._features.backup.archive import read_backup
-from vard_http._features.backup.background import own_files, room
+from vard_http._features.backup.background import own_files
 from vard_http._features.backup.background.directory import BackupDirectory
 from vard_http._features.backup.background.preconditions import history_tag
 from vard_http._features.backup.background.retention import count_expired
@@ -24,6 +24,8 @@ from vard_http._features.backup.endpoint import backup_parts
 from vard_http._features.backup.places import local
 from vard_http._features.backup.places.encryption import Recipients
 from vard_http._features.backup.places.transfer import Destination
+from vard_http._member.replica.disk.old_backups import MAX_WAIT_SECONDS, OldBackups
+from vard_http._member.replica.maintenance.history_limits import min_free_disk_bytes
 from vard_http._server.backups import ScheduledBackups
 
 HOUR = 3600
@@ -67,6 +69,17 @@ def either_kind_of_draft(request, monkeypatch):
 def metric(backups, name):
     samples = (sample for family in backups.metrics() for sample in family.samples)
     return next(sample for sample in samples if sample.name == f"vard_backup_{name}")
+
+
+def leave_free(replica, monkeypatch, size, other_disk=None):
+    """Makes the data's disk report `size()` free bytes, and the directory `other_disk` more."""
+
+    def disk_usage(path):
+        return mock.Mock(free=size() + (50 << 20) * (Path(path) == other_disk))
+
+    monkeypatch.setattr(shutil, "disk_usage", disk_usage)
+    replica.quota.free_bytes = size
+    replica.quota.refresh()
 
 
 def files(path):
@@ -157,9 +170,10 @@ async def test_a_backup_that_reads_back_differently_is_dropped(start, tmp_path, 
     assert metric(backups, "age_seconds").value == float("inf")
 
 
-async def test_a_backup_leaves_the_space_that_the_member_needs(start, tmp_path, monkeypatch):
-    almost_full = shutil.disk_usage(tmp_path)._replace(free=50 << 20)
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: almost_full)
+async def test_a_backup_leaves_the_space_that_the_member_needs(
+    start, replica, tmp_path, monkeypatch
+):
+    leave_free(replica, monkeypatch, lambda: 50 << 20)
     backups = start()
     await backups.back_up_if_due()
     assert not files(tmp_path)
@@ -180,14 +194,10 @@ async def test_backups_give_way_if_they_take_the_stores_space_on_any_device(
             return os.stat_result((*status[:2], status.st_dev + 1, *status[3:]))
         return status
 
-    def disk_usage(path):
-        return mock.Mock(free=(60 if Path(path) == tmp_path and not is_shared else 10) << 20)
-
     backups = start(keep=9)
     for hours in range(3):
         await back_up_at(hours, backups, replica)
-    monkeypatch.setattr(room, "NEGLIGIBLE_BYTES", 0)
-    monkeypatch.setattr(shutil, "disk_usage", disk_usage)
+    leave_free(replica, monkeypatch, lambda: 10 << 20, None if is_shared else tmp_path)
     with mock.patch.object(Path, "stat", stat_on_device):
         await back_up_at(3, backups, replica)
     assert len(files(tmp_path)) == (1 if is_shared else 4)
@@ -257,41 +267,27 @@ async def test_backups_give_way_except_for_the_newest_good_one(
         await back_up_at(hours, start(keep=9), replica)
     *_, good, damaged = files(tmp_path)
     damaged.write_bytes(b"damaged")
-    monkeypatch.setattr(room, "NEGLIGIBLE_BYTES", 0)
-    full = shutil.disk_usage(tmp_path)._replace(free=0)
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: full)
+    leave_free(replica, monkeypatch, lambda: 0)
     backups = start(keep=9)
     await back_up_at(5, backups, replica)
     assert (files(tmp_path), metric(backups, "limited_to").value) == ([good], 1)
 
 
-@pytest.mark.parametrize(
-    ("missing_by_minute", "kept"),
-    [
-        ({0: 50 << 20, 4: 50 << 20}, 5),
-        ({0: 50 << 20, 4: 0, 6: 50 << 20}, 5),
-        ({0: 50 << 20, 6: 50 << 20}, 1),
-        ({0: 1, 6: 50 << 20}, 4),
-        ({0: 90 << 20}, 1),
-        ({60: 1}, 5),
-    ],
-    ids=["brief", "twice", "lasting", "partly lasting", "writes in danger", "a sixth backup"],
-)
-async def test_a_shortage_deletes_backups_if_it_lasts_or_endangers_writes(
-    start, replica, tmp_path, missing_by_minute, kept
+@pytest.mark.parametrize("missing", range(-1, 7))
+async def test_a_shortage_deletes_just_enough_of_the_oldest_backups(
+    start, replica, tmp_path, monkeypatch, missing
 ):
-    replica.clock.monotonic = lambda: time.monotonic() + replica.clock.seconds
     backups = start(keep=9)
     for hours in range(5):
         await back_up_at(hours, backups, replica)
-    needed = 4 * ((32 << 20) + replica.machine.snapshot_bytes)
-    for minute, missing in missing_by_minute.items():
-        with (
-            mock.patch.object(room, "NEGLIGIBLE_BYTES", 0),
-            mock.patch.object(shutil, "disk_usage", return_value=mock.Mock(free=needed - missing)),
-        ):
-            await back_up_at(4 + minute / 60, backups, replica)
-    assert len(files(tmp_path)) == kept
+    sizes = {path: path.stat().st_size for path in files(tmp_path)}
+    leave_free(replica, monkeypatch, lambda: 100 << 20)
+    free = min_free_disk_bytes(replica) - missing * min(sizes.values())
+    total = free + sum(sizes.values())
+    leave_free(replica, monkeypatch, lambda: total - sum(map(sizes.get, files(tmp_path))))
+    await backups.back_up_if_due()
+    assert files(tmp_path) == list(sizes)[min(max(missing, 0), 4) :]
+    assert replica.quota.old_backups.may_exist == (missing < 4)
 
 
 async def test_the_files_of_a_rollback_are_the_members_own(start, replica, tmp_path):
@@ -306,13 +302,12 @@ async def test_the_files_of_a_rollback_are_the_members_own(start, replica, tmp_p
     assert (len(files(tmp_path)), metric(backups, "foreign_files").value) == (2, 0)
 
 
-async def test_small_backups_outlast_a_disk_that_others_fill(start, replica, tmp_path, monkeypatch):
-    tight = shutil.disk_usage(tmp_path)._replace(free=100 << 20)
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: tight)
-    backups = start(keep=9)
-    for hours in range(5):
-        await back_up_at(hours, backups, replica)
-    assert (len(files(tmp_path)), metric(backups, "limited_to").value) == (5, 0)
+def test_deleted_keys_do_not_wait_for_a_deletion_of_backups_that_hangs():
+    old_backups = OldBackups()
+    old_backups.report(may_exist=True)
+    assert old_backups.go_first(True, 100)
+    assert old_backups.go_first(True, 100 + MAX_WAIT_SECONDS)
+    assert not old_backups.go_first(True, 101 + MAX_WAIT_SECONDS)
 
 
 async def test_backups_that_a_full_data_disk_could_not_record_are_the_members_own(start, replica):

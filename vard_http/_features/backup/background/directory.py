@@ -18,7 +18,7 @@ from vard_http._base.util.logger import Logger
 from vard_http._features.backup.archive import SUFFIX, ArchiveReader
 from vard_http._features.backup.background.own_files import OwnFiles
 from vard_http._features.backup.background.retention import count_expired
-from vard_http._features.backup.background.room import Freed, bytes_to_delete
+from vard_http._features.backup.background.room import Freed
 from vard_http._features.backup.background.unverified import NOT_LISTED, cause_for
 from vard_http._features.backup.background.verifier import Integrity, Verifier
 from vard_http._features.backup.errors import TransferError
@@ -123,16 +123,16 @@ class BackupDirectory:
         It keeps the newest intact one, and the last by name, which differs after a clock's jump.
         """
         files = list(self._files())
-        size = bytes_to_delete(size, sum(file.size for file in files))
-        newest = self.newest(now_ns) if size > 0 else None
-        names = []
-        for file in files[:-1]:
-            if size > 0 and newest is not None and file != newest:
-                names.append(file.name)
-                size -= file.size
-        self._place.delete(names)
-        kept = [file.size for file in files if file.name not in names]
-        return Freed(len(names), len(kept), sum(kept))
+        old = files[:-1]
+        if size > 0 and old:
+            newest = self.newest(now_ns)
+            old = [file for file in old if file != newest] if newest else []
+        count = 0
+        while size > 0 and count < len(old):
+            size -= old[count].size
+            count += 1
+        self._place.delete(file.name for file in old[:count])
+        return Freed(count, len(files) - count, sum(file.size for file in old[count:]))
 
     def _files(self) -> dict[BackupFile, StoredFile]:
         """Returns this member's backups, in the order of their times."""

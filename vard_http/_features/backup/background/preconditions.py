@@ -1,11 +1,9 @@
 """Keeps a backup from harming its member, or from replacing good backups with bad ones."""
 
-import errno
-import shutil
 from pathlib import Path
 
 from vard_http._base.pb.messages import AlarmType
-from vard_http._features.backup.background.room import min_free_bytes, shares_space
+from vard_http._features.backup.background.room import missing_bytes, no_space_error, shares_space
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.incarnation_tag import tag_of
 from vard_http._member.replica import ServerReplica
@@ -14,9 +12,8 @@ from vard_http._member.replica import ServerReplica
 def require_space(replica: ServerReplica, directory: Path, size: int) -> None:
     """Raises OSError if `size` more bytes would bring the member close to rejecting writes."""
     data_dir = Path(replica.settings.data_dir)
-    is_short = shutil.disk_usage(data_dir).free - size < min_free_bytes(replica)
-    if is_short and shares_space(data_dir, directory):
-        raise OSError(errno.ENOSPC, "the member needs the space that is left on the disk")
+    if missing_bytes(replica, size) > 0 and shares_space(data_dir, directory):
+        raise no_space_error()
 
 
 async def require_current_data(replica: ServerReplica) -> None:

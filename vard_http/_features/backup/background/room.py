@@ -1,44 +1,44 @@
-"""Makes backups that share the data's disk give way to the store."""
+"""Deletes the oldest backups on the data's disk when writes or a new backup need their space.
+
+Deleted keys give way at the same point, but only after the backups (replica/disk/old_backups.py).
+"""
 
 import asyncio
+import errno
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from vard_http._apis.web.scans import scan
 from vard_http._base.util import threads
 from vard_http._base.util.logger import Logger
 from vard_http._features.backup.background.status import BackupStatus
 from vard_http._features.backup.places.local import LocalDirectory
 from vard_http._features.backup.places.place import Place
-from vard_http._member.replica import ServerReplica
-from vard_http._member.replica.disk.quota import RESERVE_BYTES
+from vard_http._member.replica import ServerReplica, await_callback
+from vard_http._member.replica.maintenance.history_limits import (
+    count_expendable,
+    min_free_disk_bytes,
+)
 
 log = Logger("backup")
 
-CHECK_INTERVAL_SECONDS: Final = 1.0
+CHECK_INTERVAL_SECONDS: Final = 0.1
+"""A check without a shortage reads nothing, and clients write only a few MB in this time."""
 
-GRACE_SECONDS: Final = 300.0
-"""A shorter shortage, as from a trial restore, deletes backups only if writes are about to fail."""
-
+_MIN_REST_SECONDS: Final = 1.0
 _REST_FACTOR: Final = 50
 """On a disk that stays tight, each check lists the files, of which a day can leave 40,000."""
 _MAX_REST_SECONDS: Final = 30.0
 
-_ROOM_FACTOR: Final = 4
-"""The store gets this multiple of the space that writes need. `vardctl check` warns below it."""
-
-NEGLIGIBLE_BYTES: Final = RESERVE_BYTES // 4
-"""Deleting the last backups of this total size would cost their history, and gain nothing."""
+_HEADROOM_BYTES: Final = 8 << 20
+"""A new backup leaves this much for the writes that go on, or they would displace deleted keys."""
 
 _TOLERANCE_BYTES: Final = 1 << 20
 """Other programs can take and free this much between two readings of the free space."""
-
-
-def min_free_bytes(replica: ServerReplica) -> int:
-    """Returns the free disk space below which the member is close to rejecting writes."""
-    return 2 * RESERVE_BYTES + replica.machine.snapshot_bytes
 
 
 def shares_space(data_dir: Path, directory: Path) -> bool:
@@ -53,33 +53,30 @@ def shares_space(data_dir: Path, directory: Path) -> bool:
     return min(before, after) - _TOLERANCE_BYTES <= other <= max(before, after) + _TOLERANCE_BYTES
 
 
-def bytes_to_delete(missing_bytes: int, stored_bytes: int) -> int:
-    return min(missing_bytes, stored_bytes - NEGLIGIBLE_BYTES)
+def missing_bytes(replica: ServerReplica, backup_bytes: int = 0) -> int:
+    """Returns how much the data's disk lacks for writes, beside `backup_bytes` of a new backup.
+
+    The result is negative if the disk has space to spare. Any thread may call it.
+    """
+    added = backup_bytes and backup_bytes + _HEADROOM_BYTES
+    return min_free_disk_bytes(replica) + added - replica.quota.free_bytes()
+
+
+def no_space_error() -> OSError:
+    return OSError(errno.ENOSPC, "the member needs the space that is left on the disk")
 
 
 class Freed(NamedTuple):
+    """Counts the deleted and the kept backups. `old_bytes` could still be deleted."""
+
     deleted: int
     kept: int
-    kept_bytes: int
-
-
-class _Shortage:
-    def __init__(self) -> None:
-        self._since = 0.0
-        self._least_bytes = 0
-
-    def observe(self, missing_bytes: int, now: float) -> int:
-        """Returns, once, how many bytes have been missing throughout a grace period."""
-        if self._least_bytes <= 0:
-            self._since, self._least_bytes = now, missing_bytes
-        self._least_bytes = min(self._least_bytes, missing_bytes)
-        if now - self._since < GRACE_SECONDS:
-            return 0
-        lasting, self._least_bytes = self._least_bytes, 0
-        return lasting
+    old_bytes: int
 
 
 class Room:
+    """Makes room by deleting backups. It does nothing unless they are on the data's disk."""
+
     def __init__(
         self,
         replica: ServerReplica,
@@ -93,51 +90,105 @@ class Room:
         `free` blocks, and deletes old backups with that many bytes, but never the newest.
         """
         self._replica = replica
-        self._place = place
         self._status = status
         self._keep = keep
         self._free = free
         self._lock = asyncio.Lock()
-        self._shortage = _Shortage()
+        self.place = place
+        """A file that is written through this replaces the oldest backups if it does not fit."""
+        if isinstance(place, LocalDirectory):
+            self.place = LocalDirectory(Path(place.path()), self._replace_oldest)
 
     async def run(self) -> None:
-        busy_seconds = 0.0
-        while isinstance(self._place, LocalDirectory):
-            rest_seconds = min(_REST_FACTOR * busy_seconds, _MAX_REST_SECONDS)
-            await asyncio.sleep(max(CHECK_INTERVAL_SECONDS, rest_seconds))
-            started = self._replica.clock.monotonic()
-            await self.make()
-            busy_seconds = self._replica.clock.monotonic() - started
+        """Deletes backups as soon as writes need their space, until cancelled."""
+        replica = self._replica
+        rest_until = 0.0
+        while isinstance(self.place, LocalDirectory):
+            await asyncio.sleep(CHECK_INTERVAL_SECONDS)
+            started = replica.clock.monotonic()
+            is_short = min_free_disk_bytes(replica) > replica.quota.measured_free_bytes
+            if started >= rest_until or (is_short and replica.quota.old_backups.may_exist):
+                await self.make()
+                now = replica.clock.monotonic()
+                rest_seconds = min(_REST_FACTOR * (now - started), _MAX_REST_SECONDS)
+                rest_until = now + max(_MIN_REST_SECONDS, rest_seconds)
 
-    async def make(self, written_bytes: int = 0) -> None:
-        """Deletes backups for the store's room. What a new backup took of it is freed at once."""
-        # The backup itself reports a directory that fails.
-        with suppress(OSError):
-            async with self._lock:
-                self._status.limited_to = await self._make(written_bytes)
+    async def make(self) -> None:
+        """Deletes the backups whose space writes need, and reports how many are left."""
+        async with self._lock:
+            count_expendable(self._replica, self._replica.mvcc)
+            freed = None
+            # The backup itself reports a directory that fails.
+            with suppress(OSError):
+                if missing_bytes(self._replica, self._replica.machine.snapshot_bytes) <= 0:
+                    self._status.limited_to = 0
+                    self._replica.quota.old_backups.report(may_exist=self._is_local)
+                    return
+                freed = await threads.in_thread(self._free_for_writes)
+            if freed and freed.deleted:
+                await self._measure_again()
+            self._status.limited_to = freed.kept if freed and freed.kept < self._keep else 0
+            self._replica.quota.old_backups.report(may_exist=bool(freed and freed.old_bytes))
 
-    async def _make(self, written_bytes: int) -> int:
-        """Deletes backups if the store needs their space.
+    async def may_not_fit(self) -> bool:
+        """Returns whether a full backup may be too large even in place of all older ones."""
+        missing = missing_bytes(self._replica, self._replica.machine.transfer_bytes)
+        return missing > 0 and await threads.in_thread(self._is_beyond_old_backups, missing)
 
-        Returns how many backups are kept if the disk limits that, and otherwise 0.
+    async def require_fit(self, parts: Iterator[bytes]) -> None:
+        """Measures the `parts` of such a backup without writing them. Raises OSError if it is.
+
+        An attempt to write it would delete the older backups for nothing.
         """
-        size = self._replica.machine.snapshot_bytes
-        free_bytes = shutil.disk_usage(self._replica.settings.data_dir).free
-        missing = _ROOM_FACTOR * (RESERVE_BYTES + size) - free_bytes
-        lasting = self._shortage.observe(missing, self._replica.clock.monotonic())
-        if missing + size <= 0 or not await threads.in_thread(self._shares_disk):
-            return 0
-        urgent = min_free_bytes(self._replica) - free_bytes
-        due = max(urgent, lasting, min(missing, written_bytes))
-        deleted, kept, kept_bytes = await threads.in_thread(self._free, due)
-        if deleted:
-            log.warning("deleted backups early, to leave the store room", count=deleted, kept=kept)
-        # A deletion stops below the negligible size, by up to one backup.
-        is_limited = kept < self._keep and 2 * kept_bytes > NEGLIGIBLE_BYTES
-        return kept if is_limited else 0
+        size = 0
+        async for part in scan(self._replica, parts):
+            size += len(part)
+        missing = missing_bytes(self._replica, size)
+        if missing > 0 and await threads.in_thread(self._is_beyond_old_backups, missing):
+            raise no_space_error()
+
+    async def _measure_again(self) -> None:
+        """Lets writes and deleted keys use the freed space at once."""
+
+        def refresh(done: Callable[[None], None], _: None) -> None:
+            self._replica.quota.refresh()
+            done(None)
+
+        await await_callback(lambda done: self._replica.when_free(partial(refresh, done)))
+
+    @property
+    def _is_local(self) -> bool:
+        return isinstance(self.place, LocalDirectory)
+
+    # The methods from here on block.
+
+    def _free_for_writes(self) -> Freed | None:
+        return self._delete(missing_bytes(self._replica)) if self._shares_disk() else None
+
+    def _is_beyond_old_backups(self, size: int) -> bool:
+        return self._shares_disk() and size > self._free(0).old_bytes
+
+    def _replace_oldest(self, _directory: Path, size: int) -> None:
+        """Makes room for the next `size` bytes of a new file, or raises OSError."""
+        missing = missing_bytes(self._replica, size)
+        if missing <= 0 or not self._shares_disk():
+            return
+        if missing > self._free(0).old_bytes or not self._delete(missing).deleted:
+            raise no_space_error()
+
+    def _delete(self, size: int) -> Freed:
+        freed = self._free(size)
+        if freed.deleted:
+            log.warning(
+                "the disk is short of space: deleted the oldest backups early",
+                count=freed.deleted,
+                kept=freed.kept,
+                missing_bytes=size,
+            )
+        return freed
 
     def _shares_disk(self) -> bool:
-        if not isinstance(self._place, LocalDirectory):
-            return False
+        directory = Path(self.place.path())
         data_dir = Path(self._replica.settings.data_dir)
-        return shares_space(data_dir, Path(self._place.path()))
+        # The directory is created with its first file.
+        return self._is_local and directory.is_dir() and shares_space(data_dir, directory)

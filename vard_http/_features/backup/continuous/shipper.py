@@ -91,7 +91,8 @@ class Shipper:
         self._replica = replica
         self._clock = replica.clock
         self._backlog = backlog
-        self._destination = destination
+        self._room = Room(replica, destination.place, status, schedule.keep, self._free)
+        self._destination = destination._replace(place=self._room.place)
         self._schedule = schedule
         self._status = status
         self._origin = origin
@@ -111,7 +112,6 @@ class Shipper:
         interval_seconds = schedule.interval_ns / NANOSECONDS_PER_SECOND
         self._repairs = Backoff(self._clock.monotonic, SHIP_INTERVAL_SECONDS, interval_seconds)
         self._pruned_for: Piece | None = None
-        self._room = Room(replica, destination.place, status, schedule.keep, self._free)
 
     async def run(self) -> None:
         """Ships segments, writes full backups, audits and prunes until cancelled.
@@ -355,6 +355,9 @@ class Shipper:
         await threads.in_thread(self._files.discard_unfinished, FULL)
         await require_current_data(self._replica)
         started = self._next_full_attempt = self._clock.monotonic()
+        if await self._room.may_not_fit():
+            with closing(await backup_parts(self._replica)) as parts:
+                await self._room.require_fit(self._charge_retry(parts))
         with closing(await backup_parts(self._replica)) as parts:
             moment = self._observe()
             piece = self._piece(FULL, moment)
@@ -396,7 +399,7 @@ class Shipper:
                 self._files.prune, keep, interval_ns, self._audit.is_intact, self._audit.is_damaged
             )
             self._pruned_for = full
-            await self._room.make(full.size)
+            await self._room.make()
 
     def _free(self, size: int) -> Freed:
         return self._files.free(size, partial(self._audit.is_intact, thorough=True))

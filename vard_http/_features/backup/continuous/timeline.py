@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import takewhile
 
 from vard_http._features.backup.background.retention import count_expired
-from vard_http._features.backup.background.room import Freed, bytes_to_delete
+from vard_http._features.backup.background.room import Freed
 from vard_http._features.backup.continuous.pieces import (
     FULL,
     SEGMENT,
@@ -64,19 +64,23 @@ class TimelineFiles:
         """Deletes the oldest files until `size` bytes are freed, up to the newest intact backup."""
         stored = dict(self.stored(FULL))
         fulls = list(stored)
-        pieces = [*fulls, *self._list(SEGMENT)]
-        stored_bytes = sum(piece.size for piece in pieces)
-        size = bytes_to_delete(size, stored_bytes)
-        if size <= 0 or len(fulls) < 2:
-            return Freed(0, len(fulls), stored_bytes)
+        if len(fulls) < 2:
+            return Freed(0, len(fulls), 0)
+        segments = list(self._list(SEGMENT))
+
+        def bytes_before(full: Piece) -> int:
+            unneeded = (piece for piece in segments if piece.index <= full.index)
+            return sum(piece.size for piece in (*fulls[: fulls.index(full)], *unneeded))
+
+        if size <= 0:
+            return Freed(0, len(fulls), bytes_before(fulls[-1]))
         newest = next((each for each in reversed(fulls) if is_intact(each, stored[each])), fulls[0])
-        for oldest in fulls:
-            older_bytes = sum(piece.size for piece in pieces if piece.index < oldest.index)
-            if older_bytes >= size or oldest == newest:
-                break
+        if newest == fulls[0]:
+            return Freed(0, len(fulls), 0)
+        oldest = next(each for each in fulls[1:] if each == newest or bytes_before(each) >= size)
         self._delete_before(oldest, fulls)
         deleted = fulls.index(oldest)
-        return Freed(deleted, len(fulls) - deleted, stored_bytes - older_bytes)
+        return Freed(deleted, len(fulls) - deleted, bytes_before(newest) - bytes_before(oldest))
 
     def _delete_before(self, oldest: Piece, fulls: Iterable[Piece]) -> None:
         # In this order, an interruption leaves no full backup that lacks its segments.

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from vard_http._base.util.logger import Logger
+from vard_http._member.replica.disk.old_backups import OldBackups
 from vard_http._member.statemachine import Machine
 from vard_http._member.storage import FreeSpace
 
@@ -24,7 +25,7 @@ permanently.
 CREDIT_DIVISOR: Final = 16
 """A write that fits sets aside 1/16 of the remaining space as credit for later writes."""
 
-_DISK_COPIES: Final = 2
+DISK_COPIES: Final = 2
 """Every byte is written twice: to the write-ahead log, and then to the database."""
 
 
@@ -73,6 +74,7 @@ class Quota:
         """Writes could add this many bytes to the disk when that was last calculated."""
         self.expendable_bytes = 0
         """This much of the state is deleted keys, which the history drops before the disk fills."""
+        self.old_backups = OldBackups()
         self._disk_credit_bytes = 0
         """Later writes may add this many bytes without a new calculation of the free space."""
         self._limit_credit_bytes = 0
@@ -88,7 +90,8 @@ class Quota:
         """Measures the free space again. Nothing else may use the storage during the call."""
         pages, log_bytes = self._space()
         self.free_page_bytes = pages
-        self._wal_space_bytes = self.free_bytes() + log_bytes
+        self.measured_free_bytes = self.free_bytes()
+        self._wal_space_bytes = self.measured_free_bytes + log_bytes
         self._total_space_bytes = self._wal_space_bytes + pages
         self._accepted_bytes = self._in_flight()
         """The measured space may not reflect this much data yet."""
@@ -186,7 +189,7 @@ class Quota:
             self._wal_space_bytes - WAL_RESERVE_BYTES,
             self._total_space_bytes - RESERVE_BYTES - snapshot,
         )
-        return available // _DISK_COPIES - self._accepted_bytes
+        return available // DISK_COPIES - self._accepted_bytes
 
     def _log_fields(self) -> dict[str, int]:
         return {

@@ -6,14 +6,16 @@ from msgspec.structs import replace
 
 from vard_http._base.config import Config
 from vard_http._base.util.memory_limit import MemoryLimit, index_bytes
+from vard_http._member.replica.disk.quota import DISK_COPIES
 from vard_http._member.replica.replica import Replica
 from vard_http._member.statemachine.machine import ServerMachine
 from vard_http._member.statemachine.mvcc.keys.key_history import DeletionLimits
 from vard_http._member.statemachine.mvcc.store import MvccStore
 from vard_http._member.storage.key_history import HISTORY_BYTES
+from vard_http.raft import NOBODY
 
 _MIN_DISK_ROOM_BYTES: Final = 32 << 20
-"""Deleted keys give way once the disk would take fewer new bytes than this. Dropping takes time."""
+"""Old backups and deleted keys go once the disk would take fewer new bytes, as that takes time."""
 
 _DEFAULT_BYTES: Final = 2 << 30
 """The default quota, which also stands in for an unlimited one."""
@@ -44,7 +46,7 @@ def max_history_rows(config: Config) -> int:
 
     An operator who has chosen the history's size gets all of it.
     """
-    if config.quota_mode != "recover" or config.history_bytes != HISTORY_BYTES:
+    if config.history_bytes != HISTORY_BYTES:
         return 0
     return max(0, config.memory_limit_bytes) // _LIMIT_BYTES_PER_ROW
 
@@ -67,16 +69,24 @@ def fit_deleted_keys_to_memory(
     replica.storage.spare_rows = max(0, spare) // _UNWRITTEN_ROW_BYTES
 
 
+def count_expendable(replica: Replica[ServerMachine], store: MvccStore) -> None:
+    """Tells the quota how much of the store is deleted keys, which need no room for a copy."""
+    # This includes the deleted keys that the sweep has not sorted yet, as after a start.
+    retained = store.revisions.obsolete.retained_bytes
+    replica.quota.expendable_bytes = max(0, retained - replica.storage.history.rules.max_row_bytes)
+
+
 def fit_deleted_keys_to_disk(replica: Replica[ServerMachine], store: MvccStore) -> bool:
     """Gives deleted keys what the disk can spare. Returns whether that takes any away."""
     history = replica.storage.history
     obsolete = store.revisions.obsolete
-    # This includes the deleted keys that the sweep has not sorted yet, as after a start.
-    beyond_history = obsolete.retained_bytes - history.rules.max_row_bytes
-    replica.quota.expendable_bytes = max(0, beyond_history)
-
+    count_expendable(replica, store)
     kept = obsolete.protected_bytes
     spare = spare_disk_bytes(replica)
+    # Without a leader, no write waits for the space, and the backups have not begun to run.
+    is_urgent = spare < 0 and replica.leader != NOBODY
+    if replica.quota.old_backups.go_first(is_urgent, replica.clock.monotonic()):
+        spare = max(0, spare)
     history.deleted_bytes_that_fit = max(0, kept + spare) if spare < 0 else None
     return spare < 0 < min(kept + obsolete.deletion_bytes, history.deletion_limits.max_bytes)
 
@@ -87,3 +97,8 @@ def spare_disk_bytes(replica: Replica[ServerMachine], added: int = 0) -> int:
     The result is negative if deleted keys have to give way to writes.
     """
     return replica.quota.room_beside_expendable_bytes - _MIN_DISK_ROOM_BYTES - added
+
+
+def min_free_disk_bytes(replica: Replica[ServerMachine]) -> int:
+    """Returns the free disk space below which old backups, and then deleted keys, give way."""
+    return replica.quota.measured_free_bytes - DISK_COPIES * spare_disk_bytes(replica)

@@ -48,7 +48,6 @@ class Locations:
             "_features.backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
             "_features.backup.continuous.segment._CHUNK_BYTES": 200,
             "_features.backup.places.transfer.BLOCK_BYTES": 500,
-            "_features.backup.background.room.NEGLIGIBLE_BYTES": 0,
             "_features.backup.continuous.service.POLL_SECONDS": 0.3,
             "_features.rejoin.supervisor.CHECK_INTERVAL_SECONDS": 10,
             "_server.backups.CHECK_INTERVAL_SECONDS": AUDIT_SECONDS,
@@ -214,11 +213,12 @@ def slow_uploads(seconds):
 @contextmanager
 def nearly_full_disk():
     """Only the backups see this, so that clients can go on writing."""
-    usage = SimpleNamespace(free=1000)
-    with pytest.MonkeyPatch.context() as patch:
-        for module in ("room", "preconditions"):
-            disk = SimpleNamespace(disk_usage=lambda _: usage)
-            patch.setattr(f"vard_http._features.backup.background.{module}.shutil", disk)
+    room = "vard_http._features.backup.background.room"
+    disk = SimpleNamespace(disk_usage=lambda _: SimpleNamespace(free=1000))
+    with (
+        mock.patch(f"{room}.min_free_disk_bytes", return_value=1 << 60),
+        mock.patch(f"{room}.shutil", disk),
+    ):
         yield
 
 
