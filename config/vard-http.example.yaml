@@ -101,7 +101,7 @@ quota-mode: recover
 # backup-interval: 1h
 # backup-keep: 24
 
-# backup-dir may also be s3://BUCKET/PREFIX. These encrypt the backups to public keys of age, and add
+# backup-dir may also be s3://BUCKET/PREFIX/. These encrypt the backups to public keys of age, and add
 # all changes between them.
 # backup-recipient: []
 # backup-continuous: false

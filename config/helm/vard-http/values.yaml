@@ -49,7 +49,7 @@ auth:
 
 # Either of the first two turns backups on. Put S3's variables into extraEnvVarsSecret.
 backup:
-  url: ""  # s3://BUCKET/PREFIX
+  url: ""  # s3://BUCKET/PREFIX/
   existingClaim: ""  # A volume that all pods can mount.
   continuous: true
   interval: 1h
@@ -59,7 +59,7 @@ backup:
 # Restores a backup whenever all volumes are empty, and does nothing otherwise.
 startFromSnapshot:
   enabled: false
-  url: ""  # s3://BUCKET/PREFIX, or one file there
+  url: ""  # s3://BUCKET/PREFIX/, or one file there
   existingClaim: ""
   snapshotFilename: ""  # A backup or etcd's snapshot in that volume. The default is its newest backup.
   bumpRevision: 1000000000  # Makes clients reload their caches. 0 keeps the revision.

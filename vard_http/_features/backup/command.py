@@ -15,7 +15,8 @@ from vard_http._base.gocompat.govalues import parse_duration, parse_unsigned
 from vard_http._base.util import terminal
 from vard_http._base.util.output import is_closed_output
 from vard_http._features.backup import archive, options
-from vard_http._features.backup.bump import bump_revision
+from vard_http._features.backup.alarms import alarms_in, describe_alarm
+from vard_http._features.backup.bump import bump_above_location
 from vard_http._features.backup.download import download_backup
 from vard_http._features.backup.errors import SeveralStates, TransferError
 from vard_http._features.backup.etcd import read_data_directory
@@ -229,7 +230,8 @@ def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> None:
     type=parse_unsigned,
     default="0",
     metavar="N",
-    help="Add N to the v3 revision, so that it does not go back. Needs --mark-compacted.",
+    help="Add N to the v3 revision, so that it does not go back, and add it again until the result"
+    " is well above every revision in the backup location. Needs --mark-compacted.",
 )
 @click.option(
     "--mark-compacted",
@@ -264,7 +266,7 @@ def restore(
     """Create the data directory for one member of a new cluster from the backup in FILE.
 
     FILE is a backup of vard-http, or was written by `etcdctl snapshot save`. It may also be a
-    backup location, a directory or s3://BUCKET/PREFIX, whose newest state is the default.
+    backup location, a directory or s3://BUCKET/PREFIX/, whose newest state is the default.
 
     It takes the options of `etcdutl snapshot restore`, and is also `vard-http snapshot restore`.
     """
@@ -299,7 +301,7 @@ def restore(
                 f"restoring {describe_state(content.revision, content.time_ns)}, in {file}"
             )
     if bump:
-        content = bump_revision(content, bump)
+        content = bump_above_location(content, bump, source, stored)
     plan = plan_cluster(name, initial_cluster, initial_cluster_token, content, peer_urls)
     _create_member(data_dir, plan, content)
 
@@ -323,7 +325,7 @@ def inspect(
 ) -> None:
     """Verify and describe a backup, a snapshot of etcd, or all backups in a location.
 
-    A location is a directory or s3://BUCKET/PREFIX. The exit status is 1 if anything is damaged or
+    A location is a directory or s3://BUCKET/PREFIX/. The exit status is 1 if anything is damaged or
     missing. The newest state is rebuilt in $TMPDIR. `vard-http snapshot status` does the same.
     """
     identities = Identities(identity_files)
@@ -427,6 +429,8 @@ def _create_member(data_dir: Path, plan: ClusterPlan, content: archive.Content) 
     print_status(
         f"{data_dir}: {plan.identity}, one of {len(plan.members)}, {describe_position(content)}"
     )
+    for alarm in alarms_in(content.applier_chunks):
+        print_status(f"warning: the data has the {describe_alarm(alarm)}")
 
 
 COMMANDS: Final = {

@@ -35,7 +35,10 @@ def is_url(address: str) -> bool:
 
 
 def looks_like_file(name: str) -> bool:
-    """Tells `old.backup` from `prod` or `db.example.com`, where a bucket has nothing to go by."""
+    """Tells `old.backup` from `prod` or `db.example.com`, where a bucket has nothing to go by.
+
+    The manual ends every location with a slash. This serves the scripts that leave it out.
+    """
     return bool(_FILE_NAME.search(name) or _SEGMENT_NAME.search(name))
 
 

@@ -8,6 +8,7 @@ import msgspec
 from vard_http._base.config.identity import format_id
 from vard_http._base.gocompat.encoding import KEYS_PREFIX
 from vard_http._features.backup import archive
+from vard_http._features.backup.alarms import alarms_among
 from vard_http._features.backup.continuous.pieces import (
     FULL,
     SEGMENT,
@@ -58,6 +59,7 @@ class Report(msgspec.Struct, kw_only=True):
     verified: bool = True
     restorable: list[Range] = []
     problems: list[str] = []
+    alarms: list[str] | None = None
 
 
 def inspect_file(source: Source, file: StoredFile) -> Report:
@@ -253,6 +255,7 @@ def _count(report: Report, replay: Replay) -> None:
     report.revision = replay.revision
     report.keys = v3.revisions.count(b"\0", b"\0")  # In etcd's API, this is the range of all keys.
     report.leases = sum(1 for _ in v3.leases)
+    report.alarms = alarms_among(v3.alarms.metadata())
     report.v2_index = v2.index
     report.v2_keys = 0
     stack = [v2.peek(KEYS_PREFIX)]

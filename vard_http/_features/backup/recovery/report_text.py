@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from vard_http._base.util.formatting import pluralize
+from vard_http._features.backup.alarms import describe_alarm
 from vard_http._features.backup.recovery.inspection import Range, Report
 
 
@@ -25,6 +26,8 @@ def _rows(report: Report) -> Iterator[tuple[str, object]]:
     yield "size", f"{report.size} bytes in {pluralize(report.files, 'file', 'files')}"
     for span in report.restorable:
         yield "restorable", _render_range(span)
+    for alarm in report.alarms or ():
+        yield "alarm", describe_alarm(alarm)
     if report.verified:
         yield "verified", "yes"
     elif report.problems:

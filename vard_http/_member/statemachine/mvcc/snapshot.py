@@ -119,6 +119,17 @@ def snapshot_revision(first_chunk: bytes) -> int:
     return stored_revision(_decode_header(first_chunk).metadata)
 
 
+def metadata_names(chunks: Iterator[bytes]) -> Iterator[str]:
+    """Yields the names in the metadata of a v3 section, without reading on through its rows."""
+    if (first_chunk := next(chunks, None)) is None:
+        return
+    yield from _decode_header(first_chunk).metadata
+    for content in map(_decode_chunk, chunks):
+        if not isinstance(content, dict):
+            return
+        yield from content
+
+
 def with_revision(first_chunk: bytes, revision: int) -> bytes:
     """Returns the first chunk of a v3 section whose store is at `revision` and compacted there."""
     header = _decode_header(first_chunk)
