@@ -43,6 +43,10 @@ _MIN_DELETED_DIVISOR: Final = 16
 CACHE_DIVISOR: Final = 32
 """The cache of v3 rows takes at most this part of a limit."""
 
+_SMALL_LIMIT_BYTES: Final = 1 << 30
+"""From this limit on, the share that the keys do not get covers the usual log."""
+_SMALL_LOG_DIVISOR: Final = 4
+
 _MAX_CATCH_UP_FACTOR: Final = 4
 _BYTES_PER_CATCH_UP_FACTOR: Final = 512 << 20
 
@@ -55,6 +59,15 @@ def catch_up_factor(limit_bytes: int) -> int:
     if not limit_bytes:
         return _MAX_CATCH_UP_FACTOR
     return min(max(1, limit_bytes // _BYTES_PER_CATCH_UP_FACTOR), _MAX_CATCH_UP_FACTOR)
+
+
+def log_buffer_divisor(enforced_limit_bytes: int) -> int:
+    """Returns by how much to shrink the Raft log in memory, and the buffers that replicate it.
+
+    With their usual sizes, a leader and a follower that catches up exceed a small limit that keys
+    have filled. A value of 0 or less means that no limit is enforced.
+    """
+    return _SMALL_LOG_DIVISOR if 0 < enforced_limit_bytes < _SMALL_LIMIT_BYTES else 1
 
 
 def index_bytes(keys: int, key_bytes: int, leases: int) -> int:

@@ -1,4 +1,9 @@
-"""Compares the memory that the keys of both APIs take with the member's memory limit."""
+"""Compares the memory that the keys of both APIs take with the member's memory limit.
+
+A deleted v3 key stays in the index until its deletion has been compacted and swept, and for longer
+if the key history keeps it. So a new key must fit twice: beside the live keys, and under a higher
+limit beside the live and the deleted ones.
+"""
 
 from typing import Final
 
@@ -7,7 +12,9 @@ from vard_http._base.util.logger import Logger
 from vard_http._base.util.memory_limit import MemoryLimit, index_bytes, tree_bytes
 from vard_http._member.replica.settings import ReplicaSettings
 from vard_http._member.statemachine import Machine, ServerMachine
+from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+from vard_http._member.statemachine.mvcc.store import MvccStore
 from vard_http._member.statemachine.v2 import (
     Command,
     Create,
@@ -28,8 +35,32 @@ NO_MEMORY: Final = (
 _UPDATE_LEVEL: Final = 1.1
 """Existing v2 keys may grow, and leases be granted, until this share of the memory is taken."""
 
+HELD_LEVEL: Final = 1.125
+"""New keys need the live and the deleted keys to take less than this share of their memory.
+
+It is a little above the level at which --quota-mode=recover compacts a deletion of all keys, so
+that only a client which outruns that compaction has to wait.
+"""
+
+HELD_LOCK_LEVEL: Final = 1.15
+"""Leases and locks need not wait behind a client whose new keys have reached HELD_LEVEL."""
+
+_APPLY_LEVEL: Final = 1.16
+"""Only a member whose sweep is behind the others' reaches this, as they accept no such writes."""
+
+_MIN_DELETED_SHARE: Final = 0.05
+"""Less than this share in deleted keys stops no write, as freeing them would make little room."""
+
 _MAX_CREDIT_BYTES: Final = 64 << 10
 _CREDIT_DIVISOR: Final = 16
+
+
+def _all_deleted_bytes(revisions: Revisions) -> int:
+    """Works like `KeyMemory.deleted_bytes` for one store, but includes the current revision."""
+    obsolete = revisions.obsolete
+    readable = index_bytes(obsolete.deletion_count, obsolete.deletion_bytes, leases=0)
+    unswept = index_bytes(*obsolete.unchecked_deletions, leases=0)
+    return readable + unswept + obsolete.protected_memory_bytes
 
 
 class KeyMemory:
@@ -45,9 +76,15 @@ class KeyMemory:
         if isinstance(machine, ServerMachine):
             self.v2_store = machine.store
             self._v3 = [each for each in machine.appliers if isinstance(each, V3Applier)]
+        if self.is_enforced:
+            for applier in self._v3:
+                applier.fits_beside = self._fits_beside
         self._credit_bytes = 0
         """Writes may add this many bytes without a new calculation."""
         self._was_full = False
+        self._compacts = settings.recovers_from_quota
+        self._has_refused = False
+        """True from when deleted keys have stopped a write until there is room again."""
 
     @property
     def v2_bytes(self) -> int:
@@ -65,21 +102,124 @@ class KeyMemory:
         return self.v2_bytes + v3
 
     @property
+    def deleted_bytes(self) -> int:
+        """Returns the memory of deleted v3 keys that compactions and the sweep can still free.
+
+        The keys that the current revision has deleted count only from the next one on. No
+        compaction frees them before that, so they must not stop the write that creates it.
+        """
+        return self._compactable_bytes + self._unswept_bytes + self._history_bytes
+
+    @property
+    def held_bytes(self) -> int:
+        return self.used_bytes + self.deleted_bytes
+
+    @property
+    def _compactable_bytes(self) -> int:
+        return sum(
+            index_bytes(*each.obsolete.compactable_deletions(each.revision), leases=0)
+            for each in self._revisions
+        )
+
+    @property
+    def _unswept_bytes(self) -> int:
+        return sum(
+            index_bytes(*each.obsolete.unchecked_deletions, leases=0) for each in self._revisions
+        )
+
+    @property
+    def _history_bytes(self) -> int:
+        """The sweep lowers this as the live keys grow, unless a long read or the disk delays it."""
+        return sum(each.obsolete.protected_memory_bytes for each in self._revisions)
+
+    @property
+    def _revisions(self) -> list[Revisions]:
+        return [applier.store.revisions for applier in self._v3]
+
+    @property
     def level(self) -> float:
-        """Returns the share of the memory for keys that is in use."""
-        return self.used_bytes / self.limit.for_keys()
+        """Returns the share of the memory for keys that is in use. New keys are rejected at 1.
+
+        Deleted keys count only where they stop writes until the operator compacts.
+        """
+        capacity = self.limit.for_keys()
+        level = self.used_bytes / capacity
+        deleted = self.deleted_bytes / capacity
+        if self.is_enforced and not self._compacts and deleted >= _MIN_DELETED_SHARE:
+            return max(level, (level + deleted) / HELD_LEVEL)
+        return level
+
+    def room_beside_deleted(self, level: float = HELD_LEVEL) -> int:
+        """Returns how much new keys may take before deleted ones have to be freed, or 0."""
+        return self._room_beside(self.deleted_bytes, level)
+
+    def _room_beside(self, deleted_bytes: int, level: float) -> int:
+        capacity = self.limit.for_keys()
+        room = round(level * capacity) - self.used_bytes - deleted_bytes
+        return max(0, room, round(_MIN_DELETED_SHARE * capacity) - deleted_bytes)
+
+    def has_room_for(self, size: int) -> bool:
+        """Returns whether many writes may create keys with this much memory before a compaction."""
+        deleted = sum(map(_all_deleted_bytes, self._revisions))
+        room = min(self.limit.for_keys() - self.used_bytes, self._room_beside(deleted, HELD_LEVEL))
+        return size <= max(0, room)
+
+    def _fits_beside(self, other: MvccStore) -> bool:
+        """Returns whether the keys of a store that is being received fit beside the present."""
+        live = self.used_bytes + index_bytes(*other.revisions.live_keys, len(other.leases))
+        deleted = sum(map(_all_deleted_bytes, [*self._revisions, other.revisions]))
+        return live + deleted <= self.limit.for_keys()
+
+    @property
+    def awaits_sweep(self) -> bool:
+        """Returns whether no entry may be applied until the sweep has freed deleted keys.
+
+        Other members may have accepted the writes in it, because their sweeps are done.
+        """
+        return any(map(self._awaits_sweep, self._revisions))
+
+    def _awaits_sweep(self, revisions: Revisions) -> bool:
+        obsolete = revisions.obsolete
+        is_sweeping = obsolete.unchecked_deletions[0] or revisions.size_includes_compacted
+        if not (is_sweeping or obsolete.protected_memory_bytes):
+            return False
+        if self.room_beside_deleted(_APPLY_LEVEL):
+            return False
+        waiting = index_bytes(obsolete.deletion_count, obsolete.deletion_bytes, leases=0)
+        allowed = self.limit.for_deleted_keys(self.used_bytes, waiting)
+        return bool(is_sweeping) or obsolete.protected_memory_bytes > allowed
+
+    def is_blocked_by_deleted(self, level: float = HELD_LEVEL) -> bool:
+        """Returns whether a write that creates keys is stopped, which asks for a compaction."""
+        is_blocked = not self.room_beside_deleted(level)
+        self._has_refused |= is_blocked
+        return is_blocked
+
+    def blocking_bytes(self) -> int:
+        """Returns the memory of the deleted keys to compact for the writes that they have stopped.
+
+        It is 0 until a write is stopped, because a deletion must stay readable for an undo. It is
+        also 0 if the sweep will make room by itself.
+        """
+        if self._has_refused:
+            compactable = self._compactable_bytes
+            if not self._room_beside(compactable + self._history_bytes, HELD_LEVEL):
+                return compactable
+            self._has_refused = False
+        return 0
 
     @property
     def admits_updates(self) -> bool:
-        return self.level < _UPDATE_LEVEL
+        is_full = self.used_bytes >= _UPDATE_LEVEL * self.limit.for_keys()
+        return not (is_full or self.is_blocked_by_deleted(HELD_LOCK_LEVEL))
 
     def admits(self, size: int) -> bool:
         """Returns whether a write of `size` bytes may create keys. Ask only if `is_enforced`."""
         if size <= self._credit_bytes:
             self._credit_bytes -= size
             return True
-        room = self.limit.for_keys() - self.used_bytes
-        is_full = room <= 0
+        room = min(self.limit.for_keys() - self.used_bytes, self.room_beside_deleted())
+        is_full = self.is_blocked_by_deleted() or room <= 0
         if is_full != self._was_full:
             self._was_full = is_full
             self._log_change()
@@ -107,7 +247,10 @@ class KeyMemory:
     def _log_change(self) -> None:
         if self._was_full:
             log.warning(
-                "the memory for keys is full: rejecting new keys", limit=self.limit.limit_bytes
+                "the memory for keys is full: rejecting new keys",
+                limit=self.limit.limit_bytes,
+                live=self.used_bytes,
+                deleted=self.deleted_bytes,
             )
         else:
             log.info("the memory for keys has room again: accepting new keys")

@@ -19,7 +19,12 @@ from vard_http._base.dial import dialing
 from vard_http._base.dial.tls import SYSTEM_TLS
 from vard_http._base.util import clocks
 from vard_http._base.util.logger import Logger
-from vard_http._base.util.memory_limit import CACHE_DIVISOR, catch_up_factor, memory_limit_bytes
+from vard_http._base.util.memory_limit import (
+    CACHE_DIVISOR,
+    catch_up_factor,
+    log_buffer_divisor,
+    memory_limit_bytes,
+)
 from vard_http._base.util.randomness import rng as process_rng
 from vard_http._member.peer import Handshake, InboundConnection, Transport
 from vard_http._member.replica.clock import Clock
@@ -245,6 +250,8 @@ def _load_opened(
     if limit := memory_limit_bytes(config.memory_limit_bytes):
         storage.limit_cache(limit // CACHE_DIVISOR)
     identity = storage.identity
+    usual = raft.Settings()
+    divisor = log_buffer_divisor(config.memory_limit_bytes)
     return _load_state(
         ReplicaSettings(
             name=config.name,
@@ -272,6 +279,8 @@ def _load_opened(
             election_timeout=config.election_timeout,
             pre_vote=config.pre_vote,
             initial_election_advance=config.initial_election_tick_advance,
+            max_inflight_bytes=usual.max_inflight_bytes // divisor,
+            max_unstable_bytes=usual.max_unstable_bytes // divisor,
             catch_up_factor=catch_up_factor(memory_limit_bytes(config.memory_limit_bytes)),
         ),
         storage,

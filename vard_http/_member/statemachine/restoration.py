@@ -139,6 +139,9 @@ class _V3Section:
     def add(self, chunk: bytes) -> None:
         if self._builder is not None:
             continue_section(chunk, self._builder)
+            if self._builder.is_indexed and not self._applier.fits_beside(self._builder.store):
+                self._builder.drop_index()
+                self._applier.staged = self._builder.store
         elif not self._has_header and snapshot_applied_index(chunk) > self._applier.store.applied:
             self._builder = begin_section(chunk, self._staging.replace_rows())
             self._applier.staged = self._builder.store
@@ -149,8 +152,12 @@ class _V3Section:
             self._builder.finish()
 
     def adopt(self) -> None:
-        if self._builder is not None:
-            self._applier.adopt()
+        if self._builder is None:
+            return
+        self._applier.adopt()
+        if not self._builder.is_indexed:
+            self._applier.free_replaced()
+            self._builder.load_index()
 
     def abandon(self) -> None:
         if self._builder is not None:

@@ -3,12 +3,15 @@
 import asyncio
 import contextlib
 import itertools
+import random
 import re
+import weakref
 from unittest import mock
 
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.waiting import until
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.drills import restore_drill
 from tests.simulated.simulator.members.full_store import (
@@ -29,6 +32,7 @@ from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
 from vard_http._base.util import memory_limit
 from vard_http._base.util.memory_limit import KEY_MEMORY_BYTES, MemoryLimit
+from vard_http._member.statemachine.mvcc.builder import StoreBuilder
 from vard_http._member.statemachine.mvcc.keys.obsolete import ObsoleteRows
 from vard_http.raft import Raft
 from vard_http.raft.messages import AppendEntries
@@ -509,6 +513,102 @@ def test_a_snapshot_that_pauses_the_sweep_stops_no_other_prefix():
             await world.site.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600))
 
     simulate(scenario, "size=1", memory_limit_bytes=94_000)
+
+
+@pytest.mark.parametrize("mode", ["recover", "alarm"])
+@pytest.mark.parametrize("seed", range(6))
+def test_the_index_never_holds_more_keys_than_fit_and_writes_resume(seed, mode):
+    """tests/e2e/cluster/test_v3_memory.py does the same under a real limit."""
+    rng = random.Random(seed)
+    limit_bytes = 150_000
+    max_keys = MemoryLimit(limit_bytes).for_keys() // (KEY_MEMORY_BYTES + 10)
+    numbers = itertools.count()
+
+    async def create(world, count):
+        """Returns how many of the keys were accepted."""
+        created = 0
+        for _ in range(count):
+            with contextlib.suppress(Failed):
+                created += await put(world, b"/run/%05d" % next(numbers), 1)
+            revisions = world.site.any_host().replica.mvcc.revisions
+            held = sum(1 for _ in revisions.changed_since(b"", None, 0))
+            assert held <= 1.25 * max_keys
+        return created
+
+    async def compact(world):
+        latest = await world.site.call("KV/Range", pb.RangeRequest(b"none"))
+        with contextlib.suppress(Failed):
+            await world.site.call("KV/Compact", pb.CompactionRequest(latest.header.revision))
+
+    async def scenario(world):
+        for _ in range(5):
+            await create(world, rng.choice((max_keys // 3, max_keys + 10)))
+            await delete(world, rng.choice((b"/run/", b"/run/00")))
+            if rng.random() < 0.5:
+                await compact(world)
+            if rng.random() < 0.5:
+                await restart(world)
+        await delete(world, b"/run/")
+        await create(world, 1)
+        if mode == "alarm":
+            await compact(world)
+            await asyncio.sleep(1)
+        assert await create(world, max_keys // 2) >= max_keys // 2 - 1
+
+    simulate(scenario, "size=1", memory_limit_bytes=limit_bytes, quota_mode=mode)
+
+
+def test_a_follower_applies_no_new_keys_while_its_sweep_is_behind():
+    async def scenario(world):
+        (leader,) = world.site.leaders
+        slow = next(host for host in world.hosts if host is not leader)
+        revisions = slow.replica.mvcc.revisions
+        with slow.replica.v3.pause_sweeping():
+            for prefix in (b"/a/", b"/b/"):
+                for number in range(100):
+                    assert await put(world, prefix + b"%d" % number, 1, host=leader)
+                    await asyncio.sleep(0.1)
+                    assert sum(1 for _ in revisions.changed_since(b"", None, 0)) < 150
+                await world.api.call(
+                    leader, "KV/DeleteRange", pb.DeleteRangeRequest(b"/a/", b"/a0")
+                )
+        await asyncio.sleep(5)
+        assert slow.replica.machine.digest() == leader.replica.machine.digest()
+
+    simulate(scenario, memory_limit_bytes=94_000)
+
+
+@pytest.mark.parametrize("old_keys", [10, 100])
+def test_a_snapshot_is_indexed_beside_the_old_keys_only_if_both_fit(old_keys):
+    async def scenario(world):
+        *others, absent = world.site.hosts
+        for number in range(old_keys):
+            assert await put(world, b"/a/%d" % number, 1)
+        await asyncio.sleep(1)
+        absent.stop()
+        await world.site.until_serving(others)
+        assert await lock(world, b"/lock")
+        for _ in range(100):
+            assert await put(world, b"/a/0", 1, host=others[0])
+        load_index = StoreBuilder.load_index
+        remaining = []
+
+        def load_and_look(builder):
+            remaining.append(old())
+            load_index(builder)
+
+        absent.start()
+        with mock.patch.object(StoreBuilder, "load_index", load_and_look):
+            await until(lambda: absent.replica)
+            old = weakref.ref(absent.replica.mvcc.revisions)
+            await world.site.until_serving(world.hosts)
+            await asyncio.sleep(3)
+        assert absent.replica.mvcc.revisions is not old()
+        assert remaining == ([None] if old_keys == 100 else [])
+        assert absent.replica.machine.digest() == others[0].replica.machine.digest()
+
+    choices = "size=3,varied_calls=0,catch_up_entries=1"
+    simulate(scenario, choices, memory_limit_bytes=94_000, snapshot_count=20)
 
 
 def test_a_stalled_read_is_aborted_before_it_holds_all_memory():

@@ -34,6 +34,7 @@ from vard_http._base.pb.messages import (
 from vard_http._base.pb.protobuf import Message, encode
 from vard_http._base.util import gateway_keys
 from vard_http._base.util.logger import Logger
+from vard_http._base.util.memory_limit import index_bytes
 from vard_http._base.util.sizes import MAX_ACCOUNT_BYTES
 from vard_http._member.replica import ReplicaError, ServerReplica
 from vard_http._member.replica.callbacks import run_callback
@@ -178,6 +179,9 @@ class SpaceQuota:
     async def fit(self, prefix: bytes, writes: BulkWrite) -> Fit:
         """Predicts whether many writes below `prefix` would all be accepted."""
         await self._update_size()  # Without a leader, the first of them fails anyway.
+        new_keys = index_bytes(writes.new_keys, writes.new_key_bytes, leases=0)
+        if self._checks_memory and not self._replica.key_memory.has_room_for(new_keys):
+            return Fit.EXCEEDS_MEMORY
         store = self._replica.mvcc
         excess = store.size + writes.added - self._quota_bytes
         if excess <= 0:

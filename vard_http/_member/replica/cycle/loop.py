@@ -215,8 +215,12 @@ class RaftLoop:
     def _step_messages(self, now: float) -> None:
         inbox = self._inbox
         self._inbox = []
+        # A follower that catches up receives entries much faster than it applies them.
+        wants_entries = not (self._handler.unapplied and self._handler.is_backlog_full)
         for source, message in inbox:
             if type(message) is AppendEntries:
+                if not wants_entries and message.entries:
+                    continue  # The leader sends them again, as after a loss in the network.
                 received_bytes = self._transport.received_bytes.get(source, 0)
                 self._traffic.record_received(source, message, received_bytes, now)
             elif type(message) is AppendEntriesReply:

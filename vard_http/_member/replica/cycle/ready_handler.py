@@ -35,6 +35,9 @@ _LIMIT_BYTES_PER_UNWRITTEN_ROW: Final = 16 << 10
 _REQUEST_NUMBER: Final = slice(REQUEST_NUMBER_BYTES)
 _COMMAND: Final = slice(REQUEST_NUMBER_BYTES, None)
 
+_MIN_BACKLOG_BYTES: Final = 2 << 20
+"""A follower may always hold this much that is not applied, which exceeds the largest request."""
+
 
 class ReplicaReadyHandler:
     """The server's `ready.ReadyHandler`, which documents the steps."""
@@ -74,6 +77,8 @@ class ReplicaReadyHandler:
         self._storage = disk.storage
         limit = context.settings.memory_limit_bytes
         self._max_unwritten_rows = limit // _LIMIT_BYTES_PER_UNWRITTEN_ROW if limit else math.inf
+        self._key_memory = disk.key_memory
+        self._limits_memory = disk.key_memory.is_enforced
         self._transport = context.transport
         self._traffic = context.traffic
         self._metrics = context.metrics
@@ -103,7 +108,7 @@ class ReplicaReadyHandler:
 
     @property
     def is_blocked(self) -> bool:
-        """Returns whether the first of the `unapplied` entries has to wait for the storage."""
+        """Returns whether the first of the `unapplied` entries waits for the storage or a sweep."""
         is_ahead = (
             self.is_inside_command
             and self._writer.busy
@@ -112,9 +117,22 @@ class ReplicaReadyHandler:
         # Running ahead of even a stalled disk would get the member killed for lack of memory.
         if is_ahead or (self._pauses and not self._writer.is_stalled()):
             return True
+        # The sweep cannot run inside a command.
+        may_sweep = self._limits_memory and not self.is_inside_command
+        if may_sweep and self._key_memory.awaits_sweep and not self._writer.is_stalled():
+            return True
         return self._needs_storage() and (
             self._writer.busy or self.applied >= self._raft.state.log.durable_index
         )
+
+    @property
+    def is_backlog_full(self) -> bool:
+        """Returns whether the memory limit leaves no room for more entries that have to wait."""
+        if not self._limits_memory:
+            return False
+        memory = self._key_memory
+        affordable = max(_MIN_BACKLOG_BYTES, memory.limit.for_new_log(memory.held_bytes))
+        return data_bytes(list(self.unapplied)) > affordable
 
     @contextlib.contextmanager
     def paused(self) -> Iterator[None]:
@@ -204,7 +222,8 @@ class ReplicaReadyHandler:
         monotonic = self._clock.monotonic
         needs_storage = self._needs_storage
         while committed:
-            if (self._pauses or self.is_inside_command or needs_storage()) and self.is_blocked:
+            may_wait = self._pauses or self.is_inside_command or self._limits_memory
+            if (may_wait or needs_storage()) and self.is_blocked:
                 break
             entry = committed[0]
             if entry.kind == NORMAL:

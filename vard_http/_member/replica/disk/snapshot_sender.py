@@ -67,6 +67,7 @@ class _Transfer(msgspec.Struct):
     index: int
     progressed_at: float
     expected_bytes: int
+    buffer_bytes: int
     end: int = 0
     """The number of the first chunk that has never been sent."""
     remaining: Iterator[bytes] = iter(())
@@ -86,7 +87,7 @@ class _Transfer(msgspec.Struct):
         self.recent.append(chunk)
         self.recent_bytes += len(chunk)
         self.total_bytes += len(chunk)
-        while self.recent_bytes > RESEND_BUFFER_BYTES and len(self.recent) > 1:
+        while self.recent_bytes > self.buffer_bytes and len(self.recent) > 1:
             self.recent_bytes -= len(self.recent.popleft())
         self.next = next(self.remaining, None)
 
@@ -94,7 +95,9 @@ class _Transfer(msgspec.Struct):
 class SnapshotSender:
     """Tracks one snapshot transfer per follower."""
 
-    def __init__(self, storage: Storage, machine: Machine) -> None:
+    def __init__(self, storage: Storage, machine: Machine, buffer_divisor: int = 1) -> None:
+        """`buffer_divisor` shrinks the resend buffers as it does the bytes in flight."""
+        self._buffer_divisor = buffer_divisor
         self._storage = storage
         self._machine = machine
         self._transfers: dict[int, _Transfer] = {}
@@ -115,7 +118,8 @@ class SnapshotSender:
         # Chunk 0 starts a new transfer.
         if not number:
             expected = self._machine.transfer_bytes
-            self._transfers[to] = _Transfer(next(self._numbers), meta.index, now, expected)
+            buffer = RESEND_BUFFER_BYTES // self._buffer_divisor
+            self._transfers[to] = _Transfer(next(self._numbers), meta.index, now, expected, buffer)
         transfer = self._transfers.get(to)
         stored_count = self._storage.snapshot_chunk_count(meta.index)
         if transfer is None or transfer.index != meta.index or stored_count is None:

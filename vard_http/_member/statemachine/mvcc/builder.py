@@ -2,6 +2,9 @@
 
 Each step takes time in proportion to its own input, so none grows with the store. The pieces can
 come from any source; `V3Applier.adopt` then puts the result into service.
+
+If the memory does not suffice for both indexes, the new one is instead loaded in a single step,
+after the old one is gone.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -26,6 +29,7 @@ class StoreBuilder:
         self._state: dict[str, bytes] = {}
         """The metadata other than the leases, of which there may be millions."""
         self._has_rows = False
+        self.is_indexed = True
 
     def add_metadata(self, metadata: Mapping[str, bytes]) -> None:
         """Adds a part of the store's metadata. A name that occurs again continues its value."""
@@ -40,7 +44,25 @@ class StoreBuilder:
         if not self._has_rows:
             self._has_rows = True
             self.store.load_state(self._state)
-        self.store.revisions.add_copies(rows, self.store.load_attachment)
+        if self.is_indexed:
+            self.store.revisions.add_copies(rows, self.store.load_attachment)
+        else:
+            self.store.revisions.store_copies(rows)
+
+    def drop_index(self) -> None:
+        """Replaces `store` by one without keys and leases, and only stores the further rows.
+
+        `load_index` must complete it, after the storage has committed them.
+        """
+        if self._has_rows and self.is_indexed:
+            self.is_indexed = False
+            self.store = MvccStore(self._rows, load=False)
+            self.store.load_state(self._state)
+
+    def load_index(self) -> None:
+        """Loads what `drop_index` has left out. This takes as long as a start."""
+        self.store.load_leases(self._rows.metadata())
+        self.store.revisions.load(self.store.load_attachment)
 
     def finish(self) -> None:
         """Adds the store's state last, because that is what marks stored rows as complete."""

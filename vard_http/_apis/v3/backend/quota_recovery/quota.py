@@ -19,6 +19,7 @@ from vard_http._base.pb.protobuf import Message
 from vard_http._base.util.memory_limit import MemoryLimit, index_bytes
 from vard_http._member.replica import ReplicaError, ServerReplica
 from vard_http._member.replica.callbacks import run_callback
+from vard_http._member.replica.key_memory import HELD_LEVEL, HELD_LOCK_LEVEL
 from vard_http._member.statemachine.mvcc import errors
 from vard_http._member.statemachine.mvcc.bulk_writes import BulkWrite, Fit
 from vard_http._member.statemachine.mvcc.errors import StatusError
@@ -116,7 +117,8 @@ class RecoveringQuota(SpaceQuota):
             quota = self.monitors[0].usage()
             unchecked = _free_bytes(quota)
             for monitor in self._enforced[1:]:
-                unchecked = min(unchecked, _free_bytes(monitor.usage()))
+                beside_deleted = self._replica.key_memory.room_beside_deleted()
+                unchecked = min(unchecked, _free_bytes(monitor.usage()), beside_deleted)
             remaining = max(0, quota.capacity - quota.live) + round(RESERVE * quota.capacity)
             room = self._last_room = _Room(store.applied, next_row, unchecked, remaining)
         return room
@@ -136,7 +138,18 @@ class RecoveringQuota(SpaceQuota):
                 return False
             if usage.needs_backpressure and self._must_wait(request):
                 return False
-        return True
+        return not self._waits_for_memory(request)
+
+    def _waits_for_memory(self, request: Message) -> bool:
+        """Returns whether a write adds a key or a lease that must wait for deleted keys to go."""
+        memory = self._replica.key_memory
+        if not memory.is_enforced or memory.room_beside_deleted():
+            return False
+        puts = measuring.puts_of(self._replica.mvcc.revisions, request)
+        new = [put for put in puts if not put.old_size]
+        are_locks = all(policy.is_lock(put.new_size, put.lease) for put in new)
+        adds = bool(new) or isinstance(request, LeaseGrantRequest)
+        return adds and memory.is_blocked_by_deleted(HELD_LOCK_LEVEL if are_locks else HELD_LEVEL)
 
     def _must_wait(self, request: Message) -> bool:
         """Returns whether backpressure applies. A write that has had its turn is in flight."""

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import math
+import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -14,6 +15,7 @@ from vard_http._apis.v3.backend.quota_recovery.monitor import ResourceMonitor
 from vard_http._apis.v3.backend.quota_recovery.policy import (
     LOCK_LEVEL,
     RESERVE,
+    Resource,
     Usage,
     bytes_to_compact,
 )
@@ -66,7 +68,8 @@ class Reclaimer:
         # The live data, and the total of deleted values, at the last look.
         self._live = 0
         self._deleted = -math.inf
-        self._store: MvccStore | None = None
+        self._store: weakref.ref[MvccStore] | None = None
+        """A store that a snapshot replaces must not stay in memory."""
         self._task: asyncio.Task[None] | None = None
         self._next_log_at = 0.0
 
@@ -87,7 +90,11 @@ class Reclaimer:
         """Returns how many bytes of old values should be freed, once they are old enough."""
         usage = self._monitor.usage()
         baseline = self._update_baseline(usage)
-        return bytes_to_compact(usage, baseline) if _can_compact(self._replica) else 0
+        due = bytes_to_compact(usage, baseline)
+        if self._monitor.resource is Resource.MEMORY:
+            blocking = self._replica.key_memory.blocking_bytes()
+            due = max(due, min(blocking, RESERVE * usage.capacity))
+        return due if _can_compact(self._replica) else 0
 
     def _revision_to_compact(self) -> int:
         """Returns the revision to compact at, or 0 until a whole step is due and old enough."""
@@ -113,12 +120,12 @@ class Reclaimer:
         replica = self._replica
         revisions = replica.mvcc.revisions
         peaks = self._peaks
-        if replica.mvcc is not self._store:
+        if self._store is None or self._store() is not replica.mvcc:
             # After a start or a snapshot, any old value may be a deleted key's.
             peaks.clear()
             self._deleted = -math.inf
             # Until the member has published itself, it may still be replaying its log.
-            self._store = replica.mvcc if replica.published.done() else None
+            self._store = weakref.ref(replica.mvcc) if replica.published.done() else None
         deleted = total_deleted(revisions, self._monitor.resource)
         together = usage.live + min(usage.old, deleted - self._deleted)
         peak = max(self._live, min(together, LOCK_LEVEL * usage.capacity))

@@ -98,7 +98,7 @@ class ProtectedRows:
     def __init__(self) -> None:
         self._rows: list[DeletedRow] = []
         """A heap, because a compaction frees all values of a revision before their deletions."""
-        self._memory_bytes = 0
+        self.memory_bytes = 0
         self.value_bytes = 0
         self.row_bytes = 0
 
@@ -128,7 +128,7 @@ class ProtectedRows:
         oldest = self._rows[0]
         # A deletion is the oldest row only once its value has left.
         is_wanted = not oldest.stamp & DELETION and oldest.deleted_at > unprotected
-        if is_wanted and limits.holds(self.value_bytes, self._memory_bytes):
+        if is_wanted and limits.holds(self.value_bytes, self.memory_bytes):
             return None
         self._account(oldest, -1)
         return heappop(self._rows)
@@ -139,4 +139,4 @@ class ProtectedRows:
         self.row_bytes += size
         if not row.stamp & DELETION:
             self.value_bytes += size
-            self._memory_bytes += sign * (DELETED_KEY_MEMORY_BYTES + len(row.item.key))
+            self.memory_bytes += sign * (DELETED_KEY_MEMORY_BYTES + len(row.item.key))

@@ -72,6 +72,19 @@ def _is_deleted_value(row: ObsoleteRow) -> bool:
     return not row.stamp & DELETION and row.belongs_to_deletion
 
 
+class _Deletions:
+    """Counts rows of deletions, each of which keeps its key in the index."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.size = 0
+
+    def add(self, rows: Sequence[ObsoleteRow], sign: int = 1) -> None:
+        stamps = [row.stamp for row in rows if row.stamp & DELETION]
+        self.count += sign * len(stamps)
+        self.size += sign * total_size(stamps)
+
+
 class ObsoleteRows:
     """Holds all obsolete rows, ordered by the revision at which a compaction passes them."""
 
@@ -93,6 +106,10 @@ class ObsoleteRows:
         self._unchecked = RowQueue()
         """These are retained, but may turn out to be excluded or purged."""
         self._unchecked_bytes = 0
+        self._unchecked_deletions = _Deletions()
+        self._last_deletions = _Deletions()
+        """The deletions of the last write that had any."""
+        self._last_deletions_freed_at = 0
         self.unswept_memory_bytes = 0
         """The memory of the rows that compactions have freed, and the sweep has yet to reach."""
         # The part of those rows that are deletions, each of which keeps its key in the index.
@@ -140,6 +157,26 @@ class ObsoleteRows:
     @property
     def _unprotected_count(self) -> int:
         return len(self._unchecked) + len(self._overwritten) + len(self._deleted)
+
+    @property
+    def protected_memory_bytes(self) -> int:
+        return self._protected.memory_bytes
+
+    @property
+    def unchecked_deletions(self) -> tuple[int, int]:
+        """Returns the number and size of the compacted deletions that await the sweep.
+
+        Unlike `unswept_deletion_count`, it includes those that a start has loaded.
+        """
+        return self._unchecked_deletions.count, self._unchecked_deletions.size
+
+    def compactable_deletions(self, revision: int) -> tuple[int, int]:
+        """Returns the number and size of the deletions that a compaction would free.
+
+        `revision` must be the current one. No compaction frees the deletions of that revision.
+        """
+        last = self._last_deletions if self._last_deletions_freed_at > revision else _Deletions()
+        return self.deletion_count - last.count, self.deletion_bytes - last.size
 
     @property
     def readable_count(self) -> int:
@@ -195,6 +232,9 @@ class ObsoleteRows:
         for _ in later:
             self._readable.pop()
         self._next_revision.extend(later[::-1])
+        self._last_deletions = _Deletions()
+        self._last_deletions.add(later)
+        self._last_deletions_freed_at = revision + 1
 
     def _count_readable(self, rows: Sequence[ObsoleteRow], sign: int) -> int:
         """Adds rows to the sums of the readable ones, or subtracts them. Returns their size."""
@@ -232,6 +272,11 @@ class ObsoleteRows:
         self.readable_bytes += size
         self.deletion_bytes += size
         self.deletion_count += 1
+        if next_revision != self._last_deletions_freed_at:
+            self._last_deletions_freed_at = next_revision
+            self._last_deletions.count = self._last_deletions.size = 0
+        self._last_deletions.count += 1
+        self._last_deletions.size += size
         if not (value := item.before(item.last)) & DELETION:
             self.deleted_value_count += 1
             self.total_deleted_bytes += size_of(value)
@@ -265,6 +310,7 @@ class ObsoleteRows:
     def _count_unswept(self, rows: Sequence[ObsoleteRow], sign: int) -> None:
         """Updates the sums, which lack the rows that are checked again after a load or a purge."""
         deletions = [row.stamp for row in rows if row.stamp & DELETION]
+        self._unchecked_deletions.add(rows, sign)
         self.unswept_memory_bytes = max(0, self.unswept_memory_bytes + sign * _memory_of(rows))
         self.unswept_deletion_count = max(0, self.unswept_deletion_count + sign * len(deletions))
         size = sign * total_size(deletions)
@@ -338,6 +384,7 @@ class ObsoleteRows:
         ]
         self._unchecked.prepend(sorted(rows, key=attrgetter("revision", "stamp")))
         self._unchecked_bytes += total_size(map(_stamp_of, rows))
+        self._unchecked_deletions.add(rows)
         self._retained_bytes = self._unchecked_bytes
         self._overwritten.clear()
         self._deleted.clear()

@@ -219,12 +219,17 @@ class Revisions:
         number = attrgetter("number")
         listed: Sequence[RowSummary] = rows.rows if isinstance(rows, StoredRows) else rows
         self._index_rows(listed[: bisect_left(listed, self.next_number, key=number)], move_lease)
-        count = bisect_left(listed, self.next_number + self.staged, key=number)
+        self.store_copies(rows)
+        self.release_compacted(self.next_number)
+
+    def store_copies(self, rows: Sequence[Row] | StoredRows) -> None:
+        """Works like `add_copies`, but leaves the index to a later `load`."""
+        listed: Sequence[RowSummary] = rows.rows if isinstance(rows, StoredRows) else rows
+        count = bisect_left(listed, self.next_number + self.staged, key=attrgetter("number"))
         if isinstance(rows, StoredRows):
             self.rows.add_stored(rows.only(rows.rows[:count]))
         else:
             self.rows.add(rows[:count])
-        self.release_compacted(self.next_number)
 
     def _index_rows(self, rows: Iterable[RowSummary], move_lease: LeaseMove) -> None:
         entries = [

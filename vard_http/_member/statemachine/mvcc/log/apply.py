@@ -118,6 +118,8 @@ class V3Applier:
         """Counts the snapshots and hashes in progress, during which no row may be dropped."""
         self.staged: MvccStore | None = None
         """The store that is being built to replace `store`, if any."""
+        self.fits_beside: Callable[[MvccStore], bool] = lambda _: True
+        """Returns whether the memory suffices for `store` and such a second one."""
         self._replaced: list[MvccStore] = []
         """A snapshot or a hash in progress may still read these."""
         self._freeing: deque[Iterator[bool]] = deque()
@@ -380,6 +382,11 @@ class V3Applier:
         self._replaced.append(self.store)
         self._switch_to(self.staged)
         self.staged = None
+
+    def free_replaced(self) -> None:
+        """Frees the stores that are out of use at once, unless they are still being read."""
+        while self._free_slice():
+            pass
 
     def abandon_staged(self) -> None:
         if self.staged is not None:
