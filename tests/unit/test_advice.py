@@ -67,6 +67,7 @@ FOLLOWED_BY = {
     "the majority can be wrong": "test_data_differs_while_the_deciding_member_is_down",
     "compares the members again": "test_a_corrupt_alarm_is_raised",
     "started as a new cluster": "test_a_member_is_started_as_a_new_cluster",
+    "automatic compaction frees it": "test_keys_fill_the_memory",
     "frees old revisions": "test_a_quota_fills",
     "vard-http renew": "test_a_repetition_replaces_the_configuration_only_on_request",
     "or end it with": "test_a_standby_loses_its_source",

@@ -25,6 +25,7 @@ from vard_http._features.monitoring.reports.endpoints import ReportEndpoints
 from vard_http._features.monitoring.reports.membership import MembershipReport
 from vard_http._features.monitoring.reports.peers import PATH as REPORTS_PATH
 from vard_http._features.monitoring.reports.peers import PartCollector
+from vard_http._features.monitoring.reports.settings import settings_metrics
 from vard_http._features.monitoring.reports.statistics import ApiStatistics
 from vard_http._features.rejoin.detection import LossDetector
 from vard_http._features.rejoin.report import PATH as REJOIN_PATH
@@ -136,6 +137,10 @@ def peer_certificate_test(replica: ServerReplica, peer_tls: TlsContexts) -> Feat
 def membership_report(replica: ServerReplica, config: Config) -> Feature:
     report = MembershipReport(replica, config.initial_advertise_peer_urls)
     return Feature(metrics=[report.metrics], jobs=[report.watch_urls])
+
+
+def settings_report(config: Config) -> Feature:
+    return Feature(metrics=[partial(settings_metrics, config)])
 
 
 def stall_detection() -> Feature:

@@ -50,7 +50,7 @@ from vard_http._member.storage.errors import StorageInDoubt, is_damage
 from vard_http._member.storage.notes import Notes
 from vard_http._member.storage.sql import require_sqlite
 from vard_http._server import features
-from vard_http._server.backups import check_backup_settings
+from vard_http._server.backups import check_backup_settings, expect_old_backups
 from vard_http._server.discovery import discover_cluster
 from vard_http._server.features import BackgroundJob
 from vard_http._server.first_start import (
@@ -372,6 +372,7 @@ class Member:
         passwords = self.service.v2_api.authorizer.passwords
         passwords.set_cost(config.bcrypt_cost)
         self.on_stop(self.service.close)
+        expect_old_backups(replica, config)
         self.v3 = V3Api(
             replica,
             config,
@@ -409,6 +410,7 @@ class Member:
         self._install(features.certificate_expiry(self.client_tls, self.peer_tls))
         self._install(features.peer_certificate_test(replica, self.peer_tls))
         self._install(features.membership_report(replica, config))
+        self._install(features.settings_report(config))
         self._install(features.stall_detection())
         self._install(features.backups(replica, config, self._standby))
         self._install(features.rejoin(replica, config, self.peer_tls, self._loss_detector))

@@ -22,7 +22,8 @@ from tests.e2e.monitoring.drills import ALERTS, Drill
 from tests.e2e.monitoring.greedy_client import WATCH, be_greedy, needs_second_address
 from tests.harness.clients.reports import report, send, v2_client, v3_client
 from tests.harness.clients.vardctl import run_with_environment
-from tests.harness.servers.backups import keys, rejection
+from tests.harness.servers.backups import keys, new_key, rejection
+from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.corruption import lose_deletions
 from tests.harness.servers.processes import Endpoint
 from tests.harness.servers.processes import Server as Process
@@ -101,6 +102,10 @@ def test_keys_fill_the_memory(api, tmp_path):
         assert write(server, api, f"/big/{0:0250}"), "an update needs no memory"
 
         drill.vardctl("rm", f"--{api}", "-r", "/big")
+        if api == "v3":
+            assert not all(write(server, api, f"/more/{number:0250}") for number in range(30))
+            drill.finds("space.memory-full")
+            drill.vardctl("compact", "--yes")
         drill.finds("space.ok", "health.ok")
         drill.expect(silent=["VardKeyMemoryLow"])
         assert write(server, other(api), "/new")
@@ -374,17 +379,15 @@ def test_backups_fail(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("is_continuous", [False, True])
-def test_backups_share_a_small_disk(is_continuous, tmp_path, monkeypatch):
-    monkeypatch.setattr("vard_http._features.backup.background.room.NEGLIGIBLE_BYTES", 0)
-    monkeypatch.setattr("vard_http._features.backup.background.room.GRACE_SECONDS", 0)
+def test_backups_share_a_small_disk(is_continuous, tmp_path):
     place = tmp_path / "backups"
-    small = shutil.disk_usage(tmp_path)._replace(free=100 << 20)
+    small = mock.Mock(f_bavail=80 << 20, f_bfree=0, f_blocks=1 << 30, f_frsize=1)
     settings = {"backup_interval": "1s", "backup_continuous": is_continuous}
     with Server(data_dir=tmp_path / "data", backup_dir=place, **settings) as server:
         drill = Drill([server], tmp_path)
         wait_until(lambda: write(server, "v3") and len(list(place.glob("*.backup"))) > 1)
         oldest = min(place.glob("*.backup"))
-        with mock.patch.object(shutil, "disk_usage", return_value=small):
+        with mock.patch("os.statvfs", return_value=small):
             drill.finds("backup.limited")
             drill.expect(firing=["VardBackupLimited"])
         drill.clears("backup.limited")
@@ -543,6 +546,50 @@ def test_memory_grows(server, tmp_path):
     drill.rewrite = {}
     drill.expect(silent=["VardMemoryGrows"])
     drill.check_alerts()
+
+
+@pytest.mark.ci
+def test_a_member_lacks_the_backup_recipient(tmp_path):
+    recipient = new_key(tmp_path / "key")
+    flags = [f"--backup-dir={tmp_path / 'backups'}", "--backup-continuous"]
+    encrypted = (*flags, f"--backup-recipient={recipient}")
+    with running_cluster("vard", 3, encrypted) as cluster:
+        odd = cluster.servers[1]
+        odd.extra_flags = (*flags, "--quota-mode=recover")
+        odd.restart()
+        problems = settings_problems(cluster)
+        assert re.fullmatch(r".* --backup-recipient: hash \w+ on n1, n3; none on n2", problems[0])
+        assert problems[1:] == [
+            "the members differ in --quota-mode: alarm on n1, n3; recover on n2"
+        ]
+        odd.extra_flags = encrypted
+        odd.restart()
+        assert not settings_problems(cluster)
+
+
+def settings_problems(cluster):
+    endpoints = ",".join(server.endpoint.client_url for server in cluster.servers)
+    result = run_with_environment(["--endpoints", endpoints, "check", "-o", "json"], {})
+    findings = [each for each in json.loads(result.out)["findings"] if each["check"] == "settings"]
+    assert findings
+    return [each["finding"] for each in findings if each["level"] != "ok"]
+
+
+def test_one_member_reports_another_setting_or_none(cluster, tmp_path):
+    drill = Drill(cluster, tmp_path)
+    drill.rewrite = {r'(?<=flag="max-txn-ops",value=")128': "64"}
+    drill.finds("settings.differs")
+    drill.rewrite = {r"^vard_cluster_setting.*\n": ""}  # As up to 0.12.
+    drill.finds("settings.ok")
+
+
+def test_the_force_flag_is_left_set(tmp_path):
+    with Server(data_dir=tmp_path / "data") as server:
+        assert write(server, "v3")
+    with Server(data_dir=tmp_path / "data", force_new_cluster=True) as server:
+        Drill([server], tmp_path).finds("settings.force")
+    with Server(data_dir=tmp_path / "data") as server:
+        assert "settings.force" not in Drill([server], tmp_path).findings()
 
 
 def test_a_clock_is_wrong(cluster, tmp_path):

@@ -252,6 +252,9 @@ class MemberMetrics(RaftStatus):
     unlisted_peer_urls: str = ""
     """The peer URLs that the member advertises, if the member list has others."""
     server_certificate_problem: str = ""
+    settings: Mapping[str, str] = field(default_factory=dict)
+    """The flags that must agree between members. etcd and versions before 0.13.0 report none."""
+    has_force_flag: bool = False
 
 
 def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics:
@@ -303,6 +306,11 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         server_certificate_problem=metrics.label("vard_server_certificate_unusable", "reason"),
         responding_voters={id: bool(responds) for id, responds in voters.items()},
         unlisted_peer_urls=_unlisted_peer_urls(metrics),
+        settings={
+            labels.get("flag", ""): labels.get("value", "")
+            for labels, _ in metrics.samples("vard_cluster_setting")
+        },
+        has_force_flag=bool(metrics.value("vard_force_new_cluster")),
         reached_shares=tuple(
             (labels.get("budget", ""), labels.get("address", ""))
             for labels, _ in metrics.samples("vard_client_share_reached")

@@ -407,6 +407,29 @@ def check_versions(observation: Observation) -> Iterator[Finding]:
         yield make_finding("version", "ok", version=first.version, cluster=first.cluster_version)
 
 
+def check_settings(observation: Observation) -> Iterator[Finding]:
+    """Checks the flags that must agree between members, and for --force-new-cluster."""
+    members = observation.after.named_metrics()
+    problems = []
+    for flag in sorted({flag for _, metrics in members for flag in metrics.settings}):
+        names_by_value: dict[str, list[str]] = {}
+        for name, metrics in members:
+            if flag in metrics.settings:
+                names_by_value.setdefault(metrics.settings[flag], []).append(name)
+        if len(names_by_value) > 1:
+            values = (f"{value} on {', '.join(names)}" for value, names in names_by_value.items())
+            problems.append(
+                make_finding("settings", "differs", flag=flag, values="; ".join(values))
+            )
+    yield from problems
+    compared = sum(bool(metrics.settings) for _, metrics in members)
+    if compared > 1 and not problems:
+        yield make_finding("settings", "ok", count=compared)
+    for name, metrics in members:
+        if metrics.has_force_flag:
+            yield make_finding("settings", "force", name)
+
+
 def check_requests(observation: Observation) -> Iterator[Finding]:
     """Reports each API's recent rate, and checks its p99 latency on each member."""
     snapshot = observation.after
@@ -687,6 +710,7 @@ RULES: Final = (
     check_learners,
     check_urls,
     check_versions,
+    check_settings,
     # Clients
     check_requests,
     check_shares,

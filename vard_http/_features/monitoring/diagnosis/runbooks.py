@@ -13,6 +13,7 @@ _SECTIONS: Final = {
     "members": "wrong-members-or-urls",
     "urls": "wrong-members-or-urls",
     "version": "versions-differ",
+    "settings": "settings-differ",
     "requests": "requests-are-slow-or-fail",
     "clients": "a-client-has-reached-its-share",
     "clock": "clocks-differ",
