@@ -96,11 +96,11 @@ def test_writes_displace_the_oldest_backups_and_then_the_deleted_keys(flags, tmp
 def test_a_sudden_shortage_costs_no_deleted_key_if_backups_can_end_it(flags, is_running, tmp_path):
     with member_on_small_disk(tmp_path, flags) as member:
         before = member.backups()
-        if not is_running:
-            member.server.terminate()
+        server = member.server
+        # The ballast would otherwise also take what the member frees meanwhile.
+        (server.pause if is_running else server.terminate)()
         fill_disk(tmp_path, 10 * MB)
-        if not is_running:
-            member.server.start()
+        (server.resume if is_running else server.start)()
         wait_until(lambda: len(member.backups()) < len(before) - 1)
         wait_until(lambda: v3.put(member.server, "a", "v"), stops_raising=(AssertionError,))
         assert len(member.backups()) > 1
