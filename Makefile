@@ -28,7 +28,7 @@ define unpack
 endef
 
 .PHONY: help run cluster dev-cluster lint unit test test-slow test-all test-pythons coverage etcd \
-    system-deps dist docs screenshots patroni kubernetes simulate bad-days mutation-score faults fuzz inputs bench-vard \
+    system-deps dist docs screenshots patroni kubernetes simulate bad-days mutation-score faults fuzz fuzz-guided inputs bench-vard \
     bench-etcd bench-compare bench-cost bench-locust bench-sizing upgrade clean test-simulation test-verification test-clusters \
     test-conformance test-e2e images check-release check-upgrade verify-release
 # The groups of tests must not overlap, even under `make -j`.
@@ -58,6 +58,7 @@ help:
 	@echo "make faults        inject kills, partitions, disk faults and clock jumps into real members;"
 	@echo "                   FLAGS='--nodes 5 --seconds 60 --seed 1 --faults kill,partition'"
 	@echo "make fuzz          fuzz each parser for a minute; FLAGS='--seconds 600 --target http'"
+	@echo "make fuzz-guided   the same for the parsers on open ports, guided by coverage; installs atheris"
 	@echo "make inputs        send awkward values to every RPC and route; FLAGS='--seconds 3600'"
 	@echo "make kubernetes    run kubeadm and a Kubernetes control plane on three members, with faults;"
 	@echo "                   FLAGS='--only faults --objects 500 --store etcd' or FLAGS='--soak 30'"
@@ -330,6 +331,9 @@ faults: $(VENV)/.dev
 fuzz: $(VENV)/.dev
 	@$(BIN)/python -m tests.simulated.fuzz $(FLAGS)
 
+fuzz-guided: $(VENV)/.fuzz
+	@$(BIN)/python -m tests.simulated.fuzz --guided $(FLAGS)
+
 inputs: $(VENV)/.dev
 	@$(BIN)/python -m tests.e2e.inputs $(FLAGS)
 
@@ -409,6 +413,11 @@ $(VENV)/.docs: pyproject.toml constraints.txt $(VENV)/pyvenv.cfg
 	@test -e $(VENV)/.dev || { echo "Installing vard-http and zensical into $(VENV)" \
 	    && $(INSTALL) -e '.[docs]'; }
 	@touch $(VENV)/.run $@
+
+$(VENV)/.fuzz: $(VENV)/.dev
+	@echo "Installing atheris into $(VENV)"
+	@$(INSTALL) -e '.[fuzz]'
+	@touch $@
 
 $(VENV)/.loadtest: pyproject.toml constraints.txt $(VENV)/pyvenv.cfg
 	@echo "Installing vard-http and its load tests' tools into $(VENV)"

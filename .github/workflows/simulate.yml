@@ -1,7 +1,7 @@
 name: Nightly
 
 # CI leaves out the slow tests and repeats fixed seeds, and a release runs the random checks only
-# briefly. A random check that fails here prints the seed that reproduces it.
+# briefly. A random check that fails here prints the seed or the input that reproduces it.
 on:
   schedule:
     - cron: "17 2 * * *"
@@ -69,6 +69,8 @@ jobs:
             flags: --nodes 5 --seconds 600
           - target: fuzz
             flags: --seconds 180
+          - target: fuzz-guided
+            flags: --seconds 600
           - target: kubernetes
             flags: --soak 60
     container:

@@ -191,12 +191,12 @@ class FakeTransport(asyncio.Transport):
 class Client:
     """Feeds raw HTTP/2 frames into a GrpcConnection. By default it has its own fake member."""
 
-    def __init__(self, member=None, memory_limit=1 << 30, server=None):
+    def __init__(self, member=None, memory_limit=1 << 30, server=None, handler=None):
         self.member = member or FakeMember()
         self.server = server or GrpcServer(methods_of(self.member), GrpcLimits())
         self.memory = MemoryBudget(memory_limit)
         self.transport = FakeTransport()
-        self.grpc = GrpcConnection(self.server, ConnectionLimiter(memory=self.memory))
+        self.grpc = GrpcConnection(self.server, ConnectionLimiter(memory=self.memory), handler)
         self.grpc.connection_made(self.transport)
         self.grpc.data_received(PREFACE)
 

@@ -11,8 +11,9 @@ from structlog.testing import capture_logs
 
 from tests.harness.in_process.v3_api import Client, FakeMember, head, message, methods_of
 from tests.simulated.fuzz.commands_v3 import REQUESTS
-from tests.simulated.fuzz.mutations import CUTS, Edit, edited, edits, in_pieces, mutated
-from tests.simulated.fuzz.target import Target
+from tests.simulated.fuzz.member import Member, handler_of
+from tests.simulated.fuzz.mutations import CUTS, Edit, Stream, edited, edits, in_pieces, mutated
+from tests.simulated.fuzz.target import Target, Wire
 from vard_http._apis.v3.rpc import json_gateway
 from vard_http._apis.v3.services.catalog import PATHS
 from vard_http._base.pb.jsonpb import to_json
@@ -28,7 +29,15 @@ from vard_http._base.pb.messages import (
     WatchRequest,
 )
 from vard_http._base.pb.protobuf import Message
-from vard_http._member.net.http2_frames import DATA, END_STREAM, FRAME_HEADER, frame
+from vard_http._member.net.hpack import Encoder, Field
+from vard_http._member.net.http2_frames import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    FRAME_HEADER,
+    HEADERS,
+    frame,
+)
 
 _key = st.sampled_from((b"", b"a", b"b", b"\xff"))
 _number = st.integers(-1, 5)
@@ -72,6 +81,24 @@ def _call(request: Message, stream: int, second: Message, end: bool) -> bytes:
     return head(stream, _method(request)) + frame(DATA, last, stream, data)
 
 
+def _v2_request(stream: int, method: bytes, path: bytes, fields: list[Field], body: bytes) -> bytes:
+    """Returns the frames of a plain HTTP request, which may share a connection with gRPC calls."""
+    pseudo_fields = ((b":method", method), (b":scheme", b"http"), (b":path", path))
+    block = Encoder(()).encode((*pseudo_fields, *fields))
+    if not body:
+        return frame(HEADERS, END_HEADERS | END_STREAM, stream, block)
+    return frame(HEADERS, END_HEADERS, stream, block) + frame(DATA, END_STREAM, stream, body)
+
+
+_HTTP_FIELDS = (
+    (b"content-type", b"application/x-www-form-urlencoded"),
+    (b"content-type", b"application/grpc"),
+    (b"content-length", b"7"),
+    (b"expect", b"100-continue"),
+    (b"connection", b"close"),
+    (b"grpc-timeout", b"1S"),
+    (b"te", b"trailers"),
+)
 _stream = st.sampled_from((1, 1, 3, 5, 7, 9, 11, 0, 2))
 _frames = st.builds(
     lambda kind, flags, stream, data: (
@@ -85,20 +112,29 @@ _frames = st.builds(
     st.sampled_from((bytes(4), b"\0\0\0\1", b"\0\4\0\0\0\0", b"\0\4\0\0\xff\xff"))
     | st.binary(max_size=12),
 )
-_calls = st.builds(_call, _requests, _stream, _requests, st.booleans())
+_calls = st.builds(_call, _requests, _stream, _requests, st.booleans()) | st.builds(
+    _v2_request,
+    _stream,
+    st.sampled_from((b"GET", b"PUT", b"HEAD")),
+    st.sampled_from((b"/v2/keys/a", b"/v2/keys/a?wait=true", b"/version", b"*")),
+    st.lists(st.sampled_from(_HTTP_FIELDS), max_size=2),
+    st.sampled_from((b"", b"value=1")),
+)
 
 
-def check_connection(case: tuple[list[bytes], list[int]]) -> None:
+def check_connection(stream: Stream) -> None:
     """Sends frames in any order, split anywhere, and checks that closing releases everything."""
-    parts, cuts = case
 
     async def send_frames() -> None:
-        client = Client()
-        for piece in in_pieces(b"".join(parts), cuts or [1]):
+        v2_member = Member()
+        client = Client(handler=handler_of(v2_member))
+        for piece in in_pieces(stream.data, stream.cuts or [1]):
             if not client.transport.closed:
                 client.send(piece)
+                v2_member.apply_pending()
                 await asyncio.sleep(0)
         for _ in range(6):
+            v2_member.apply_pending()
             await asyncio.sleep(0)
         client.close()
         assert not len(client.member.hub), "a watch outlives its client"
@@ -149,12 +185,20 @@ _TOKENS = (
     b"null", b"[null]", b"[1,256]", b"{}", b"[]", b'"\\ud800"', b"-0", b"1e5", b"1.5", b"true",
     b"9" * 5000, b"[" * 3000, b'{"success":[{"request_txn":' * 400, b'"AAA"', b"\xff",
 )  # fmt: skip
+_parts = st.lists(_calls | mutated(_calls, max_edits=1) | _frames, max_size=8)
+_STREAMS = st.builds(Stream, _parts.map(b"".join), CUTS)
+_PARSER = (
+    "vard_http._member.net.http2",
+    "vard_http._member.net.http2_frames",
+    "vard_http._member.net.http2_output",
+    "vard_http._member.net.http2_connection",
+    "vard_http._member.net.http2_exchange",
+    "vard_http._apis.v3.rpc.grpc_connection",
+    "vard_http._apis.v3.rpc.grpc_call",
+    "vard_http._apis.v3.rpc.grpc_wire",
+)
 TARGETS = (
-    Target(
-        "grpc",
-        st.tuples(st.lists(_calls | mutated(_calls, max_edits=1) | _frames, max_size=8), CUTS),
-        check_connection, 500,
-    ),
+    Target("grpc", _STREAMS, check_connection, 500, Wire(Stream.encode, Stream.decode, _PARSER)),
     Target(
         "gateway",
         st.tuples(st.sampled_from(_PATHS), _requests, edits(_TOKENS)),

@@ -9,42 +9,26 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import NamedTuple
 from unittest.mock import patch
 
 from tests.harness.in_process.http_api import FakeTransport
 from tests.harness.in_process.v2_snapshots import digest
 from tests.simulated.fuzz.http_oracle import Parsed, ParsedRequest, compare, parse
-from tests.simulated.fuzz.http_requests import STREAMS, Stream
-from tests.simulated.fuzz.member import NOW, Member, StoppedTime, service_of
-from tests.simulated.fuzz.mutations import in_pieces
-from tests.simulated.fuzz.target import Target
-from vard_http._apis.httpapi.handler import ClientHandler
-from vard_http._apis.httpapi.service import serve_keys
+from tests.simulated.fuzz.http_requests import STREAMS
+from tests.simulated.fuzz.member import NOW, Member, StoppedTime, handler_of
+from tests.simulated.fuzz.mutations import Stream, in_pieces
+from tests.simulated.fuzz.target import Target, Wire
 from vard_http._apis.v2 import execution
 from vard_http._apis.v2.keys import KeysRequest, wants_form
-from vard_http._apis.web.request import Response
 from vard_http._member.net import BrokenBody, ConnectionLimiter, Http1Connection
 from vard_http._member.net.http1_writer import State
-from vard_http._server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 
 MAX_WATCHES = 8
 """Bounds the watches of one input, which has only a few requests."""
 
 BUFFER_SLACK_BYTES = 64 << 10
 """A connection may buffer this much more than it was sent."""
-
-
-async def _elsewhere(*_: object) -> Response:
-    """Stands in for the handlers of all routes but /v2/keys."""
-    return Response(200, (), b"elsewhere")
-
-
-ROUTES = [
-    route if route.handler is serve_keys else replace(route, handler=_elsewhere, guard=None)
-    for route in (*V2_ROUTES, *V2_AUTH_ROUTES, *PROCESS_ROUTES, *REPLICA_ROUTES)
-]
 
 
 class _Connection(Http1Connection):
@@ -90,10 +74,7 @@ async def _drive(pieces: Sequence[bytes]) -> Result:
     member = Member()
     transport = FakeTransport()
     limiter = ConnectionLimiter()
-    service = service_of(member)
-    service.mount(*ROUTES)
-    handler = ClientHandler(service)
-    connection = _Connection(handler, limiter)
+    connection = _Connection(handler_of(member), limiter)
     connection.seen = []
     connection.received_bytes = 0
     connection.connection_made(transport)
@@ -168,4 +149,10 @@ def check_stream(stream: Stream) -> None:
     compare(stream.data, whole.seen, whole.ended, reference)
 
 
-TARGET = Target("http", STREAMS, check_stream, examples=400)
+_PARSER = (
+    "vard_http._member.net.http1",
+    "vard_http._member.net.body",
+    "vard_http._member.net.urls",
+    "vard_http._member.net.connection",
+)
+TARGET = Target("http", STREAMS, check_stream, 400, Wire(Stream.encode, Stream.decode, _PARSER))

@@ -18,11 +18,10 @@ from hypothesis import strategies as st
 from tests.harness.clients.http1 import ResponseParser
 from tests.harness.in_process.http_api import FakeTransport
 from tests.harness.in_process.v2_snapshots import digest
-from tests.simulated.fuzz.http_connection import ROUTES
 from tests.simulated.fuzz.http_handover_requests import VALID_STREAMS
-from tests.simulated.fuzz.http_requests import STREAMS, Stream
-from tests.simulated.fuzz.member import NOW, Member, StoppedTime, service_of
-from tests.simulated.fuzz.mutations import in_pieces
+from tests.simulated.fuzz.http_requests import STREAMS
+from tests.simulated.fuzz.member import NOW, ROUTES, Member, StoppedTime, service_of
+from tests.simulated.fuzz.mutations import Stream, in_pieces
 from tests.simulated.fuzz.target import Target
 from vard_http._apis.httpapi.aiohttp_server import AiohttpProtocol, HandoverHandler
 from vard_http._apis.httpapi.app import make_app

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hypothesis import strategies as st
 
-from tests.simulated.fuzz.http_requests import Stream
+from tests.simulated.fuzz.mutations import Stream
 
 _METHODS = ("GET", "PUT", "POST", "DELETE", "HEAD", "OPTIONS", "PATCH", "put", "FOO")
 _USUAL_TARGETS = (

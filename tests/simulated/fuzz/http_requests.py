@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from hypothesis import strategies as st
 
-from tests.simulated.fuzz.mutations import CUTS, edited, edits
+from tests.simulated.fuzz.mutations import CUTS, Stream, edited, edits
 
 _METHODS = ("GET", "PUT", "POST", "DELETE", "HEAD", "OPTIONS", "PATCH", "put", "FOO", "CONNECT", "")
 _TARGETS = (
@@ -88,13 +86,6 @@ _TOKENS = (
     b"Content-Length: 5\r\n",
     b"Transfer-Encoding: chunked\r\n",
 )
-
-
-class Stream(NamedTuple):
-    """Holds a client's bytes and the offsets that split them. No offsets means byte by byte."""
-
-    data: bytes
-    cuts: list[int]
 
 
 @st.composite

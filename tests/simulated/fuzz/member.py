@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import cast
 
-from vard_http._apis.httpapi.service import Service
+from vard_http._apis.httpapi.handler import ClientHandler
+from vard_http._apis.httpapi.service import Service, serve_keys
 from vard_http._apis.v2.backend import MemberBackend
+from vard_http._apis.web.request import Response
 from vard_http._member.net.render import DateClock
 from vard_http._member.replica import ServerReplica
 from vard_http._member.replica.callbacks import Callback
@@ -16,6 +19,7 @@ from vard_http._member.replica.settings import ReplicaSettings
 from vard_http._member.statemachine import ServerMachine
 from vard_http._member.statemachine.v2 import Command
 from vard_http._member.storage import FreeSpace
+from vard_http._server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 
 NOW = 1_700_000_000 * 1_000_000_000
 
@@ -84,6 +88,17 @@ class Member:
         return bool(proposed or reads)
 
 
+async def _elsewhere(*_: object) -> Response:
+    """Stands in for the handlers of all routes but /v2/keys."""
+    return Response(200, (), b"elsewhere")
+
+
+ROUTES = [
+    route if route.handler is serve_keys else replace(route, handler=_elsewhere, guard=None)
+    for route in (*V2_ROUTES, *V2_AUTH_ROUTES, *PROCESS_ROUTES, *REPLICA_ROUTES)
+]
+
+
 def service_of(member: Member) -> Service:
     """Returns the v2 API of that member, with a stopped clock."""
     replica = cast(ServerReplica, member)
@@ -97,3 +112,10 @@ def service_of(member: Member) -> Service:
     )
     service.clock = _StoppedClock()
     return service
+
+
+def handler_of(member: Member) -> ClientHandler:
+    """Returns a handler that serves /v2/keys from that member."""
+    service = service_of(member)
+    service.mount(*ROUTES)
+    return ClientHandler(service)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import itertools
+import struct
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from hypothesis import strategies as st
 
@@ -77,3 +79,23 @@ def in_pieces(data: bytes, cuts: Sequence[int]) -> list[bytes]:
 
 
 CUTS = st.lists(st.integers(0, 1 << 16), max_size=6)
+
+_ENCODED_CUTS = struct.Struct("3H")
+
+
+class Stream(NamedTuple):
+    """Holds a client's bytes and the offsets that split them. No offsets means byte by byte."""
+
+    data: bytes
+    cuts: list[int]
+
+    def encode(self) -> bytes:
+        """Returns three of the offsets, followed by the data. Zero stands for no offset."""
+        cuts = [cut % (1 << 16) for cut in (*self.cuts, 0, 0, 0)]
+        return _ENCODED_CUTS.pack(*cuts[:3]) + self.data
+
+    @classmethod
+    def decode(cls, encoded: bytes) -> Stream:
+        """Reverses `encode`, and accepts any bytes."""
+        cuts = _ENCODED_CUTS.unpack_from(encoded.ljust(_ENCODED_CUTS.size, b"\0"))
+        return cls(encoded[_ENCODED_CUTS.size :], [cut for cut in cuts if cut])

@@ -10,8 +10,8 @@ from typing import NamedTuple
 from hypothesis import strategies as st
 
 from tests.harness.in_process.http_api import FakeTransport
-from tests.simulated.fuzz.mutations import CUTS, TOKENS, edited, edits, in_pieces, mutated
-from tests.simulated.fuzz.target import Target
+from tests.simulated.fuzz.mutations import CUTS, TOKENS, Stream, edited, edits, in_pieces, mutated
+from tests.simulated.fuzz.target import Target, Wire
 from vard_http._member.peer import Handshake, HandshakeGuard, HandshakeRejected, PeerListener, check
 from vard_http._member.peer.codec import FrameDecoder, FrameError, encode_frame
 from vard_http._member.peer.handshake import encode_request, parse_request, parse_response
@@ -171,13 +171,6 @@ class _PeerTransport(FakeTransport):
         """Ignores the protocol that takes over the connection."""
 
 
-class Connection(NamedTuple):
-    """Holds the bytes that a connecting peer sends, and the offsets that split them."""
-
-    data: bytes
-    cuts: list[int]
-
-
 async def _connect(pieces: Sequence[bytes]) -> tuple[list[AnyMessage], bool]:
     """Returns the messages that were delivered, and whether the handshake was accepted."""
     received: list[AnyMessage] = []
@@ -212,7 +205,7 @@ async def _connect(pieces: Sequence[bytes]) -> tuple[list[AnyMessage], bool]:
 _loop = asyncio.new_event_loop()
 
 
-def check_connection(connection: Connection) -> None:
+def check_connection(connection: Stream) -> None:
     """Checks that only complete messages are delivered, and only after a valid handshake."""
     received, accepted = _loop.run_until_complete(
         _connect(in_pieces(connection.data, connection.cuts))
@@ -229,7 +222,7 @@ def check_connection(connection: Connection) -> None:
 
 
 _CONNECTIONS = st.builds(
-    lambda batches, changes, cuts: Connection(
+    lambda batches, changes, cuts: Stream(
         edited(_HANDSHAKE + b"".join(map(encode_frame, batches)), changes), cuts
     ),
     _BATCHES,
@@ -237,6 +230,11 @@ _CONNECTIONS = st.builds(
     CUTS,
 )
 
+_PARSER = (
+    "vard_http._member.peer.codec",
+    "vard_http._member.peer.handshake",
+    "vard_http._member.peer.inbound",
+)
 TARGETS = (
     Target("frames", st.builds(Frames, _BATCHES, edits(), CUTS), check_frames, 500),
     Target(
@@ -245,5 +243,11 @@ TARGETS = (
         check_handshake,
         500,
     ),
-    Target("peer-port", _CONNECTIONS, check_connection, 400),
+    Target(
+        "peer-port",
+        _CONNECTIONS,
+        check_connection,
+        400,
+        Wire(Stream.encode, Stream.decode, _PARSER),
+    ),
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -20,16 +21,33 @@ class Hang(Exception):
     """A single input has run for HANG_SECONDS."""
 
 
+class Wire(NamedTuple):
+    """Lets a guided fuzzer, which mutates bytes, drive a target.
+
+    `encode` turns a generated input into bytes, and `decode` turns any bytes into an input.
+    `parser` names the modules whose coverage guides the fuzzer and is reported.
+    """
+
+    encode: Callable[[Any], bytes]
+    decode: Callable[[bytes], Any]
+    parser: tuple[str, ...]
+
+    def files(self) -> list[str]:
+        return [importlib.import_module(module).__file__ for module in self.parser]
+
+
 class Target(NamedTuple):
     """Pairs a strategy of `inputs` with a `check` that raises if an input is handled wrongly.
 
-    `examples` is the number of inputs that the test suite tries.
+    `examples` is the number of inputs that the test suite tries. The parsers on an open port have a
+    `wire`.
     """
 
     name: str
     inputs: SearchStrategy[Any]
     check: Callable[[Any], None]
     examples: int
+    wire: Wire | None = None
 
 
 def execute(target: Target, examples: int, *, seed: int | None = None) -> int:
@@ -50,7 +68,7 @@ def execute(target: Target, examples: int, *, seed: int | None = None) -> int:
     def run(data: Any) -> None:
         nonlocal executed
         executed += 1
-        with _hang_timeout():
+        with hang_timeout():
             target.check(data)
 
     test = run if seed is None else with_seed(seed)(run)
@@ -59,7 +77,9 @@ def execute(target: Target, examples: int, *, seed: int | None = None) -> int:
 
 
 @contextmanager
-def _hang_timeout() -> Iterator[None]:
+def hang_timeout() -> Iterator[None]:
+    """Raises Hang in a block that runs for HANG_SECONDS."""
+
     def on_timeout(_: int, frame: FrameType | None) -> None:
         raise Hang
 

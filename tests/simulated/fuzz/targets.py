@@ -12,12 +12,15 @@ from tests.simulated.fuzz import (
     databases,
     decoders,
     etcd_files,
+    header_blocks,
     http_connection,
     http_handover,
     json_inputs,
     peers,
+    protobuf_messages,
     raft_core,
     vard,
+    websocket_frames,
 )
 from tests.simulated.fuzz.target import Target
 
@@ -26,6 +29,9 @@ TARGETS: Final[Mapping[str, Target]] = {
     for target in (
         http_connection.TARGET,
         http_handover.TARGET,
+        header_blocks.TARGET,
+        protobuf_messages.TARGET,
+        websocket_frames.TARGET,
         *peers.TARGETS,
         raft_core.TARGET,
         *clients_v3.TARGETS,
