@@ -67,7 +67,7 @@ help:
 	@echo "make bench-cost    count instructions per request; FLAGS='--release 0.8.0'"
 	@echo "make bench-sizing  measure one member as it grows to 8 GiB; FLAGS='--scale 0.1'"
 	@echo "make bench-locust  compare both HTTP servers and etcd with Locust, in build/locust/index.html;"
-	@echo "                   FLAGS='--rounds 5 --duration 10'"
+	@echo "                   FLAGS='--rounds 5 --duration 5'"
 	@echo "make bench-vard, make bench-etcd"
 	@echo "                   run vard's own benchmark; FLAGS='--threads 8 --requests 100'"
 	@echo
@@ -350,7 +350,7 @@ bench-locust: $(VENV)/.loadtest
 
 # The manual's Locust results are measured only if they are missing; see RELEASING.md.
 docs/benchmarks/locust.json:
-	@$(MAKE) --no-print-directory bench-locust FLAGS='--rounds 5 --duration 10 --sync-ms 2'
+	@$(MAKE) --no-print-directory bench-locust FLAGS='--rounds 5 --duration 5 --sync-ms 2'
 	cp build/locust/locust-2ms.svg docs/images/locust.svg
 	cp build/locust/summary.md docs/benchmarks/locust.md
 	cp build/locust/locust.json $@

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Generator, Iterable, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Literal
 
@@ -55,6 +55,7 @@ class Bench:
     seconds: float
     data: Path | None = None
     sync_ms: float = 0.0
+    _clusters: list[Cluster] = field(default_factory=list, init=False, compare=False)
 
     @property
     def is_vard(self) -> bool:
@@ -65,9 +66,16 @@ class Bench:
         self, size: int = 3, flags: Sequence[str] = (), certificates: Path | None = None
     ) -> Cluster:
         """Returns a cluster that runs for the duration of a `with` block."""
-        return Cluster(
+        cluster = Cluster(
             self.server, size, self.data, flags, certificates, sync_ms=self.sync_ms or None
         )
+        self._clusters.append(cluster)
+        return cluster
+
+    def await_idle(self) -> None:
+        """Waits until the members that still run have done the work that a load left behind."""
+        for cluster in self._clusters:
+            cluster.await_idle()
 
     def measurement(self, row: str, value: float) -> Measurement:
         return Measurement(
@@ -84,14 +92,19 @@ class Bench:
         )
 
 
+Turns = Generator[Measurement | Failure | None, None, None]
+"""Yields at the end of each turn: the result of a row, or None after a turn that only prepared."""
+
+
 @dataclass(frozen=True)
 class Group:
     """A list of rows that are measured in order, on the same new members.
 
-    `run` receives the names of the selected rows, and yields one result for each.
+    `run` receives the names of the selected rows, and yields one result for each. Whenever it
+    yields, the other servers take their turns, so it must leave no load running.
     """
 
     name: str
     suite: Suite
     rows: tuple[Row, ...]
-    run: Callable[[Bench, Sequence[str]], Iterable[Measurement | Failure]]
+    run: Callable[[Bench, Sequence[str]], Turns]

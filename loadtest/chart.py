@@ -31,7 +31,7 @@ class Bar(NamedTuple):
     label: str
     advantage: float
     is_clear: bool = True
-    """Is false if the rounds of the two servers overlap."""
+    """Is false unless the same server is better in all pairs."""
 
 
 def draw(reference: str, subject: str, bars: Sequence[Bar]) -> str:

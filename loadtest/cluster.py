@@ -19,7 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from loadtest import slow_sync
+from loadtest import procfs, slow_sync
 from loadtest.client import RequestFailed, request, request_ok
 from loadtest.servers import Server
 
@@ -27,6 +27,13 @@ V2_FLAGS = ("--enable-v2",)
 START_TIMEOUT_SECONDS = 90.0
 
 _POLL_SECONDS = 0.02
+
+_IDLE_WINDOW_SECONDS = 0.2
+_IDLE_CPU_SECONDS = 0.025
+"""Heartbeats take less than this in a window. Linux counts CPU time in steps of 0.01 s."""
+_IDLE_TIMEOUT_SECONDS = 4.0
+"""A server that is never idle must not make the benchmark much longer."""
+
 # Below Linux's ephemeral range, and apart from the ports of the tests' harness.
 _PORTS = range(11_000, 20_000)
 _PORT_CANDIDATES = itertools.cycle(random.sample(_PORTS, len(_PORTS)))
@@ -188,6 +195,19 @@ class Cluster:
         flags = [_initial_cluster(self.members), "--initial-cluster-state=existing"]
         learner.start(self._server, [*self._flags, *flags])
         return learner
+
+    def cpu_seconds(self) -> float:
+        """Returns the user and system time of all running members."""
+        return sum(procfs.cpu_seconds(member.pid) for member in self.members if member.alive)
+
+    def await_idle(self) -> None:
+        """Waits until the members use almost no CPU time, but only for a few seconds."""
+        deadline = time.monotonic() + _IDLE_TIMEOUT_SECONDS
+        while any(member.alive for member in self.members) and time.monotonic() < deadline:
+            before = self.cpu_seconds()
+            time.sleep(_IDLE_WINDOW_SECONDS)
+            if self.cpu_seconds() - before < _IDLE_CPU_SECONDS:
+                return
 
     def leader(self) -> Member:
         """Returns the leader, which needs the v2 API. Raises NoLeader if there is none for 10 s."""

@@ -1,7 +1,8 @@
-"""Measures vard_http and real etcd servers alternately on this machine.
+"""Measures vard_http and real etcd servers in turns on this machine.
 
-It saves OUT/results.json after each group. New results replace those of the same rows and disks,
-and the others stay. Ctrl-C ends the run and still writes the report; --resume continues it.
+The servers take turns row by row. It saves OUT/results.json after each group. New results
+replace those of the same rows and disks, and the others stay. Ctrl-C ends the run and still writes
+the report; --resume continues it.
 
 The exit status is 1 if a row could not be measured, or if vard_http responded with an error or
 incorrectly.
@@ -13,15 +14,18 @@ import argparse
 import signal
 import sys
 import time
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
+from itertools import islice
 from operator import attrgetter
 from pathlib import Path
 
 import msgspec
 
 from loadtest import machine, page, procfs, report, servers, wrk
-from loadtest.case import MAIN_SYNC_MS, Bench, Group, Row, Suite
+from loadtest.case import MAIN_SYNC_MS, Bench, Group, Row, Suite, Turns
 from loadtest.cases import GROUPS, UnknownRow, choose
 from loadtest.cases.mix import require_locust
 from loadtest.options import delays_ms, positive_float, positive_int
@@ -38,22 +42,24 @@ _INTERRUPTED_STATUS = 130
 
 @dataclass(frozen=True)
 class Step:
-    """Runs one group on one server and disk in one round."""
+    """Runs one group on one disk in one round. The servers take turns in the order given."""
 
     group: Group
-    server: Server
+    servers: Sequence[Server]
     round: int
     sync_ms: float
 
-    @property
-    def rows(self) -> list[str]:
-        return [row.name for row in self.group.rows if self.server == VARD or not row.vard_only]
+    def rows(self, server: Server) -> list[str]:
+        return [row.name for row in self.group.rows if server == VARD or not row.vard_only]
 
     def is_done(self, results: Results) -> bool:
+        """Is false if any server lacks a row, because a pair must be measured together."""
         value = attrgetter("value")
         on_disk = results.on_disk(self.sync_ms)
         return all(
-            self.round in on_disk.by_round(row, self.server.name, value) for row in self.rows
+            self.round in on_disk.by_round(row, server.name, value)
+            for server in self.servers
+            for row in self.rows(server)
         )
 
 
@@ -63,14 +69,15 @@ def plan(
     rounds: int,
     disks: Sequence[float],
 ) -> Iterator[Step]:
-    """Yields all steps. Servers alternate within a group, in reverse order every other round."""
+    """Yields all steps. The order of the servers is reversed every other round."""
     parts = [part for group in groups for part in _split_by_disk(group, disks).items()]
     for round in range(1, rounds + 1):
         for sync_ms, group in parts:
-            order = [*references[group.suite], VARD]
-            for server in order if round % 2 else order[::-1]:
-                if (step := Step(group, server, round, sync_ms)).rows:
-                    yield step
+            is_compared = not all(row.vard_only for row in group.rows)
+            others = references[group.suite] if is_compared else []
+            # In second place, vard_http runs directly before or after each of two references.
+            order = [*others[:1], VARD, *others[1:]]
+            yield Step(group, order if round % 2 else order[::-1], round, sync_ms)
 
 
 def _split_by_disk(group: Group, disks: Sequence[float]) -> dict[float, Group]:
@@ -174,35 +181,63 @@ def _run_steps(steps: Sequence[Step], results: Results, options: argparse.Namesp
     began = time.monotonic()
     for position, step in enumerate(steps, 1):
         progress = f"[{position}/{len(steps)}, {time.monotonic() - began:.0f} s]"
-        title = (
-            f"round {step.round}, {step.group.name}, syncs +{step.sync_ms:g} ms, {step.server.name}"
-        )
+        title = f"round {step.round}, {step.group.name}, syncs +{step.sync_ms:g} ms"
         print(progress, title, file=sys.stderr)
-        bench = Bench(step.server, step.round, options.seconds, options.data, step.sync_ms)
-        for result in _run_step(step, bench):
+        for result in _run_step(step, options):
             result.run = results.runs[-1].number
             results.add(result)
         results.save(options.out / report.RESULTS_FILE)
 
 
-def _run_step(step: Step, bench: Bench) -> list[Measurement | Failure]:
-    """Returns a result for each row. If the group fails, its remaining rows are failures."""
+def _run_step(step: Step, options: argparse.Namespace) -> list[Measurement | Failure]:
+    """Lets the servers take turns, and returns a result for each row and server."""
     units = {row.name: row.unit for row in step.group.rows}
-    outcomes: dict[str, Measurement | Failure] = {}
+    outcomes = []
     began = time.monotonic()
     stolen_before = procfs.stolen_seconds()
-    try:
-        for result in step.group.run(bench, step.rows):
-            outcomes[result.row] = result
-            print(f"    {result.row}: {_summary(result, units[result.row])}", file=sys.stderr)
-    except _FAILURES as error:
-        print(f"    FAILED: {error}", file=sys.stderr)
-        outcomes |= {row: bench.failure(row, error) for row in step.rows if row not in outcomes}
+    # Closing a server's turns stops its members, also after Ctrl-C in another server's turn.
+    with ExitStack() as stack:
+        waiting: deque[Turns] = deque()
+        for server in step.servers:
+            bench = Bench(server, step.round, options.seconds, options.data, step.sync_ms)
+            waiting.append(stack.enter_context(closing(_turns(step, bench))))
+        for result in _round_robin(waiting):
+            outcomes.append(result)
+            summary = _summary(result, units[result.row])
+            print(f"    {result.row}, {result.server}: {summary}", file=sys.stderr)
     steal_share = (procfs.stolen_seconds() - stolen_before) / (time.monotonic() - began)
-    for result in outcomes.values():
+    for result in outcomes:
         if isinstance(result, Measurement):
             result.steal_percent = round(100 * steal_share, 1)
-    return list(outcomes.values())
+    return outcomes
+
+
+def _round_robin(waiting: deque[Turns]) -> Iterator[Measurement | Failure]:
+    """Gives each server one turn after the other, and yields their results."""
+    while waiting:
+        turns = waiting.popleft()
+        for result in islice(turns, 1):
+            waiting.append(turns)
+            if result is not None:
+                yield result
+
+
+def _turns(step: Step, bench: Bench) -> Turns:
+    """Runs the group on one server. If it fails, its remaining rows are failures.
+
+    A turn ends when the members are idle, so that their deferred work slows no other server down.
+    """
+    rows = step.rows(bench.server)
+    finished = set()
+    try:
+        with closing(step.group.run(bench, rows)) as turns:
+            for result in turns:
+                bench.await_idle()
+                if result is not None:
+                    finished.add(result.row)
+                yield result
+    except _FAILURES as error:
+        yield from (bench.failure(row, error) for row in rows if row not in finished)
 
 
 def _summary(result: Measurement | Failure, unit: str) -> str:
@@ -252,7 +287,7 @@ def _parser() -> argparse.ArgumentParser:
         "--duration",
         default=2.0,
         type=positive_float,
-        help="the duration of each measurement; default: %(default)s",
+        help="the duration of a turn, in which one server runs one row; default: %(default)s",
     )
     add(
         "--reference",

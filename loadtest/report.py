@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import math
 import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,12 +14,11 @@ from statistics import median
 
 import msgspec
 
-from loadtest import chart, page
+from loadtest import chart, page, pairs
 from loadtest.case import MAIN_SYNC_MS, NODES, RATE, Row, Suite
 from loadtest.cases import rows_of
 from loadtest.results import Failure, Measurement, Results
 from loadtest.servers import VARD
-from loadtest.stats import median_and_range, number, ratio_of_medians, rounds_overlap
 from vard_http._base.util.formatting import pluralize
 
 RESULTS_FILE = "results.json"
@@ -37,6 +37,7 @@ _SLOW_DISK_TITLES: Mapping[Suite, str] = {
     "slow-v2": "Disks that become slow, with the v2 API (built-in listener)",
 }
 _MAX_MESSAGE_CHARACTERS = 200
+_LEGEND = "\n".join(pairs.LEGEND)
 
 SUMMARY_ROWS: Mapping[Suite, Mapping[str, str]] = {
     "v3": {
@@ -68,12 +69,10 @@ _INTRODUCTION = """\
 
 The manual's page `docs/benchmarks/method.md` describes the method and the workload of each row.
 
-- A value is the median of the rounds, with the lowest and the highest in parentheses.
-  In a pair such as `8 / 4`, the first value is vard_http's and the second is the other server's.
-- A ratio is vard_http's value divided by the other server's. It is marked "no clear difference"
-  if the ranges of their rounds overlap. A row with one round has no range, and is less certain.
-  More is better for `ops/s` and `nodes`, and less is better for all other units.
-  **A bold ratio means that the other server is better.**
+- A figure is the median of the rounds, with the lowest and the highest in parentheses.
+  A row with one round has no range, and is less certain.
+- In `8 / 4`, the first figure is vard_http's and the second is the other server's.
+- More is better for `ops/s` and `nodes`, and less is better for all other units.
 - vard_http serves HTTP from its built-in listener, unless a row names aiohttp.
 - "With syncs of 2 ms" means that this delay was added to every fsync of both servers.
   The *fast disk* is the machine's own disk, without a delay.
@@ -92,7 +91,8 @@ def write(results: Results, out: Path, manual_page: Path | None) -> Path:
     setup = describe_setup(results)
     if manual_page:
         page.insert(manual_page, _paragraphs(summary(results), setup, chart_link))
-    text = _paragraphs(_INTRODUCTION, setup, "" if manual_page else chart_link, markdown(results))
+    own_chart_link = "" if manual_page else chart_link
+    text = _paragraphs(_INTRODUCTION, _LEGEND, setup, own_chart_link, markdown(results))
     target.write_text(f"{text}\n", "utf-8")
     return target
 
@@ -126,17 +126,17 @@ def summary(results: Results) -> str:
             lines += [_summary_line(on_disk, row, etcd) for row in measured]
             comparison = f", beside {etcd}" if etcd else ""
             notes.append(f"The {suite} rows were measured {_disk(sync_ms)}{comparison}.")
-    return _paragraphs(_table(lines, text_columns=2), "\n".join(notes)) if lines else ""
+    return _paragraphs(_LEGEND, _table(lines, text_columns=2), "\n".join(notes)) if lines else ""
 
 
 def _summary_line(results: Results, row: Row, etcd: str) -> dict[str, str]:
-    ours, theirs = _both(results, row, etcd, "value")
+    value = _compare(results, row, etcd, "value")
     return {
         "workload": f"{row.title} (`{row.name}`)",
         "unit": row.unit,
-        VARD.name: median_and_range(ours),
-        "etcd": median_and_range(theirs),
-        "ratio": _ratio(results, row, etcd, "value"),
+        VARD.name: value.figure("ours"),
+        "etcd": value.figure("theirs"),
+        "ratio": value.ratio(),
     }
 
 
@@ -168,8 +168,8 @@ def markdown(results: Results) -> str:
         for heading, table in _suite_tables(results, rows_of(suite), title):
             parts += [f"## {heading}", table]
     for suite, title in _SLOW_DISK_TITLES.items():
-        if table := _slow_disk_table(results, rows_of(suite)):
-            parts += [f"## {title}", table]
+        for heading, table in _slow_disk_tables(results, rows_of(suite), title):
+            parts += [f"## {heading}", table]
     if problems := [*_failure_lines(results), *_error_lines(results)]:
         header = ("row", "server", "problems, added up over the rounds")
         parts += ["## Errors and elections", page.table(header, problems, text_columns=3)]
@@ -190,11 +190,11 @@ def draw_chart(results: Results) -> str | None:
     bars = []
     for row in rows:
         metric = "p99_ms" if row.by_latency else "value"
-        ours, theirs = _both(results, row, references[0], metric)
-        if ratio := ratio_of_medians(ours, theirs):
+        comparison = _compare(results, row, references[0], metric)
+        if comparison.ratios and 0 < (ratio := median(comparison.ratios)) < math.inf:
             label = f"{row.title} (p99)" if row.by_latency else row.title
-            advantage = ratio if _more_is_better(row, metric) else 1 / ratio
-            bars.append(chart.Bar(label, advantage, is_clear=not rounds_overlap(ours, theirs)))
+            advantage = ratio if comparison.more_is_better else 1 / ratio
+            bars.append(chart.Bar(label, advantage, is_clear=comparison.better is not None))
     subject = f"v3 {_disk(sync_ms)}"
     return chart.draw(references[0], subject, bars) if bars else None
 
@@ -242,8 +242,12 @@ def _suite_tables(results: Results, rows: Sequence[Row], title: str) -> Iterator
                 elif row not in listed:
                     lines.append(_line(on_disk, row, reference))
             if lines:
-                comparison = f", compared with {reference}" if reference else ""
-                yield f"{title} {_disk(sync_ms)}{comparison}", _table(lines, text_columns=3)
+                heading = _heading(f"{title} {_disk(sync_ms)}", reference)
+                yield heading, _table(lines, text_columns=3)
+
+
+def _heading(title: str, reference: str) -> str:
+    return f"{title}, compared with {reference}" if reference else title
 
 
 def _table(lines: Sequence[Mapping[str, str]], text_columns: int) -> str:
@@ -253,82 +257,64 @@ def _table(lines: Sequence[Mapping[str, str]], text_columns: int) -> str:
 
 
 def _line(results: Results, row: Row, reference: str) -> dict[str, str]:
-    ours, theirs = _both(results, row, reference, "value")
+    value = _compare(results, row, reference, "value")
+    p99 = _compare(results, row, reference, "p99_ms")
     return {
         "row": f"`{row.name}`",
         "workload": row.title,
         "unit": row.unit,
-        VARD.name: median_and_range(ours),
-        reference: median_and_range(theirs),
-        "ratio": _ratio(results, row, reference, "value"),
-        "p99 ms": _pair(*_both(results, row, reference, "p99_ms")),
-        "p99 ratio": _ratio(results, row, reference, "p99_ms"),
-        "CPU µs/op": _pair(*_both(results, row, reference, "cpu_us")),
-        "disk bytes/byte": _pair(*_both(results, row, reference, "write_amplification")),
+        VARD.name: value.figure("ours"),
+        reference: value.figure("theirs"),
+        "ratio": value.ratio(),
+        "p99 ms": p99.medians(),
+        "p99 ratio": p99.ratio(),
+        "CPU µs/op": _compare(results, row, reference, "cpu_us").medians(),
+        "disk bytes/byte": _compare(results, row, reference, "write_amplification").medians(),
     }
 
 
 def _fast_cells(fast: Results, row: Row, reference: str) -> dict[str, str]:
+    value = _compare(fast, row, reference, "value")
     return {
-        "fast disk": _pair(*_both(fast, row, reference, "value")),
-        "fast disk: ratio": _ratio(fast, row, reference, "value"),
-        "fast disk: p99 ratio": _ratio(fast, row, reference, "p99_ms"),
+        "fast disk": value.medians(),
+        "fast disk: ratio": value.ratio(),
+        "fast disk: p99 ratio": _compare(fast, row, reference, "p99_ms").ratio(),
     }
 
 
-def _slow_disk_table(results: Results, rows: Sequence[Row]) -> str:
-    """Returns a line for each row and server, or "" if none of the rows was measured."""
-    lines = []
-    for row in rows:
-        for server in (VARD.name, *_references(results, rows)):
-            puts, gets, failed = (
-                results.by_round(row.name, server, attrgetter(metric))
-                for metric in ("value", "get_p90_ms", "failed_percent")
-            )
-            if puts:
-                lines.append(
-                    {
-                        "row": f"`{row.name}`",
-                        "delay of syncs": row.title,
-                        "server": server,
-                        "put p90 ms": median_and_range(puts),
-                        "get p90 ms": median_and_range(gets),
-                        "failed %": median_and_range(failed),
-                    }
-                )
-    return _table(lines, text_columns=3) if lines else ""
+def _slow_disk_tables(
+    results: Results, rows: Sequence[Row], title: str
+) -> Iterator[tuple[str, str]]:
+    """Yields a heading and a table for each reference. Each of these rows has only one disk."""
+    measured = [row for row in rows if results.servers({row.name})]
+    for reference in _references(results, rows) or [""]:
+        if lines := [_slow_disk_line(results, row, reference) for row in measured]:
+            yield _heading(title, reference), _table(lines, text_columns=2)
 
 
-def _both(
-    results: Results, row: Row, reference: str, metric: str
-) -> tuple[dict[int, float], dict[int, float]]:
-    """Returns a field of Measurement by round, for vard_http and for the reference."""
-    ours = results.by_round(row.name, VARD.name, attrgetter(metric))
-    theirs = results.by_round(row.baseline or row.name, reference, attrgetter(metric))
-    return ours, theirs
+def _slow_disk_line(results: Results, row: Row, reference: str) -> dict[str, str]:
+    puts = _compare(results, row, reference, "value")
+    gets = _compare(results, row, reference, "get_p90_ms")
+    return {
+        "row": f"`{row.name}`",
+        "delay of syncs": row.title,
+        "put p90 ms": puts.medians(),
+        "put ratio": puts.ratio(),
+        "get p90 ms": gets.medians(),
+        "get ratio": gets.ratio(),
+        "failed %": _compare(results, row, reference, "failed_percent").medians(),
+    }
 
 
-def _more_is_better(row: Row, metric: str) -> bool:
-    return metric == "value" and row.unit in (RATE, NODES)
-
-
-def _ratio(results: Results, row: Row, reference: str, metric: str) -> str:
-    """Formats vard_http / reference, in bold if the reference is better in every round."""
-    ours, theirs = _both(results, row, reference, metric)
-    ratio = ratio_of_medians(ours, theirs)
-    if ratio is None:
-        return ""
-    if rounds_overlap(ours, theirs):
-        return f"{ratio:.2f}, no clear difference"
-    ratio = round(ratio, 2)
-    worse = ratio < 1 if _more_is_better(row, metric) else ratio > 1
-    return f"**{ratio:.2f}**" if worse else f"{ratio:.2f}"
-
-
-def _pair(*servers: Mapping[int, float]) -> str:
-    if not any(servers):
-        return ""
-    return " / ".join(number(median(rounds.values()) if rounds else None) for rounds in servers)
+def _compare(results: Results, row: Row, reference: str, metric: str) -> pairs.Comparison:
+    """Compares vard_http with the reference in a field of Measurement."""
+    return pairs.compare(
+        results,
+        pairs.Series(row.name, VARD.name),
+        pairs.Series(row.baseline or row.name, reference),
+        attrgetter(metric),
+        more_is_better=metric == "value" and row.unit in (RATE, NODES),
+    )
 
 
 def _failure_lines(results: Results) -> Iterator[tuple[str, str, str]]:

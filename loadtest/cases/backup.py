@@ -6,12 +6,12 @@ The S3 server runs on the same machine, so its CPU time counts against the backu
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 import pyrage
 from prometheus_client.parser import text_string_to_metric_families
 
-from loadtest.case import Bench, Group, Row
+from loadtest.case import Bench, Group, Row, Turns
 from loadtest.cases.v3 import FLAGS, to_measurement
 from loadtest.client import request_ok
 from loadtest.cluster import Cluster
@@ -27,7 +27,7 @@ MAX_AGE_SECONDS = MIN_SECONDS / 2
 _FIRST_BACKUP_TIMEOUT_SECONDS = 60
 
 
-def _measure(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _measure(bench: Bench, rows: Sequence[str]) -> Turns:
     for row in rows:
         yield _with_backup(bench, row) if row == "k8s-backup" else _without_backup(bench, row)
 

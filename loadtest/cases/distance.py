@@ -1,11 +1,10 @@
 """Measures a lone large put among members that are far apart (distance.go)."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
-from loadtest.case import MAIN_SYNC_MS, Bench, Group, Row
+from loadtest.case import MAIN_SYNC_MS, Bench, Group, Row, Turns
 from loadtest.cases.v3 import FLAGS
 from loadtest.conditions import slow_cluster
-from loadtest.results import Measurement
 from loadtest.workloads import WorkloadFailed, workloads
 
 ROUND_TRIP_MS = 80.0
@@ -18,7 +17,7 @@ _ROW = Row(
 )
 
 
-def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _run(bench: Bench, rows: Sequence[str]) -> Turns:
     with slow_cluster(bench.server, FLAGS, bench.data, has_links=True) as (cluster, conditions):
         conditions.set(bench.sync_ms, ROUND_TRIP_MS)
         result = workloads().run(_ROW.name, cluster, max(bench.seconds, MIN_SECONDS), [])

@@ -1,12 +1,11 @@
 """Measures a modest client's latency while another client floods new members (floods.go)."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
-from loadtest.case import MAIN_SYNC_MS, Bench, Group, Row, with_sync_ms
+from loadtest.case import MAIN_SYNC_MS, Bench, Group, Row, Turns, with_sync_ms
 from loadtest.cases.v3 import FLAGS
 from loadtest.cluster import V2_FLAGS
 from loadtest.conditions import slow_cluster
-from loadtest.results import Measurement
 from loadtest.workloads import WorkloadFailed, workloads
 
 MIN_SECONDS = 8.0
@@ -28,7 +27,7 @@ _ROWS = (
 )
 
 
-def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _run(bench: Bench, rows: Sequence[str]) -> Turns:
     for row in rows:
         cell, flags = ("flood-puts", ["-flood-follower"]) if row == "flood-follower" else (row, [])
         server_flags = FLAGS + V2_FLAGS if "v2" in row else FLAGS

@@ -5,22 +5,21 @@ from __future__ import annotations
 import json
 import os
 from base64 import b64encode
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from tempfile import NamedTemporaryFile
 
-from loadtest.case import Bench, Group, Row
+from loadtest.case import Bench, Group, Row, Turns
 from loadtest.cases.throughput import KEYS, VALUE_BYTES, Script, saturate
 from loadtest.client import request_ok
 from loadtest.cluster import Cluster, Member, NoLeader
-from loadtest.results import Measurement
 
 _CONNECTIONS = 64
 _WRITER_THREADS = 16
 
 
-def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _run(bench: Bench, rows: Sequence[str]) -> Turns:
     keys = [b"/bench/k%d" % number for number in range(KEYS)]
     gets = [_body(key=key) for key in keys]
     puts = [_body(key=key, value=os.urandom(VALUE_BYTES)) for key in keys]
@@ -29,6 +28,7 @@ def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
         leader = _leader(cluster)
         with ThreadPoolExecutor(_WRITER_THREADS) as writers:
             list(writers.map(partial(request_ok, leader.port, "POST", "/v3/kv/put"), puts))
+        yield None
         for row in rows:
             path, bodies = requests[row]
             with NamedTemporaryFile("w") as file:

@@ -2,13 +2,12 @@
 
 import json
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 
-from loadtest.case import Bench, Group, Row
+from loadtest.case import Bench, Group, Row, Turns
 from loadtest.client import RequestFailed, request_ok
 from loadtest.cluster import Cluster, Member
-from loadtest.results import Measurement
 from loadtest.workloads import WorkloadFailed, workloads
 
 KEYS = 400_000
@@ -26,7 +25,7 @@ _COUNT_ALL = json.dumps(
 """The range from a zero byte to a zero byte, here in base64, means all keys."""
 
 
-def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _run(bench: Bench, rows: Sequence[str]) -> Turns:
     with bench.cluster(size=1, flags=_FLAGS) as cluster:
         flags = [f"-new-keys={KEYS}", *_LOAD_FLAGS]
         result = workloads().run("sizing-fill", cluster, bench.seconds, flags)

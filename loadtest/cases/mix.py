@@ -9,12 +9,11 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from loadtest.case import Bench, Group, Row
+from loadtest.case import Bench, Group, Row, Turns
 from loadtest.cluster import V2_FLAGS, clean_environment, die_with
-from loadtest.results import Measurement
 from loadtest.servers import ROOT
 
 USERS = 100
@@ -27,7 +26,7 @@ class LocustMissing(RuntimeError):
     """Locust is not installed, or did not run."""
 
 
-def _measure(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _measure(bench: Bench, rows: Sequence[str]) -> Turns:
     """Measures the latency, not the throughput, for 100 users that pause between requests."""
     seconds = max(math.ceil(bench.seconds), MIN_SECONDS)
     for row in rows:

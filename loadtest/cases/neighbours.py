@@ -1,13 +1,12 @@
 """Measures ordinary clients on slower disks, and beside careless ones (ordinary.go)."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from loadtest import procfs
-from loadtest.case import RATE, Bench, Group, Row
+from loadtest.case import RATE, Bench, Group, Row, Turns
 from loadtest.cases.v3 import FLAGS
 from loadtest.cluster import V2_FLAGS, Cluster
 from loadtest.conditions import slow_cluster
-from loadtest.results import Measurement
 from loadtest.workloads import CellResult, workloads
 
 SECONDS = 5.0
@@ -32,7 +31,7 @@ def _value(row: Row, result: CellResult, cluster: Cluster) -> float:
     return result.p50_ms if row.name.startswith("slower") else result.p90_ms
 
 
-def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _run(bench: Bench, rows: Sequence[str]) -> Turns:
     for row in (each for each in _ROWS if each.name in rows):
         flags = FLAGS + V2_FLAGS if row.name == "abandoned-lists" else FLAGS
         with slow_cluster(bench.server, flags, bench.data) as (cluster, conditions):

@@ -4,10 +4,9 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 
-from loadtest.case import NODES, Bench, Group, Row
+from loadtest.case import NODES, Bench, Group, Row, Turns
 from loadtest.cases.v3 import FLAGS
 from loadtest.cluster import Cluster
-from loadtest.results import Measurement
 from loadtest.workloads import CellResult, workloads
 
 KUBERNETES_LIMIT = 5000
@@ -72,7 +71,7 @@ def _leader_percent(result: CellResult) -> float:
     return 100 * max(result.cpu_seconds) / result.seconds
 
 
-def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _run(bench: Bench, rows: Sequence[str]) -> Turns:
     if {"nodes-max", "nodes-max-cpu"}.isdisjoint(rows):
         with _growing_cluster(bench) as measure:
             results = {KUBERNETES_LIMIT: measure(KUBERNETES_LIMIT)}

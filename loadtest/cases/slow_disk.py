@@ -1,14 +1,13 @@
 """Measures what clients notice when the syncs of some members become slow (slow_disk.go)."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
-from loadtest.case import Bench, Group, Row, Suite
+from loadtest.case import Bench, Group, Row, Suite, Turns
 from loadtest.cases.v3 import FLAGS
 from loadtest.cluster import V2_FLAGS
 from loadtest.conditions import slow_cluster
-from loadtest.results import Measurement
 from loadtest.workloads import WorkloadFailed, workloads
 
 SECONDS = 10.0
@@ -29,7 +28,7 @@ _SLOWDOWNS = (
 )
 
 
-def _run(api: str, bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _run(api: str, bench: Bench, rows: Sequence[str]) -> Turns:
     """The load generator slows the syncs itself, so the server's reaction is measured too."""
     for row in rows:
         server_flags = V2_FLAGS if api == "v2" else FLAGS

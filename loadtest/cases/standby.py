@@ -16,11 +16,10 @@ from statistics import quantiles
 
 from loadtest import procfs
 from loadtest.background import repeating
-from loadtest.case import Bench, Group, Row, with_sync_ms
+from loadtest.case import Bench, Group, Row, Turns, with_sync_ms
 from loadtest.client import RequestFailed, request_ok
 from loadtest.cluster import Cluster, Member, clean_environment, free_port
 from loadtest.link import Link
-from loadtest.results import Measurement
 from loadtest.servers import VARD, newest_etcd
 from loadtest.workloads import WorkloadFailed, workloads
 
@@ -249,7 +248,7 @@ _MEASUREMENTS: dict[Row, Callable[[Bench], float]] = {
 }
 
 
-def _run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _run(bench: Bench, rows: Sequence[str]) -> Turns:
     for row, measure in _MEASUREMENTS.items():
         if row.name in rows:
             yield bench.measurement(row.name, measure(bench))
@@ -269,7 +268,7 @@ _COST_ROWS = tuple(
 )
 
 
-def _run_cost(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _run_cost(bench: Bench, rows: Sequence[str]) -> Turns:
     for phase, latencies in _source_latencies(bench).items():
         figures = {"p99": quantiles(latencies, n=100)[-1], "longest": max(latencies)}
         for figure, value in figures.items():

@@ -3,11 +3,10 @@
 import statistics
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from loadtest import procfs
-from loadtest.case import Bench, Group, Row
-from loadtest.results import Measurement
+from loadtest.case import Bench, Group, Row, Turns
 from loadtest.servers import ROOT
 
 STARTS = 9
@@ -25,7 +24,7 @@ with Server():
 """
 
 
-def _process(bench: Bench, _: Sequence[str]) -> Iterator[Measurement]:
+def _process(bench: Bench, _: Sequence[str]) -> Turns:
     """Measures the CPU time that a single member has used when it is first healthy."""
     used = []
     for _start in range(STARTS):
@@ -34,7 +33,7 @@ def _process(bench: Bench, _: Sequence[str]) -> Iterator[Measurement]:
     yield bench.measurement("startup-cpu", statistics.median(used))
 
 
-def _embedded(bench: Bench, _: Sequence[str]) -> Iterator[Measurement]:
+def _embedded(bench: Bench, _: Sequence[str]) -> Turns:
     """Measures the time until a further embedded server is healthy."""
     command = [sys.executable, "-c", _EMBEDDED_PROGRAM]
     done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)

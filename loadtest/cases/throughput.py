@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from loadtest import procfs, wrk
+from loadtest import wrk
 from loadtest.case import Bench
 from loadtest.cluster import Cluster, Member
 from loadtest.results import Measurement
@@ -27,7 +27,7 @@ def saturate(
     bench: Bench, row: str, cluster: Cluster, member: Member, script: Script
 ) -> Measurement:
     """Sends all requests to `member`. Raises WrkFailed."""
-    cpu_before = _cpu_seconds(cluster)
+    cpu_before = cluster.cpu_seconds()
     result = wrk.run(
         member.port,
         script.name,
@@ -40,10 +40,6 @@ def saturate(
     measurement = bench.measurement(row, result.rate)
     measurement.p50_ms = result.p50_ms
     measurement.p99_ms = result.p99_ms
-    measurement.cpu_us = (_cpu_seconds(cluster) - cpu_before) * 1e6 / result.requests
+    measurement.cpu_us = (cluster.cpu_seconds() - cpu_before) * 1e6 / result.requests
     measurement.errors = result.errors
     return measurement
-
-
-def _cpu_seconds(cluster: Cluster) -> float:
-    return sum(procfs.cpu_seconds(member.pid) for member in cluster.members)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from loadtest import procfs, wrk
-from loadtest.case import Bench, Group, Row
+from loadtest.case import Bench, Group, Row, Turns
 from loadtest.cases.throughput import KEYS, VALUE_BYTES, Script, saturate
 from loadtest.client import FORM, request_ok
 from loadtest.cluster import V2_FLAGS, Cluster
@@ -33,10 +33,11 @@ class Load:
 def _throughput_group(
     name: str, *loads: Load, members: int = 3, vard_flags: Sequence[str] = ()
 ) -> Group:
-    def run(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+    def run(bench: Bench, rows: Sequence[str]) -> Turns:
         flags = (*V2_FLAGS, *(vard_flags if bench.is_vard else ()))
         with bench.cluster(members, flags) as cluster:
             wrk.write_keys(cluster.leader().port, KEYS, VALUE_BYTES)
+            yield None
             yield from (_saturate(bench, cluster, load) for load in loads if load.name in rows)
 
     return Group(name, "v2", tuple(Row(load.name, load.title) for load in loads), run)
@@ -48,7 +49,7 @@ def _saturate(bench: Bench, cluster: Cluster, load: Load) -> Measurement:
     return saturate(bench, load.name, cluster, member, script)
 
 
-def _watchers(bench: Bench, rows: Sequence[str]) -> Iterator[Measurement]:
+def _watchers(bench: Bench, rows: Sequence[str]) -> Turns:
     """Measures the leader's memory for the watchers of one key, and the time to notify them all."""
     with bench.cluster(flags=V2_FLAGS) as cluster:
         leader = cluster.leader()

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from loadtest import procfs
-from loadtest.case import Bench, Group, Row
+from loadtest.case import Bench, Group, Row, Turns
 from loadtest.cluster import Cluster, StartFailed
 from loadtest.results import Failure, Measurement
 from loadtest.workloads import CellResult, WorkloadFailed, workloads
@@ -30,7 +30,7 @@ _CELLS = {
 _NEED_SMALL_KEYS = {"get-1", "get-1000", "sget-1000", "mixed", "tls-get", "tls-connect", "auth-get"}
 
 
-def run_group(group: str, bench: Bench, rows: Sequence[str]) -> Iterator[Measurement | Failure]:
+def run_group(group: str, bench: Bench, rows: Sequence[str]) -> Turns:
     """Starts the members, prepares what the rows need, and measures each row."""
     certificates = workloads().certificates if group == "tls" else None
     flags = ["-login"] if group == "auth" else []
@@ -42,6 +42,7 @@ def run_group(group: str, bench: Bench, rows: Sequence[str]) -> Iterator[Measure
             yield bench.measurement("idle", _largest_memory_mib(cluster, "VmRSS"))
         for cell in setup_cells(group, rows):
             workloads().run(cell, cluster, bench.seconds)
+        yield None
         for row in rows:
             if row not in ("start", "idle"):
                 yield _measure(bench, cluster, row, flags)

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from loadtest.chart import svg
 from loadtest.locust_bench import summary
 from loadtest.locust_bench.plan import APIS, CAPACITY, LATENCY, Load, Plan, disk_title
+from loadtest.pairs import LOWER_BOUND
 from loadtest.results import Metric, Results
 from loadtest.stats import number
 
@@ -89,7 +90,7 @@ def _panels(plan: Plan, on_disk: Results, api: str, top: int) -> Iterator[str]:
                 _column_left(index),
                 top,
                 colour=contender.label,
-                prefix=f"{summary.LOWER_BOUND} " if is_bound else "",
+                prefix=f"{LOWER_BOUND} " if is_bound else "",
             )
 
 

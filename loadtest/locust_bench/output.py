@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from html import escape
 from pathlib import Path
@@ -104,7 +105,8 @@ def _page(plan: Plan, results: Results) -> Iterator[str]:
 
 
 def _table(table: summary.Table) -> Iterator[str]:
-    titles = [table.title, *table.header, "Locust's reports"]
+    has_reports = any(line.steps for line in table.lines)
+    titles = [table.title, *table.header, *(["Locust's reports"] if has_reports else [])]
     yield '<div class="table"><table>'
     yield "<tr>" + "".join(f'<th scope="col">{escape(title)}</th>' for title in titles) + "</tr>"
     for line in table.lines:
@@ -113,12 +115,13 @@ def _table(table: summary.Table) -> Iterator[str]:
             f"{step.round if len(line.steps) > 1 else 'open'}</a>"
             for step in line.steps
         )
-        cells = "".join(map(_cell, line.cells))
-        yield f'<tr><th scope="row">{escape(line.server)}</th>{cells}<td>{links}</td></tr>'
+        cells = "".join(map(_cell, line.cells)) + (f"<td>{links}</td>" if has_reports else "")
+        yield f'<tr><th scope="row">{escape(line.server)}</th>{cells}</tr>'
     yield "</table></div>"
 
 
 def _cell(text: str) -> str:
-    """Puts the range of the rounds, which is in parentheses, below their median."""
-    value, _, spread = escape(text).removesuffix(")").partition(" (")
+    """Converts Markdown's bold, and puts the range, which is in parentheses, below the median."""
+    html = re.sub(r"\*\*(.+?)\*\*", r"<strong>\1</strong>", escape(text))
+    value, _, spread = html.replace(")", "").partition(" (")
     return f"<td>{value} <small>{spread}</small></td>" if spread else f"<td>{value}</td>"

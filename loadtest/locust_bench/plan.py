@@ -95,11 +95,19 @@ class Plan:
     users: int
     members: int
 
+    @property
+    def reference(self) -> Contender:
+        """The last contender, with which each of the others is compared."""
+        return self.contenders[-1]
+
     def steps(self) -> Iterator[Step]:
-        """Yields all steps. The servers alternate, in reverse order every other round."""
+        """Yields all steps. The servers take turns, in reverse order every other round."""
+        # In second place, the reference runs directly before or after each of two others.
+        first, *others = self.contenders[:-1]
+        order = [first, self.reference, *others]
         rounds = range(1, self.rounds + 1)
         for round, sync_ms, api, load in product(rounds, self.disks, APIS, (CAPACITY, LATENCY)):
-            for contender in self.contenders if round % 2 else reversed(self.contenders):
+            for contender in order if round % 2 else reversed(order):
                 yield Step(round, sync_ms, api, load, contender)
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from operator import attrgetter
-from statistics import median
 
 from loadtest.locust_bench.plan import (
     APIS,
@@ -17,6 +16,7 @@ from loadtest.locust_bench.plan import (
     disk_title,
     watch_row,
 )
+from loadtest.pairs import LEGEND, LOWER_BOUND, Comparison, Series, Side, compare
 from loadtest.results import Metric, Results
 from loadtest.stats import median_and_range
 from vard_http._base.util.formatting import pluralize
@@ -24,10 +24,12 @@ from vard_http._base.util.formatting import pluralize
 SATURATED_PERCENT = 90
 """If Locust runs or waits for a core for this share of the time, it may limit the rate."""
 
-LOWER_BOUND = "≥"
 LOWER_BOUND_NOTE = (
     f"{LOWER_BOUND} means that Locust ran or waited for a core at least {SATURATED_PERCENT}%"
     " of the time, so the server may be able to do more."
+)
+_BOTH_LIMITED_NOTE = (
+    "Where Locust may have limited both rates, the table compares the processor time for a request."
 )
 
 RATE: Metric = attrgetter("value")
@@ -38,9 +40,9 @@ BUSY_PERCENT: Metric = attrgetter("client_busy_percent")
 
 
 def is_lower_bound(on_disk: Results, api: str, server: str) -> bool:
-    """Tells whether Locust was saturated in the median round of the server's capacity."""
+    """Tells whether Locust was saturated in any round of the server's capacity."""
     percents = on_disk.by_round(CAPACITY.row(api), server, BUSY_PERCENT)
-    return bool(percents) and median(percents.values()) >= SATURATED_PERCENT
+    return any(percent >= SATURATED_PERCENT for percent in percents.values())
 
 
 def has_lower_bound(plan: Plan, on_disk: Results) -> bool:
@@ -49,7 +51,7 @@ def has_lower_bound(plan: Plan, on_disk: Results) -> bool:
 
 @dataclass(frozen=True)
 class Line:
-    """Holds the cells of one server, and the steps that they come from."""
+    """Holds the cells of one server, and the steps whose reports it links to."""
 
     server: str
     cells: list[str]
@@ -58,7 +60,7 @@ class Line:
 
 @dataclass(frozen=True)
 class Table:
-    """Compares the servers under one load of one API."""
+    """Shows the servers under one load."""
 
     title: str
     header: list[str]
@@ -91,13 +93,13 @@ def measured_disks(plan: Plan, results: Results) -> list[float]:
 
 
 def sections(plan: Plan, results: Results, sync_ms: float) -> list[Section]:
-    """Returns capacity and latency on one disk."""
+    """Returns capacity and latency on one disk, and then their ratios."""
     on_disk = results.on_disk(sync_ms)
     capacity = "These users read and write in turn, and never pause."
     if has_lower_bound(plan, on_disk):
         capacity += f" {LOWER_BOUND_NOTE}"
     latency = "These users pause between requests, so their requests a second do not show capacity."
-    return [
+    figures = [
         Section(
             f"{load.name.capitalize()}, with {disk_title(sync_ms)}",
             explanation,
@@ -105,6 +107,45 @@ def sections(plan: Plan, results: Results, sync_ms: float) -> list[Section]:
         )
         for load, explanation in ((CAPACITY, capacity), (LATENCY, latency))
     ]
+    ratios = Section(
+        f"Ratios to {plan.reference.name}, with {disk_title(sync_ms)}",
+        " ".join([*LEGEND, _BOTH_LIMITED_NOTE]),
+        [_ratio_table(plan, on_disk, api) for api in APIS],
+    )
+    return [*figures, ratios]
+
+
+def _ratio_table(plan: Plan, on_disk: Results, api: str) -> Table:
+    lines = []
+    for contender in plan.contenders[:-1]:
+        servers = (contender.name, plan.reference.name)
+        latency = [Series(LATENCY.row(api), server) for server in servers]
+        comparisons = (
+            _compare_capacity(on_disk, api, *servers),
+            ("latency, p50 ms", compare(on_disk, latency[0], latency[1], P50_MS)),
+            ("latency, p99 ms", compare(on_disk, latency[0], latency[1], P99_MS)),
+        )
+        for figure, each in comparisons:
+            cells = (each.figure("ours"), each.figure("theirs"), each.ratio())
+            lines.append(Line(f"{contender.name}: {figure}", [cell or "-" for cell in cells], []))
+    return Table(APIS[api], ["vard_http", "etcd", "ratio"], lines)
+
+
+def _compare_capacity(
+    on_disk: Results, api: str, server: str, reference: str
+) -> tuple[str, Comparison]:
+    """Compares the rates or, as two lower bounds have no ratio, the processor times."""
+    ours, theirs = (Series(CAPACITY.row(api), each) for each in (server, reference))
+    limited: list[Side] = []
+    if is_lower_bound(on_disk, api, server):
+        limited.append("ours")
+    if is_lower_bound(on_disk, api, reference):
+        limited.append("theirs")
+    if len(limited) == 2:
+        return "capacity, CPU µs/request", compare(on_disk, ours, theirs, CPU_US)
+    side = limited[0] if limited else None
+    rates = compare(on_disk, ours, theirs, RATE, more_is_better=True, limited=side)
+    return "capacity, requests/s", rates
 
 
 def _table(plan: Plan, on_disk: Results, sync_ms: float, api: str, load: Load) -> Table:

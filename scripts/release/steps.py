@@ -121,7 +121,7 @@ def _benchmark_parts() -> list[Part]:
     discard = f".venv/bin/python -m scripts.release.figures {counts} docs/benchmarks"
     selections = [
         *(
-            f"--rows {rows} --sync-ms {MAIN_SYNC_MS:g} --rounds 5 --seconds 10"
+            f"--rows {rows} --sync-ms {MAIN_SYNC_MS:g} --rounds 5 --seconds 5"
             for rows in MAIN_ROWS.split(",")
         ),
         *(f"--rows {rows} --sync-ms {MAIN_SYNC_MS:g} --rounds 1" for rows in _other_rows()),

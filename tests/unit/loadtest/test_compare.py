@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 import pytest
 
 from loadtest import cases, compare, servers
+from loadtest.case import Bench
 from loadtest.cases import GROUPS, UnknownRow, choose
 from loadtest.report import SUMMARY_ROWS
 from loadtest.results import Results
@@ -24,8 +25,17 @@ class FakeGroups:
         self.break_at = None
         self.error = RuntimeError("the server exited")
         self.incorrect = {}
+        self.running = set()
 
     def run(self, bench, rows):
+        self.running.add(bench.server.name)
+        try:
+            yield None
+            yield from self._measure(bench, rows)
+        finally:
+            self.running.remove(bench.server.name)
+
+    def _measure(self, bench, rows):
         for row in rows:
             step = (row, bench.server.name, bench.round)
             if step == self.break_at:
@@ -80,16 +90,39 @@ def test_servers_alternate_and_change_their_order_each_round(tmp_path, fakes, ru
     assert stored(tmp_path) == fakes.measured
 
 
+def test_the_servers_take_turns_row_by_row_and_become_idle_in_between(fakes, run, monkeypatch):
+    monkeypatch.setattr(Bench, "await_idle", lambda bench: fakes.measured.append(bench.server.name))
+
+    run("--rows=auth")
+
+    assert fakes.measured == [
+        *("etcd", "vard_http"),
+        *(("auth-get", "etcd", 1), "etcd", ("auth-get", "vard_http", 1), "vard_http"),
+        *(("auth-put", "etcd", 1), "etcd", ("auth-put", "vard_http", 1), "vard_http"),
+    ]
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt, RuntimeError])
+@pytest.mark.parametrize("server", ["etcd", "vard_http"])
+def test_all_servers_are_stopped_after_an_error_in_the_turn_of_one(fakes, run, server, error):
+    fakes.break_at = ("auth-put", server, 1)
+    fakes.error = error()  # Its traceback keeps the groups' generators from being collected.
+
+    run("--rows=auth")
+
+    assert fakes.running == set()
+
+
 def test_v2_can_have_several_references(fakes, run):
     run("--rows=v2-put-1", "--v2-reference=a", "--v2-reference=b")
 
-    assert [server for _, server, _ in fakes.measured] == ["a", "b", "vard_http"]
+    assert [server for _, server, _ in fakes.measured] == ["a", "vard_http", "b"]
 
 
 def test_v3_uses_all_references_and_v2_only_the_v2_reference(fakes, run):
     run("--rows=k8s,v2-put-1", "--reference=a", "--reference=b", "--v2-reference=c")
 
-    assert [server for _, server, _ in fakes.measured] == ["a", "b", "vard_http", "c", "vard_http"]
+    assert [server for _, server, _ in fakes.measured] == ["a", "vard_http", "b", "c", "vard_http"]
 
 
 def test_vard_can_be_measured_alone(tmp_path, fakes, run):
@@ -132,7 +165,7 @@ def test_an_interrupted_run_writes_its_report(tmp_path, fakes, run):
     assert "`k8s`" in (tmp_path / "report.md").read_text()
 
 
-def test_a_resumed_run_repeats_only_incomplete_groups(tmp_path, fakes, run):
+def test_a_resumed_run_repeats_only_incomplete_groups_but_on_all_servers(tmp_path, fakes, run):
     fakes.break_at = ("auth-put", "vard_http", 1)
     run("--rows=k8s,auth")
     fakes.break_at = None
@@ -140,7 +173,8 @@ def test_a_resumed_run_repeats_only_incomplete_groups(tmp_path, fakes, run):
 
     assert run("--rows=k8s,auth", "--resume") == 0
 
-    assert fakes.measured == [("auth-get", "vard_http", 1), ("auth-put", "vard_http", 1)]
+    names = ("etcd", "vard_http")
+    assert fakes.measured == [(row, name, 1) for row in ("auth-get", "auth-put") for name in names]
     assert len(stored(tmp_path)) == 6
 
 
@@ -188,7 +222,7 @@ def test_a_resumed_run_does_not_take_one_disk_for_the_other(tmp_path, run):
 def test_a_release_is_measured_beside_the_etcd_of_each_api(fakes, run):
     run("--rows=k8s,slow-v2-all", "--release=0.9.0", "--reference=a", "--v2-reference=b")
 
-    ours = ["vard_http 0.9.0", "vard_http"]
+    ours = ["vard_http", "vard_http 0.9.0"]
     assert [server for _, server, _ in fakes.measured] == ["a", *ours, "b", *ours]
 
 

@@ -62,12 +62,12 @@ def chart_texts(path):
     return [element.text for element in ElementTree.parse(path).iter(f"{SVG}text")]
 
 
-def test_every_run_happens_once_and_the_servers_alternate():
+def test_every_run_happens_once_and_each_of_ours_runs_next_to_etcd():
     steps = list(Plan(contenders(ETCD), [2, 0], rounds=2, seconds=1, users=1, members=1).steps())
 
     assert len({step.report_name for step in steps}) == len(steps) == 2 * 2 * 2 * 2 * 3
-    assert [step.contender.name for step in steps[:24]] == [AIOHTTP, BUILTIN, ETCD.name] * 8
-    assert [step.contender.name for step in steps[24:]] == [ETCD.name, BUILTIN, AIOHTTP] * 8
+    assert [step.contender.name for step in steps[:24]] == [AIOHTTP, ETCD.name, BUILTIN] * 8
+    assert [step.contender.name for step in steps[24:]] == [BUILTIN, ETCD.name, AIOHTTP] * 8
 
 
 def test_each_http_server_is_chosen_by_its_flag_whatever_the_default():
@@ -160,8 +160,40 @@ def test_a_capacity_that_locust_may_have_limited_is_marked(run, capsys, tmp_path
 
     text = capsys.readouterr().out
     assert printed_cells(text, "Capacity", "v2", BUILTIN)["requests/s"] == "≥ 100"
-    assert text.count("≥ 100") == chart_texts(tmp_path / "locust-2ms.svg").count("≥ 100") == 1
+    assert text.split("## Ratios")[0].count("≥ 100") == 1
+    assert chart_texts(tmp_path / "locust-2ms.svg").count("≥ 100") == 1
     assert "may be able to do more" in text
+
+
+def test_two_lower_bounds_are_compared_by_their_processor_time(run, capsys, tmp_path):
+    requests_and_cpu_us = {"aiohttp": (300, 40), "builtin": (1800, 10), "etcd": (600, 20)}
+
+    def outcome(step):
+        requests, cpu_us = requests_and_cpu_us[step.contender.label]
+        is_limited = step.contender.label != "aiohttp" and step.round == 2
+        # The machine is slower in each round, so the ranges of the servers overlap.
+        return recorded(
+            step,
+            requests // step.round,
+            server_cpu_seconds=requests * cpu_us / 1e6,
+            locust_cpu_seconds=1 if is_limited else 0,
+        )
+
+    run(outcome, "--rounds", "3")
+
+    text = capsys.readouterr().out
+    assert printed_cells(text, "Ratios", "v2", f"{BUILTIN}: capacity, CPU µs/request") == {
+        "vard_http": "**20** (10 to 30)",
+        "etcd": "40 (20 to 60)",
+        "ratio": "0.50 (0.50 to 0.50)",
+    }
+    assert f"{BUILTIN}: capacity, requests/s" not in text
+    assert printed_cells(text, "Ratios", "v2", f"{AIOHTTP}: capacity, requests/s") == {
+        "vard_http": "150 (100 to 300)",
+        "etcd": "≥ **300** (200 to 600)",
+        "ratio": "≤ 0.50 (0.50 to 0.50)",
+    }
+    assert "<strong>20</strong> <small>10 to 30</small>" in (tmp_path / "index.html").read_text()
 
 
 def test_failed_requests_are_reported_everywhere_as_text(run, capsys, tmp_path):

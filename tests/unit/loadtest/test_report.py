@@ -31,7 +31,7 @@ def table_line(results, row):
     return dict(zip(header, line, strict=False))
 
 
-def test_a_line_has_medians_with_their_range_and_the_ratio_of_those_medians():
+def test_a_line_has_medians_with_their_range_and_the_ratios_of_the_pairs():
     results = results_of(
         measured("k8s", "vard_http", 30, 10, 11, p99_ms=8),
         measured("k8s", "etcd", 10, 20, 5, p99_ms=4),
@@ -40,37 +40,38 @@ def test_a_line_has_medians_with_their_range_and_the_ratio_of_those_medians():
     line = table_line(results, "k8s")
 
     assert (line["vard_http"], line["etcd"]) == ("11 (10 to 30)", "10 (5 to 20)")
-    assert (line["ratio"], line["p99 ms"], line["p99 ratio"]) == (
-        "1.10, no clear difference",
-        "8 / 4",
-        "**2.00**",
-    )
+    assert line["ratio"] == "2.20 (0.50 to 3.00), no clear difference"
+    assert (line["p99 ms"], line["p99 ratio"]) == ("8 / **4**", "2.00 (2.00 to 2.00)")
 
 
-@given(*[st.lists(st.floats(0.01, 1e6), min_size=2, max_size=5)] * 2)
-def test_a_reader_can_check_each_ratio_from_the_figures_beside_it(ours, theirs):
+@given(st.lists(st.tuples(st.floats(0.01, 1e6), st.floats(0.01, 1e6)), min_size=1, max_size=5))
+def test_both_tables_and_the_chart_show_the_same_comparison(pairs):
+    ours, theirs = zip(*pairs, strict=True)
     results = results_of(measured("k8s", "vard_http", *ours), measured("k8s", "etcd", *theirs))
 
     line = table_line(results, "k8s")
 
-    dividend, divisor = (
-        float(line[each].split()[0].replace(",", "")) for each in ("vard_http", "etcd")
-    )
-    assert re.search(r"[\d.]+", line["ratio"])[0] == f"{dividend / divisor:.2f}"
-    is_clear = max(ours) < min(theirs) or max(theirs) < min(ours)
-    assert ("no clear difference" not in line["ratio"]) == is_clear
-    assert is_clear or "**" not in line["ratio"]
-    assert ('<rect class="unclear"' not in report.draw_chart(results)) == is_clear
+    assert f"| {line['vard_http']} | {line['etcd']} | {line['ratio']} |" in report.summary(results)
+    style = re.search(r'<rect class="(better|worse|unclear)"', report.draw_chart(results))[1]
+    assert ("**" in line["vard_http"]) == (style == "better")
+    assert ("**" in line["etcd"]) == (style == "worse")
 
 
 @pytest.mark.parametrize(
-    ("row", "ours", "ratio"),
-    [("k8s", 1, "**0.50**"), ("k8s", 4, "2.00"), ("memory", 1, "0.50"), ("memory", 4, "**2.00**")],
+    ("row", "ours", "cells"),
+    [
+        ("k8s", 1, ("1", "**2**", "0.50")),
+        ("k8s", 4, ("**4**", "2", "2.00")),
+        ("memory", 1, ("**1**", "2", "0.50")),
+        ("memory", 4, ("4", "**2**", "2.00")),
+    ],
 )
-def test_a_ratio_is_bold_where_etcd_is_better(row, ours, ratio):
+def test_the_better_figure_is_bold(row, ours, cells):
     results = results_of(measured(row, "vard_http", ours), measured(row, "etcd", 2))
 
-    assert table_line(results, row)["ratio"] == ratio
+    line = table_line(results, row)
+
+    assert (line["vard_http"], line["etcd"], line["ratio"]) == cells
 
 
 def test_a_row_with_a_baseline_is_compared_with_that_row_of_etcd():
@@ -125,8 +126,8 @@ def two_disks():
 def test_the_fast_disk_is_a_second_column():
     line = table_line(two_disks(), "k8s")
 
-    assert (line["vard_http"], line["etcd"], line["ratio"]) == ("6", "3", "2.00")
-    assert (line["fast disk"], line["fast disk: ratio"]) == ("10 / 40", "**0.25**")
+    assert (line["vard_http"], line["etcd"], line["ratio"]) == ("**6**", "3", "2.00")
+    assert (line["fast disk"], line["fast disk: ratio"]) == ("10 / **40**", "0.25")
 
 
 def test_a_row_from_the_fast_disk_stays_out_of_the_main_table_and_the_chart():
@@ -146,9 +147,14 @@ def test_a_row_from_the_fast_disk_stays_out_of_the_main_table_and_the_chart():
 
 def test_a_slow_disk_has_both_latencies_and_the_share_of_failures():
     fields = {"sync_ms": 200, "get_p90_ms": 8, "failed_percent": 0}
-    results = results_of(measured("slow-v3-leader", "vard_http", 12, **fields))
+    results = results_of(
+        measured("slow-v3-leader", "vard_http", 12, **fields),
+        measured("slow-v3-leader", "etcd", 24, sync_ms=200, get_p90_ms=2, failed_percent=5),
+    )
 
-    assert list(table_line(results, "slow-v3-leader").values())[2:] == ["vard_http", "12", "8", "0"]
+    cells = list(table_line(results, "slow-v3-leader").values())
+
+    assert cells[2:] == ["**12** / 24", "0.50", "8 / **2**", "4.00", "**0** / 5"]
 
 
 def test_the_reason_for_a_failure_stays_one_line_of_code():
@@ -164,17 +170,19 @@ def test_the_problems_of_all_rounds_share_one_line():
 
 
 def test_the_summary_has_five_columns_and_only_the_main_disk():
-    header, _rule, line, _blank, note = report.summary(two_disks()).splitlines()
+    legend, table, note = report.summary(two_disks()).split("\n\n")
+    header, _rule, line = table.splitlines()
 
+    assert "median of the pairs' ratios" in legend
     assert header == "| workload | unit | vard_http | etcd | ratio |"
-    assert line.endswith("(`k8s`) | ops/s | 6 | 3 | 2.00 |")
+    assert line.endswith("(`k8s`) | ops/s | **6** | 3 | 2.00 |")
     assert note == "The v3 rows were measured with syncs of 2 ms, beside etcd."
 
 
 def test_the_summary_does_not_show_an_earlier_release_as_etcd():
     results = results_of(measured("k8s", "vard_http", 1), measured("k8s", "vard_http 0.9.0", 2))
 
-    assert report.summary(results).startswith("| workload | unit | vard_http |\n")
+    assert "\n| workload | unit | vard_http |\n" in report.summary(results)
 
 
 def test_the_summary_is_empty_without_any_of_its_rows():
