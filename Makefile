@@ -255,6 +255,7 @@ generate: $(VENV)/.dev
 	@if $(HAS_HELM); then $(BIN)/python -m scripts.statefulset_manifest; \
 	else echo "Helm is missing. If you have changed the chart, run 'make helm generate'."; fi
 	@$(BIN)/python -m tests.release.surface
+	@$(BIN)/python -m tests.release.surface.json_fields
 
 screenshots: system-deps
 	@$(BIN)/python -m scripts.screenshots

@@ -59,6 +59,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _dispatch(argv: Sequence[str]) -> int:
+    argv = _with_command_first(argv)
     match _without_etcdutl_spelling(argv):
         case ["backup" | "salvage" | "restore" | "inspect" | "import" as name, *arguments]:
             from vard_http._features.backup.command import COMMANDS, run_command
@@ -93,6 +94,15 @@ def _dispatch(argv: Sequence[str]) -> int:
             return _serve(flags, lambda config: run_gateway(config, upstream))
         case _:
             return _serve(argv, _member_or_proxy)
+
+
+def _with_command_first(argv: Sequence[str]) -> Sequence[str]:
+    """Moves a leading `--json` behind the command, which is where its options are."""
+    match argv:
+        case ["--json", name, *arguments] if name != "snapshot" and not name.startswith("-"):
+            return [name, "--json", *arguments]
+        case _:
+            return argv
 
 
 def _without_etcdutl_spelling(argv: Sequence[str]) -> Sequence[str]:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from vard_http._base.command_line.json_output import json_option
 from vard_http._base.util.invisible import password_in
 from vard_http._features.backup import options
 from vard_http._features.backup.options import ConnectionOptions
@@ -141,6 +142,7 @@ def read_gateway_options(arguments: Sequence[str]) -> tuple[UpstreamConfig, Sequ
 @options.connection_options("source_options", "from-")
 @options.connection_options("target_options", "to-")
 @options.help_option
+@json_option
 def move(
     *,
     source_url: str,

@@ -52,7 +52,7 @@ def test_a_commands_own_words_stay_with_it(line):
 def test_json_is_printed_or_its_alternative_is_named(server):
     line = ["status", "--endpoints", server.endpoint.client_url, "-w", "json"]
     assert json.loads(run_with_environment(line, {}).out)
-    assert "vardctl status -w json" in run(server, "member", "list", "-w", "json").err
+    assert "vardctl --json member" in run(server, "member", "list", "-w", "json").err
 
 
 @pytest.mark.parametrize(

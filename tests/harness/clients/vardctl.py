@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import io
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from unittest import mock
@@ -34,11 +35,29 @@ def run_with_environment(
         return _run(arguments, _pipe(stdin))
 
 
-def _run(arguments: Sequence[str], stdin: io.TextIOWrapper) -> RunResult:
+def run_vard_http(arguments: Sequence[str]) -> RunResult:
+    """Runs a command of `vard-http` that does not serve."""
+    from vard_http._programs import cli  # It imports the whole server.
+
+    return _run(arguments, _pipe(), cli.main)
+
+
+def documents_in(text):
+    """Returns the JSON objects in `text`, which must have nothing else."""
+    documents = []
+    while text := text.lstrip():
+        document, end = json.JSONDecoder().raw_decode(text)
+        assert isinstance(document, dict), text
+        documents.append(document)
+        text = text[end:]
+    return documents
+
+
+def _run(arguments: Sequence[str], stdin: io.TextIOWrapper, program=main) -> RunResult:
     out = _pipe()
     err = _pipe()
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err), _stdin(stdin):
-        status = main(arguments)
+        status = program(arguments)
     return RunResult(status, _text(out), _text(err))
 
 

@@ -10,7 +10,9 @@ from typing import Final
 import click
 import msgspec
 
+from vard_http._base.command_line.json_output import json_option
 from vard_http._base.command_line.spellings import connection_option, option_with_kept
+from vard_http._base.config.identity import format_id
 from vard_http._base.gocompat.govalues import parse_duration, parse_unsigned
 from vard_http._base.util import terminal
 from vard_http._base.util.output import is_closed_output
@@ -120,6 +122,7 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
 )
 @options.connection_options("connection")
 @options.help_option
+@json_option
 def backup(
     file: str,
     recipient_keys: Sequence[str],
@@ -127,7 +130,7 @@ def backup(
     data_dir: Path | None,
     reset_root: bool,
     connection: ConnectionOptions,
-) -> None:
+) -> dict[str, object]:
     """Write a consistent backup of all of a member's data to FILE.
 
     FILE may be s3://BUCKET/KEY. In a directory, or below s3://BUCKET/PREFIX/, it gets a new name.
@@ -157,6 +160,7 @@ def backup(
         client = connection.make_client(Client, urls, connection.read_login())
         saved = download_backup(client, save)
     print_status(str(saved))
+    return saved.to_json()
 
 
 @click.command("salvage", context_settings=options.HELP_LAYOUT)
@@ -174,7 +178,8 @@ def backup(
     help="Save everything that is intact, even if earlier writes are lost.",
 )
 @options.help_option
-def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> None:
+@json_option
+def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> dict[str, object]:
     """Write what is consistent in a damaged data directory to the new backup FILE.
 
     The command says what may be missing, and does not change the directory. It needs twice the
@@ -188,7 +193,9 @@ def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> None:
     for note in content.notes:
         print_status(note)
     parts = archive.write_archive(content.header, content.chunks())
-    print_status(str(save_backup(str(file), Recipients(), parts)))
+    saved = save_backup(str(file), Recipients(), parts)
+    print_status(str(saved))
+    return saved.to_json()
 
 
 @click.command("restore", cls=options.GoFlagsCommand, context_settings=options.HELP_LAYOUT)
@@ -246,6 +253,7 @@ def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> None:
 @options.ignored_option("--timeout", type=parse_duration, metavar="DURATION")
 @options.ignored_option("-w", "--write-out", metavar="FORMAT")
 @options.help_option
+@json_option
 def restore(
     *,
     file: str,
@@ -262,7 +270,7 @@ def restore(
     mark_compacted: bool,
     skip_hash_check: bool,
     wal_dir: str | None,
-) -> None:
+) -> dict[str, object]:
     """Create the data directory for one member of a new cluster from the backup in FILE.
 
     FILE is a backup of vard-http, or was written by `etcdctl snapshot save`. It may also be a
@@ -303,7 +311,7 @@ def restore(
     if bump:
         content = bump_above_location(content, bump, source, stored)
     plan = plan_cluster(name, initial_cluster, initial_cluster_token, content, peer_urls)
-    _create_member(data_dir, plan, content)
+    return _create_member(data_dir, plan, content)
 
 
 @click.command("inspect", context_settings=options.HELP_LAYOUT)
@@ -317,7 +325,7 @@ def restore(
     "-o",
     "--output",
     type=click.Choice(["simple", "table", "fields", "json"]),
-    help="json is the same as --json, and the others are the default format.",
+    hidden=True,  # json is the same as --json, and the others are the default format.
 )
 @options.help_option
 def inspect(
@@ -373,6 +381,7 @@ def inspect(
 @options.initial_cluster_option
 @options.initial_cluster_token_option
 @options.help_option
+@json_option
 def import_(
     *,
     source_url: str | None,
@@ -389,7 +398,7 @@ def import_(
     name: str,
     initial_cluster: str,
     initial_cluster_token: str,
-) -> None:
+) -> dict[str, object]:
     """Import the v2 and v3 data of an etcd.
 
     --from and --to copy from a running etcd into a running cluster. --data-dir and --into convert
@@ -405,13 +414,13 @@ def import_(
             overwrite=overwrite,
             follow=follow,
         )
-    elif data_dir and into and not (source_url or target_url):
+        return {}
+    if data_dir and into and not (source_url or target_url):
         prepare_target(into)
         content = read_data_directory(data_dir, wal_dir, into, etcd_version)
         plan = plan_cluster(name, initial_cluster, initial_cluster_token, content)
-        _create_member(into, plan, content)
-    else:
-        raise click.UsageError("give --from and --to, or --data-dir and --into")
+        return _create_member(into, plan, content)
+    raise click.UsageError("give --from and --to, or --data-dir and --into")
 
 
 def _locate(address: str) -> tuple[Place, StoredFile | None]:
@@ -421,8 +430,10 @@ def _locate(address: str) -> tuple[Place, StoredFile | None]:
     return place, stored
 
 
-def _create_member(data_dir: Path, plan: ClusterPlan, content: archive.Content) -> None:
-    """Creates the data directory of a new cluster's member and reports the result."""
+def _create_member(
+    data_dir: Path, plan: ClusterPlan, content: archive.Content
+) -> dict[str, object]:
+    """Creates the data directory of a new cluster's member, reports it, and returns the JSON."""
     for note in content.notes:
         print_status(note)
     make_data_directory(data_dir, plan, content)
@@ -431,6 +442,12 @@ def _create_member(data_dir: Path, plan: ClusterPlan, content: archive.Content) 
     )
     for alarm in alarms_in(content.applier_chunks):
         print_status(f"warning: the data has the {describe_alarm(alarm)}")
+    return {
+        "data_dir": str(data_dir),
+        "cluster": format_id(plan.identity.cluster_id),
+        "member_id": format_id(plan.identity.node_id),
+        "revision": content.revision,
+    }
 
 
 COMMANDS: Final = {

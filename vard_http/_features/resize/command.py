@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.json_output import json_option
 from vard_http._base.command_line.seconds import Seconds
 from vard_http._base.command_line.spellings import connection_option
 from vard_http._base.config.urls import parse_urls
@@ -67,6 +68,7 @@ def _peer_url(text: str) -> str:
     metavar="SECONDS",
     help="Give up after this long (default: 60).",
 )
+@json_option
 def resize(
     *,
     keep: Sequence[str],

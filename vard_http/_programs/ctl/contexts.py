@@ -9,6 +9,7 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
+from vard_http._base.command_line.json_output import is_only_json, write_json
 from vard_http._base.util.files import atomic_write
 from vard_http._programs.ctl.api import api_flags, flagged_api
 from vard_http._programs.ctl.goflags import GoGroup
@@ -110,6 +111,8 @@ def resolve_options(ctx: click.Context) -> Options:
     }
     if api := flagged_api(ctx):
         overrides["api"] = api
+    if ctx.params["json"]:
+        overrides["output"] = "json"
     return Options(**{**ctx.params, **overrides})
 
 
@@ -178,12 +181,24 @@ def use(name: str) -> None:
 def list_contexts() -> None:
     """List the contexts. A star marks the default."""
     contexts = Contexts.read()
-    for name, saved in sorted(contexts.kept.items()):
-        marker = "*" if name == contexts.in_use else " "
-        cluster = saved.get("discovery_srv") or saved.get("endpoints", DEFAULT_ENDPOINTS)
-        user = f"  as {saved['username']}" if saved.get("username") else ""
-        api = f"  v{saved['api']}" if saved.get("api") else ""
-        echo(f"{marker} {name}  {cluster}{user}{api}")
+    records = [
+        {
+            "name": name,
+            "endpoints": saved.get("discovery_srv") or saved.get("endpoints", DEFAULT_ENDPOINTS),
+            "user": saved.get("username") or None,
+            "api": f"v{saved['api']}" if saved.get("api") else None,
+            "is_default": name == contexts.in_use,
+        }
+        for name, saved in sorted(contexts.kept.items())
+    ]
+    if is_only_json():
+        write_json({"contexts": records})
+    else:
+        for record in records:
+            marker = "*" if record["is_default"] else " "
+            user = f"  as {record['user']}" if record["user"] else ""
+            api = f"  {record['api']}" if record["api"] else ""
+            echo(f"{marker} {record['name']}  {record['endpoints']}{user}{api}")
     _warn_of_variables(contexts.in_use)
 
 

@@ -27,11 +27,11 @@ _EQUIVALENTS: Final = {
 }
 
 _WITHOUT_JSON: Final = {
-    "member list": "vardctl status -w json",
-    "cluster-health": "vardctl status -w json",
-    "tree": "vardctl ls -r -w json",
-    "diff": "vardctl history -w json KEY",
-    **{group: f"etcdctl -w json {group}" for group in ("member", "user", "role", "auth")},
+    "tree": "vardctl ls -r --json",
+    **{
+        name: f"vardctl --json {name} ..."
+        for name in ("member", "user", "role", "auth", "why", "cluster-health", "diff")
+    },
 }
 
 
@@ -40,7 +40,7 @@ def equivalent_of(words: Sequence[str]) -> str | None:
 
 
 def json_alternative(options: Sequence[str], words: Sequence[str]) -> str | None:
-    """Returns what to run instead, if `options` have `-w json` and the command prints only text.
+    """Returns what to run instead, if `options` have `-w json` and the command ignores that.
 
     `-o json` is ignored silently there, as etcdctl's v2 client ignores it.
     """

@@ -9,6 +9,7 @@ module is imported only when the command is used, which keeps start-up fast.
 import importlib
 import os
 import re
+import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -18,6 +19,7 @@ from typing import Any, Final
 import click
 
 from vard_http import __version__
+from vard_http._base.command_line.json_output import JSON_HELP, only_json, write_json
 from vard_http._base.command_line.spellings import kept_command, option_with_kept
 from vard_http._base.util.invisible import clean_variables
 from vard_http._base.util.output import run_reporting_errors
@@ -26,6 +28,7 @@ from vard_http._programs.ctl.contexts import resolve_options
 from vard_http._programs.ctl.etcdctl_forms import json_alternative
 from vard_http._programs.ctl.global_options import split_global_options
 from vard_http._programs.ctl.goflags import GO_DURATION, GoCommand, GoGroup
+from vard_http._programs.ctl.json_commands import WITH_RESULT, WITHOUT_RESULT, find_command, no_json
 from vard_http._programs.ctl.output.console import (
     CommandError,
     ExitCode,
@@ -40,6 +43,9 @@ from vard_http.client import ClientError
 
 _INTERRUPTED_EXIT_CODE: Final = 130  # 128 + SIGINT, as shells report it
 _SHORT_HELP_COLUMNS: Final = 100
+
+_COMMAND_NAME: Final = "vardctl.command"
+"""In click's `meta`, this maps to the result of `find_command`."""
 
 SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "Keys": {
@@ -131,8 +137,21 @@ class LazyGroup(GoGroup):
             return super().parse_args(ctx, args)
         options, command = split_global_options(ctx, args)
         if alternative := json_alternative(options, command):
-            echo_error(f"This command prints no JSON: use `{alternative}`")
+            echo_error(f"This command ignores -w json: use `{alternative}`")
+        ctx.meta[_COMMAND_NAME] = find_command(ctx, command)
         return super().parse_args(ctx, options + command)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        name = ctx.meta[_COMMAND_NAME]
+        if not (ctx.params["json"] and name):  # click reports a missing or unknown command.
+            return super().invoke(ctx)
+        if name not in WITH_RESULT | WITHOUT_RESULT:
+            raise no_json(name)
+        with only_json():
+            status = super().invoke(ctx)
+            if name in WITHOUT_RESULT:
+                write_json({})
+        return status
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(_COMMAND_LOCATIONS)
@@ -180,6 +199,17 @@ def _add_examples(command: click.Command, name: str) -> None:
             _add_examples(subcommand, f"{name} {subcommand.name}")
 
 
+def _print_version(ctx: click.Context, _parameter: click.Parameter, given: bool) -> None:
+    if not given or ctx.resilient_parsing:
+        return
+    if ctx.params["json"]:
+        with only_json():
+            write_json({"version": __version__})
+    else:
+        echo(f"vardctl version: {__version__}\nAPI version: 2")
+    ctx.exit()
+
+
 # click uses the first variable that is set, so VARDCTL_* takes precedence over ETCDCTL_*.
 @click.group(
     cls=LazyGroup,
@@ -202,6 +232,7 @@ def _add_examples(command: click.Command, name: str) -> None:
     help="The API for commands that have neither --v2 nor --v3. [default: 2]",
 )
 @api_flags
+@click.option("--json", is_flag=True, is_eager=True, help=JSON_HELP)
 @click.option(
     "--debug", is_flag=True, default=Options.debug, help="Print each request as a cURL command."
 )
@@ -220,7 +251,7 @@ def _add_examples(command: click.Command, name: str) -> None:
     metavar="FORMAT",
     default=Options.output,
     show_default=True,
-    help="Output format: simple, extended or json.",
+    help="etcdctl's formats for keys: simple, extended or json. Scripts should use --json.",
 )
 @option_with_kept(
     "--endpoints",
@@ -336,8 +367,13 @@ def _add_examples(command: click.Command, name: str) -> None:
     envvar="ETCDCTL_COMMAND_TIMEOUT",
     help="Timeout for a request across all members that are tried. [default: 5s]",
 )
-@click.version_option(
-    __version__, "--version", "-v", message="vardctl version: %(version)s\nAPI version: 2"
+@click.option(
+    "--version",
+    "-v",
+    is_flag=True,
+    expose_value=False,
+    callback=_print_version,
+    help="Show the version and exit.",
 )
 @click.pass_context
 def vardctl(ctx: click.Context, /, **_: Any) -> None:
@@ -349,6 +385,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line, given without the program name, and returns the exit status."""
     os.environ.update(clean_variables(os.environ, ("VARDCTL_", "ETCDCTL_", "VARD_CLUSTER")))
     prepare_standard_streams()
+    argv = sys.argv[1:] if argv is None else argv
     try:
         return run_reporting_errors(partial(_run, argv), "Error:  ")
     except (click.Abort, KeyboardInterrupt):
@@ -356,7 +393,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _INTERRUPTED_EXIT_CODE
 
 
-def _run(argv: Sequence[str] | None) -> int:
+def _run(argv: Sequence[str]) -> int:
     """Runs the command and prints its errors the way etcdctl does."""
     try:
         status = vardctl.main(argv, prog_name="vardctl", standalone_mode=False)
@@ -365,7 +402,8 @@ def _run(argv: Sequence[str] | None) -> int:
         return ExitCode.SUCCESS
     except click.UsageError as error:
         # etcdctl prints the command's help page when it cannot parse the command line.
-        if error.ctx is not None and isinstance(error.ctx.command, GoCommand):
+        is_json = any(re.fullmatch("--?json(=.*)?", word) for word in argv)
+        if error.ctx is not None and isinstance(error.ctx.command, GoCommand) and not is_json:
             punctuation = "." if isinstance(error.ctx.command, GoGroup) else ":"
             echo(f"Incorrect Usage{punctuation} {error.message}\n\n{error.ctx.get_help()}")
             echo_error(error.message)

@@ -18,12 +18,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 ArgumentParser = Callable[[Sequence[str]], Any]
 """Validates all positional arguments of a command and returns the value that the command gets."""
 
-output_option = click.option(
-    "--output",
-    "-o",
-    metavar="FORMAT",
-    help="Output format: simple or json. [default: the global --output]",
-)
+output_option = click.option("--output", "-o", metavar="FORMAT", hidden=True)
+"""Is kept for the commands that had it before there was `--json`."""
 
 yes_option = click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
 

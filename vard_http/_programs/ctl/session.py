@@ -73,6 +73,7 @@ class Options:
     password: str = field(default="", repr=False)
     timeout: float = 2.0
     total_timeout: float = 5.0
+    json: bool = False
 
     @property
     def uses_tls(self) -> bool:
@@ -176,7 +177,7 @@ class Session:
 
     def wants_json(self, command_output: str | None = None) -> bool:
         """Returns whether to print JSON. A command's own `--output` overrides the global one."""
-        return (command_output or self.options.output) == "json"
+        return self.options.json or (command_output or self.options.output) == "json"
 
     def admin_call(
         self,

@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.json_output import json_option
 from vard_http._base.util.formatting import pluralize
 from vard_http._base.util.output import is_closed_output
 from vard_http._base.util.terminal import write
@@ -80,6 +81,7 @@ def _warn_of_long_validity(days: int) -> None:
     "--out", type=parse_path, default="site", metavar="DIR", help="A new or empty directory."
 )
 @_days_option
+@json_option
 def init(members: Sequence[str], out: Path, days: int) -> None:
     """Write the certificates and configuration files of a new cluster.
 
@@ -116,6 +118,7 @@ def init(members: Sequence[str], out: Path, days: int) -> None:
 )
 @_site_option
 @_days_option
+@json_option
 def issue(name: str, no_user: bool, path: Path, days: int) -> None:
     """Issue a client certificate for the user NAME, in the site's folder NAME."""
     with changing_site(path, days) as site:
@@ -130,6 +133,7 @@ def issue(name: str, no_user: bool, path: Path, days: int) -> None:
 @click.argument("text", metavar="NAME=HOST[:PORT][,ALIAS...]")
 @_site_option
 @_days_option
+@json_option
 def add_member(text: str, path: Path, days: int) -> None:
     """Write the folder of a member that will join the running cluster.
 
@@ -159,6 +163,7 @@ def add_member(text: str, path: Path, days: int) -> None:
 )
 @_site_option
 @_days_option
+@json_option
 def renew(path: Path, days: int, drop_names: bool = False) -> None:
     """Renew the certificates of the CAs, all members and all clients, even if they have expired.
 
@@ -199,6 +204,7 @@ def renew(path: Path, days: int, drop_names: bool = False) -> None:
     metavar="DIR",
     help="Install into another root directory, such as an image, and start nothing.",
 )
+@json_option
 def install(folder: Path, replace_config: bool, root: Path) -> None:
     """Install the member in FOLDER as the systemd service vard-http, and start it.
 

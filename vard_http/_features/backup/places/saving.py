@@ -32,6 +32,16 @@ class Saved(NamedTuple):
     header: Header
     size: int
 
+    def to_json(self) -> dict[str, object]:
+        """Returns the result for `--json`, with the names that `vard-http inspect` uses."""
+        return {
+            "file": self.address,
+            "size": self.size,
+            "cluster": format_id(self.header.cluster_id),
+            "revision": self.header.revision or None,
+            "v2_index": self.header.etcd_index,
+        }
+
     def __str__(self) -> str:
         header = self.header
         revision = f"revision {header.revision}, " if header.revision else ""

@@ -8,8 +8,9 @@ import sys
 from dataclasses import dataclass
 from typing import Any, Final, Self
 
+from vard_http._base.command_line.json_output import is_only_json
 from vard_http._base.util.formatting import printable_path
-from vard_http._programs.ctl.output.console import echo, echo_error
+from vard_http._programs.ctl.output.console import echo, echo_error, echo_json
 from vard_http._programs.ctl.output.formatting import encode_field
 from vard_http._programs.ctl.output.objects import binary_object_notice
 from vard_http._programs.ctl.session import Session
@@ -85,6 +86,9 @@ def _print_extended(event: KeyEvent) -> None:
 def _print_json(event: KeyEvent) -> None:
     prev_node = None if event.prev_node is None else _etcdctl_node(event.prev_node)
     document = {"action": event.action, "node": _etcdctl_node(event.node), "prevNode": prev_node}
+    if is_only_json():
+        echo_json(document)
+        return
     text = json.dumps(document, ensure_ascii=False, separators=(",", ":"))
     echo(text.translate(_GO_JSON_ESCAPES))
 

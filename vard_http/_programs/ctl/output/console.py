@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from vard_http._base.command_line.json_output import is_only_json, write_json
 from vard_http._base.util.invisible import INVISIBLE
 from vard_http._base.util.terminal import escape_controls, write
+from vard_http._programs.ctl.output.json_fields import with_uniform_fields
 from vard_http.client import ApiError, ClientError, ClusterUnavailable, RaftInternal, v3
 from vard_http.client._error_texts import ErrorText
 
@@ -100,7 +102,28 @@ def echo_error(text: str) -> None:
     echo(text, err=True)
 
 
-def echo_json(value: object, *, indent: int | None = None, ensure_ascii: bool = True) -> None:
+def echo_result(text: str, record: object) -> None:
+    """Prints a command's result: with `--json` the record, and otherwise the text."""
+    if is_only_json():
+        write_json(record)
+    else:
+        echo(text)
+
+
+def echo_json(
+    value: object,
+    *,
+    indent: int | None = None,
+    ensure_ascii: bool = True,
+    ticks_per_second: int = 1,
+) -> None:
+    """Prints a document of `-o json`, or converts it for `--json`.
+
+    `ticks_per_second` is the resolution of the times in it.
+    """
+    if is_only_json():
+        write_json(with_uniform_fields(value, ticks_per_second))
+        return
     # orjson cannot produce this output byte for byte: it has no spaces after separators, no ASCII
     # escapes, and it rejects the surrogates that stand for bytes which are not UTF-8.
     echo(json.dumps(value, indent=indent, ensure_ascii=ensure_ascii))

@@ -67,9 +67,13 @@ def decodes_by_default(*values: bytes | None, show_secrets: bool) -> bool:
 
     A script gets a diff of the stored bytes, unless that would reveal a Secret.
     """
+    return sys.stdout.isatty() or (has_secret(*values) and not show_secrets)
+
+
+def has_secret(*values: bytes | None) -> bool:
+    """Returns whether one of the values is a Kubernetes Secret."""
     objects = (object_in(value) for value in values if value)
-    has_secret = any(stored and stored.kind == "Secret" for stored in objects)
-    return sys.stdout.isatty() or (has_secret and not show_secrets)
+    return any(stored and stored.kind == "Secret" for stored in objects)
 
 
 def comparable(

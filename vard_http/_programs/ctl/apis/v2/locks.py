@@ -3,9 +3,11 @@
 from vard_http._programs.ctl.api import needs_api
 from vard_http._programs.ctl.apis.hints import print_hint, v3_lock_hint
 from vard_http._programs.ctl.apis.lock_api import Locks
-from vard_http._programs.ctl.output.console import ExitCode, command_error, echo
+from vard_http._programs.ctl.output.console import ExitCode, command_error, echo_result
+from vard_http._programs.ctl.output.formatting import encode_field
 from vard_http._programs.ctl.session import V3
 from vard_http.client import ApiError, Election, Lock
+from vard_http.client.requests import raw
 
 
 class V2Locks(Locks):
@@ -26,9 +28,12 @@ class V2Locks(Locks):
         except ApiError:  # the server may have no v2 API
             print_hint(v3_lock_hint(self._session, name))
             raise
-        echo(holder.value if holder else "-")
         if holder is None:
+            echo_result("-", {"holder": None})
             print_hint(v3_lock_hint(self._session, name))
+        else:
+            record = {**encode_field("value", raw(holder.value)), "revision": holder.fencing_index}
+            echo_result(holder.value, {"holder": record})
 
     def revoke(self, name: str, *, confirmed: bool) -> None:
         raise needs_api(V3, "--revoke")

@@ -8,6 +8,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple
 
+from vard_http._base.command_line.json_output import is_only_json
 from vard_http._base.util.formatting import pluralize, printable_path
 from vard_http._programs.ctl.apis.lock_api import Locks
 from vard_http._programs.ctl.apis.v3.history import creation_of
@@ -149,7 +150,7 @@ def _json_record(contender: Contender) -> dict[str, Any]:
     return {
         **encode_field("key", kv.key),
         **encode_field("value", kv.value),
-        "client": contender.client or None,
+        "by" if is_only_json() else "client": contender.client or None,
         "since": since if contender.since else None,
         "revision": kv.created,
         "lease": format_lease(kv.lease) if kv.lease else None,

@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 
 import click
 
+from vard_http._base.command_line.json_output import is_only_json, write_json
 from vard_http._base.util.terminal import escape_name
 from vard_http._programs.ctl.api import api_flags, pass_backend
 from vard_http._programs.ctl.apis.accounts import Accounts
@@ -24,6 +25,7 @@ from vard_http._programs.ctl.output.console import (
     ExitCode,
     command_error,
     echo,
+    echo_result,
     prompt_new_password,
     require_password,
 )
@@ -77,9 +79,9 @@ def disable_auth(accounts: Accounts) -> None:
 def auth_status(accounts: Accounts) -> None:
     """Show whether authentication is enabled."""
     if accounts.is_enabled():
-        echo("Authentication Enabled")
+        echo_result("Authentication Enabled", {"enabled": True})
     else:
-        echo("Authentication Disabled")
+        echo_result("Authentication Disabled", {"enabled": False})
         print_hint(accounts.absence_hint("auth"))
     print_hint(v2_refusal_hint(accounts.session))
 
@@ -92,6 +94,13 @@ def list_users(accounts: Accounts) -> None:
     names = accounts.users()
     if not names:
         print_hint(accounts.absence_hint("user"))
+    _print_names("users", names)
+
+
+def _print_names(field: str, names: Sequence[str]) -> None:
+    if is_only_json():
+        write_json({field: names})
+        return
     for name in names:
         echo(escape_name(name))
 
@@ -101,8 +110,9 @@ def list_users(accounts: Accounts) -> None:
 @_pass_accounts
 def get_user(accounts: Accounts, name: str) -> None:
     """Show a user's roles."""
-    roles = " ".join(map(escape_name, accounts.roles_of(name)))
-    echo(f"User: {escape_name(name)}\nRoles: {roles}")
+    roles = accounts.roles_of(name)
+    text = f"User: {escape_name(name)}\nRoles: {' '.join(map(escape_name, roles))}"
+    echo_result(text, {"name": name, "roles": roles})
 
 
 @user.command("add")
@@ -192,8 +202,7 @@ def list_roles(accounts: Accounts) -> None:
     names = accounts.roles()
     if set(names) <= {"root"}:  # v2 has this role built in
         print_hint(accounts.absence_hint("role"))
-    for name in names:
-        echo(escape_name(name))
+    _print_names("roles", names)
 
 
 @role.command("get")
@@ -202,9 +211,13 @@ def list_roles(accounts: Accounts) -> None:
 def get_role(accounts: Accounts, name: str) -> None:
     """Show a role's permissions."""
     details = accounts.role(name)
-    echo(f"Role: {escape_name(details.name)}")
-    echo("\n\t".join(["KV Read:", *map(escape_name, details.read)]))
-    echo("\n\t".join(["KV Write:", *map(escape_name, details.write)]))
+    lines = [
+        f"Role: {escape_name(details.name)}",
+        "\n\t".join(["KV Read:", *map(escape_name, details.read)]),
+        "\n\t".join(["KV Write:", *map(escape_name, details.write)]),
+    ]
+    record = {"name": details.name, "read": details.read, "write": details.write}
+    echo_result("\n".join(lines), record)
 
 
 @role.command("add")

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from vard_http._base.command_line.json_output import write_json
 from vard_http._base.command_line.spellings import option_with_kept
 from vard_http._programs.ctl.goflags import GoCommand
 from vard_http._programs.ctl.options import positional
@@ -64,7 +65,7 @@ def backup(
         raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
     if arguments and not data_dir and not backup_dir:
         try:
-            echo_error(_download(session, arguments[0], recipient_keys))
+            _download(session, arguments[0], recipient_keys)
         except (TransferError, OSError) as error:
             raise command_error(ExitCode.SERVER_ERROR, error) from error
     elif data_dir and backup_dir and not arguments:
@@ -84,12 +85,13 @@ def backup(
                 echo_error(note)
         except (TransferError, OSError) as error:
             raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error
+        write_json({"data_dir": backup_dir})
     else:
         raise CommandError(ExitCode.BAD_ARGUMENTS, "Give a FILE, or --data-dir and --backup-dir")
 
 
-def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> str:
-    """Returns a description of the saved file. Raises TransferError, OSError and ClientError."""
+def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> None:
+    """Saves and describes the file. Raises TransferError, OSError and ClientError."""
     from vard_http._features.backup.download import NoBackupEndpoint, download_backup
     from vard_http._features.backup.places.encryption import Recipients
     from vard_http._features.backup.places.saving import (
@@ -102,7 +104,7 @@ def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> str
     recipients = Recipients(recipient_keys)
     address = file_address(file, recipients)
     try:
-        return str(download_backup(session.client, partial(save_backup, address, recipients)))
+        saved = download_backup(session.client, partial(save_backup, address, recipients))
     except NoBackupEndpoint as error:
         if address != file:  # A generated name would pass the snapshot off as one of our backups.
             reason = f"{error} A snapshot of etcd needs a file name, such as etcd.db."
@@ -111,5 +113,9 @@ def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> str
             snapshot = V3Server(session.v3).snapshot(error.endpoint)
         except v3.V3Missing:
             raise error from None
-    size = save_etcd_snapshot(file, recipients, snapshot)
-    return f"{file}: a snapshot of etcd, {size} bytes; it has no v2 data"
+        size = save_etcd_snapshot(file, recipients, snapshot)
+        echo_error(f"{file}: a snapshot of etcd, {size} bytes; it has no v2 data")
+        write_json({"file": file, "size": size})
+    else:
+        echo_error(str(saved))
+        write_json(saved.to_json())

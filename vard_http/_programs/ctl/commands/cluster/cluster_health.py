@@ -5,6 +5,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.json_output import write_json
 from vard_http._programs.ctl.apis.membership import locate_members
 from vard_http._programs.ctl.goflags import GoCommand
 from vard_http._programs.ctl.options import no_arguments
@@ -42,6 +43,11 @@ def cluster_health(session: Session, forever: bool) -> None:
                 echo("cluster is degraded")
             else:
                 echo("cluster is unavailable")
+            records = [
+                {"id": member.id, "name": member.name, "healthy": is_healthy}
+                for member, is_healthy in zip(members, healthy, strict=True)
+            ]
+            write_json({"healthy": all(healthy), "members": records})
             if not forever:
                 break
             echo("\nnext check after 10 second...\n")

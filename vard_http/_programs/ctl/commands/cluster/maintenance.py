@@ -4,6 +4,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.json_output import is_only_json
 from vard_http._base.pb.fences import is_hand_back_fence
 from vard_http._base.util.formatting import format_size
 from vard_http._programs.ctl.api import v3_only
@@ -98,7 +99,8 @@ def _abandon_hand_back(session: Session, fences: list[v3.Alarm], *, is_confirmed
 
 def _print_alarms(session: Session, alarms: list[v3.Alarm], verb: str) -> None:
     if session.wants_json():
-        records = [{"alarm": each.kind, "member": f"{each.member:x}"} for each in alarms]
+        field = "member_id" if is_only_json() else "member"  # Elsewhere, `member` is a name.
+        records = [{"alarm": each.kind, field: f"{each.member:x}"} for each in alarms]
         echo_json({"alarms": records})
         return
     for each in alarms:

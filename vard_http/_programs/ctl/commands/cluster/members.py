@@ -4,11 +4,13 @@ import shlex
 import sys
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import asdict
 from functools import partial
 from typing import Final
 
 import click
 
+from vard_http._base.command_line.json_output import is_only_json, write_json
 from vard_http._base.command_line.spellings import option_with_kept
 from vard_http._base.gocompat.govalues import quote
 from vard_http._programs.ctl.api import api_flags, pass_backend
@@ -58,6 +60,10 @@ def list_members(membership: Membership) -> None:
     """List the members and show which one is the leader."""
     members = membership.members()
     leader_id = membership.leader_id()
+    if is_only_json():
+        records = [{**asdict(listed), "is_leader": listed.id == leader_id} for listed in members]
+        write_json({"members": records})
+        return
     for listed in members:
         peer_urls = ",".join(listed.peer_urls)
         if listed.name:
@@ -111,6 +117,7 @@ def add_member(
     echo(f"\nETCD_NAME={quote(name)}")
     echo(f"ETCD_INITIAL_CLUSTER={quote(initial_cluster)}")
     echo('ETCD_INITIAL_CLUSTER_STATE="existing"')
+    write_json({"id": added.id, "name": name, "initial_cluster": initial_cluster})
     if promote:
         echo_error(
             f"Waiting until {name} has started and caught up. To continue later:\n"

@@ -5,6 +5,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.json_output import is_only_json, write_json
 from vard_http._programs.ctl.api import api_flags
 from vard_http._programs.ctl.apis.accounts import Accounts, Grant
 from vard_http._programs.ctl.apis.v2.accounts import V2Accounts
@@ -36,7 +37,7 @@ def why(session: Session, key: str, user: str) -> int:
     enabled, only root can see all of them, so run `vardctl -u root why ...`. The exit status is 4
     if every lookup fails.
     """
-    explained = False
+    records = []
     backends: list[Accounts] = session.select_all(V2Accounts(session), V3Accounts(session))
     for accounts in backends:
         try:
@@ -46,10 +47,25 @@ def why(session: Session, key: str, user: str) -> int:
             if not is_absent or len(backends) == 1:
                 echo(f"{accounts.name}  {explain(error)}")
             continue
-        for line in [_AUTH_DISABLED] if access is None else _format_verdicts(user, *access):
-            echo(f"{accounts.name}  {line}")
-        explained = True
-    return ExitCode.SUCCESS if explained else ExitCode.SERVER_ERROR
+        records.append(_json_record(accounts.name, None if access is None else access[1]))
+        if not is_only_json():
+            for line in [_AUTH_DISABLED] if access is None else _format_verdicts(user, *access):
+                echo(f"{accounts.name}  {line}")
+    write_json({"access": records})
+    return ExitCode.SUCCESS if records else ExitCode.SERVER_ERROR
+
+
+def _json_record(api: str, permissions: Sequence[Grant] | None) -> dict[str, object]:
+    """Returns the verdicts of one API, whose `permissions` are None if auth is disabled."""
+    record: dict[str, object] = {"api": api, "auth_enabled": permissions is not None}
+    for operation in _OPERATIONS:
+        roles = {
+            granted.role
+            for granted in permissions or ()
+            if granted.matches and operation in granted.operations
+        }
+        record[operation] = {"allowed": permissions is None or bool(roles), "roles": sorted(roles)}
+    return record
 
 
 def _format_verdicts(

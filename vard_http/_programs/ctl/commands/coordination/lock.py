@@ -10,12 +10,14 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.json_output import is_only_json
 from vard_http._base.command_line.seconds import Seconds
 from vard_http._programs.ctl.api import pass_backend
 from vard_http._programs.ctl.apis.lock_api import Locks
 from vard_http._programs.ctl.apis.v2.locks import V2Locks
 from vard_http._programs.ctl.apis.v3.locks import V3Locks
 from vard_http._programs.ctl.commands.coordination.processes import SignalForwarder, Signalled
+from vard_http._programs.ctl.json_commands import no_json
 from vard_http._programs.ctl.options import optional_value_option, yes_option
 from vard_http._programs.ctl.output.console import (
     ExitCode,
@@ -113,6 +115,8 @@ def lock(
     if who:
         locks.show(name)
         return ExitCode.SUCCESS
+    if is_only_json():
+        raise no_json("lock NAME")
     # Do not wait for the lock if the command cannot run anyway.
     if command and shutil.which(command[0]) is None:
         if os.path.exists(command[0]):

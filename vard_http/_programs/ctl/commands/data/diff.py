@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 import click
 
+from vard_http._base.command_line.json_output import is_only_json, write_json
 from vard_http._base.undo import HIDDEN_NAME_START, REGISTRY, Past, lacks_only_kubernetes
 from vard_http._base.util.formatting import pluralize, printable_path, summarize_paths
 from vard_http._base.util.terminal import Styled, write
@@ -24,7 +25,13 @@ from vard_http._programs.ctl.options import (
     subtree_option,
 )
 from vard_http._programs.ctl.output.console import CommandError, ExitCode, command_error, echo_error
-from vard_http._programs.ctl.output.objects import comparable, decodes_by_default, manager_of
+from vard_http._programs.ctl.output.formatting import encode_field
+from vard_http._programs.ctl.output.objects import (
+    comparable,
+    decodes_by_default,
+    has_secret,
+    manager_of,
+)
 from vard_http.client import ApiError, ClientError
 from vard_http.client.requests import raw
 
@@ -72,6 +79,9 @@ def diff(
     scope = scope_of(recursive=recursive, prefix=prefix)
     past = read_past(keyspace, key, when, scope)
     for changed in _changed_keys(keyspace, key, past):
+        if is_only_json():
+            write_json(_json_record(changed, show_secrets))
+            continue
         values = (changed.old_value, changed.current.value)
         by_default = decode is None and decodes_by_default(*values, show_secrets=show_secrets)
         is_raw = not (decode or by_default)
@@ -85,6 +95,17 @@ def diff(
     report_expired(past)
     if not past.is_complete:
         raise command_error(ExitCode.SERVER_ERROR, "not all changes can be shown")
+
+
+def _json_record(changed: ChangedKey, show_secrets: bool) -> dict[str, object]:
+    """Returns a key with both values as they are stored. Those of a Secret are left out."""
+    record = encode_field("key", changed.key)
+    values = {"prev_value": changed.old_value, "value": changed.current.value}
+    if has_secret(*values.values()) and not show_secrets:
+        return {**record, "is_secret": True}
+    for name, value in values.items():
+        record |= {name: None} if value is None else encode_field(name, value)
+    return record
 
 
 def split_key_at_time(argument: str) -> tuple[str, str]:

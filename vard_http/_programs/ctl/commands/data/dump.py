@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.json_output import real_stdout, write_json
 from vard_http._base.util.files import atomic_write
 from vard_http._base.util.formatting import printable_path
 from vard_http._features.backup.tree import text_of
@@ -80,23 +81,31 @@ def dump(
     cannot provide all of that, a warning says what may be missing. A v3 dump is exact, and includes
     the keys' leases. Without KEY, all keys are dumped.
     """
+    is_to_stdout = output is None or _descriptor_of(output) == _STDOUT
     # The null device stands in for a closed standard output, and would accept the dump.
-    if sys.__stdout__ is None and (output is None or _descriptor_of(output) == _STDOUT):
+    if sys.__stdout__ is None and is_to_stdout:
         raise command_error(ExitCode.BAD_ARGUMENTS, "standard output is closed")
     if file_format is None:
         is_yaml = output is not None and output.suffix in (".yaml", ".yml")
         file_format = "yaml" if is_yaml else "json"
+    if session.options.json and is_to_stdout and file_format == "yaml":
+        raise command_error(ExitCode.BAD_ARGUMENTS, "with --json, YAML needs --output FILE")
     _ = session.credentials  # The spinner would overwrite a password prompt.
     with spinner(f"reading {printable_path(raw(key)) or 'all keys'}"):
         result = transfer.dump(key, file_format, source, hidden)
     if output is None:
-        echo(text_of(result.content), end="")
+        with real_stdout():
+            echo(text_of(result.content), end="")
     else:
         try:
             _write_file(output, result.content)
         except OSError as error:
             raise command_error(ExitCode.BAD_ARGUMENTS, f"{output}: {error.strerror}") from error
         echo_error(f"{output}: {result.summary}")
+        if str(output) in ("json", "yaml"):
+            echo_error(f"That is a file. For standard output, give --format {output} instead of -o")
+    if not is_to_stdout:
+        write_json({"file": str(output)})
     for warning in result.warnings:
         echo_error(warning)
 

@@ -43,7 +43,7 @@ def find(session: Session, text: str, under: str) -> int:
     """List the keys whose name or value contains TEXT, ignoring case.
 
     Both APIs are searched unless one is chosen, and each result starts with v2 or v3. It shows the
-    first line of the value that contains TEXT, or else the first line; `-o json` shows the whole
+    first line of the value that contains TEXT, or else the first line; --json shows the whole
     value. The exit status is 4 if nothing matches.
     """
     needle = _fold_case(text)

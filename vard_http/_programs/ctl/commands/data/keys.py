@@ -79,7 +79,8 @@ def _print_decoded(session: Session, key: str, *, prefix: bool, show_secrets: bo
     from vard_http._base.kube.display import render  # this is slow to import
 
     if session.options.output != "simple":
-        reason = f"--decode prints YAML, so it excludes --output {session.options.output}"
+        other = "--json" if session.options.json else f"--output {session.options.output}"
+        reason = f"--decode prints YAML, so it excludes {other}"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     keyspace = V3Keyspace(session)
     events = keyspace.get_prefix(key) if prefix else [keyspace.get(key, quorum=True, sort=False)]

@@ -4,10 +4,12 @@ It compares the dump with the cluster, shows the resulting plan and executes it.
 """
 
 from collections import Counter
+from collections.abc import Iterator
 from typing import BinaryIO, Final
 
 import click
 
+from vard_http._base.command_line.json_output import write_json
 from vard_http._base.util.formatting import pluralize, printable_path
 from vard_http._features.backup.execution import StepResult
 from vard_http._features.backup.plan import Mode, Plan, Step
@@ -32,6 +34,7 @@ from vard_http._programs.ctl.output.console import (
     echo_error,
     spinner,
 )
+from vard_http._programs.ctl.output.formatting import encode_field
 from vard_http._programs.ctl.output.progress import progress_bar
 from vard_http._programs.ctl.session import V3, Session, pass_session
 
@@ -99,6 +102,8 @@ def load(
         raise command_error(ExitCode.BAD_ARGUMENTS, f"{name}: {error}") from error
     plan = planned.plan
     _print_plan(plan, dry_run=dry_run)
+    if session.options.json:
+        write_json({"plan": list(_plan_records(plan))})
     for warning in planned.warnings:
         echo_error(warning)
     if plan.conflicts:
@@ -122,6 +127,17 @@ def _print_plan(plan: Plan, *, dry_run: bool) -> None:
     if plan.extra:
         summary.append(f"{plan.extra} only in the cluster")
     echo_error(", ".join(summary))
+
+
+def _plan_records(plan: Plan) -> Iterator[dict[str, str]]:
+    for step in plan.steps:
+        yield {"action": step.action, **encode_field("key", step.path)}
+    for conflict in plan.conflicts:
+        yield {
+            "action": "conflict",
+            **encode_field("key", conflict.path),
+            "reason": conflict.reason,
+        }
 
 
 def _execute_plan(planned: Load) -> None:

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import click
 
+from vard_http._base.command_line.json_output import write_json
 from vard_http._base.command_line.seconds import Seconds
 from vard_http._base.util.formatting import printable_path
 from vard_http._programs.ctl.apis.membership import locate_members
@@ -52,6 +53,7 @@ def purge(session: Session, prefix: str | None, yes: bool, wait: float) -> None:
     request = json_request("POST", _PURGE_PATH, {"prefix": b64encode(raw_prefix).decode()})
     result = session.client.call(Call(request, _read_json).repeatable())
     echo(f"purged the history of {scope}")
+    write_json({"revision": result["revision"], "compacted": result["compacted"]})
     if result["revision"] > max(_EMPTY_STORE_REVISION, result["compacted"]):
         echo_error(
             f"v3 is at revision {result['revision']} and compacted at {result['compacted']}: the"

@@ -10,6 +10,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.json_output import write_json
 from vard_http._base.undo import CurrentKey, SkipReason, UndoPlan, Write, plan_undo
 from vard_http._base.util.formatting import pluralize, printable_path
 from vard_http._features.backup.tree import text_of
@@ -46,6 +47,7 @@ from vard_http._programs.ctl.output.console import (
     command_error,
     echo_error,
 )
+from vard_http._programs.ctl.output.formatting import encode_field
 from vard_http._programs.ctl.output.objects import decodes_by_default, is_kubernetes_object
 from vard_http._programs.ctl.output.progress import progress_bar
 from vard_http._programs.ctl.session import V3, Session, pass_session
@@ -59,7 +61,7 @@ _MAX_DIFFS: Final = 100
 _FLAGS: Final = {Scope.KEY: "", Scope.SUBTREE: "-r ", Scope.PREFIX: "--prefix "}
 
 
-@click.command()
+@click.command("undo")
 @click.argument("key_at_time", metavar="KEY@WHEN", shell_complete=complete_key)
 @subtree_option
 @prefix_option
@@ -118,6 +120,8 @@ def restore(
     plan = plan_undo(past, present, live_leases, ignore_leases=ignore_leases)
 
     _print_plan(plan, when, show_secrets, shortens=sys.stdout.isatty() and not dry_run)
+    if session.options.json:
+        write_json({"revision": past.revision, "plan": list(_plan_records(plan))})
     report_expired(past)
     if past.is_complete and not (plan.writes or plan.skipped or plan.directories):
         echo_error(
@@ -180,6 +184,19 @@ def _print_plan(plan: UndoPlan, when: str, show_secrets: bool, *, shortens: bool
             "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners,"
             " addresses and volumes"
         )
+
+
+def _plan_records(plan: UndoPlan) -> Iterator[dict[str, str]]:
+    """Yields the plan for `--json`, with the actions of `vardctl load`."""
+    for write in plan.writes:
+        action = "create" if write.current.value is None else "change"
+        if write.value is None:
+            action = "remove"
+        yield {"action": action, **encode_field("key", write.key)}
+    for key in plan.directories:
+        yield {"action": "create", **encode_field("key", key)}
+    for key, reason in plan.skipped.items():
+        yield {"action": "skip", **encode_field("key", key), "reason": reason}
 
 
 def _warn_of_deletions(

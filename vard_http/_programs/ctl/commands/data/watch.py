@@ -75,7 +75,7 @@ def watch(
             if event.node.get("dir"):
                 continue  # etcdctl neither prints a change of a directory nor exits after one
             if not interactive:
-                if recursive or prefix:
+                if (recursive or prefix) and not session.options.json:
                     echo(f"[{event.action}] {event.node['key']}")
                 print_event(session, event)
             if not forever:

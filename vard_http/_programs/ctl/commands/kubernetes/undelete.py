@@ -8,6 +8,7 @@ from typing import Final
 
 import click
 
+from vard_http._base.command_line.json_output import write_json
 from vard_http._base.kube.objects import (
     CLAIMS,
     CLUSTER_IDENTITY,
@@ -155,6 +156,8 @@ def undelete(
     _print_decisions(
         [*plan.decisions, *left_out], [text_of(history.prefix) + prefix for prefix in unknown]
     )
+    records = [_json_record(each, history.prefix) for each in (*plan.decisions, *left_out)]
+    write_json({"revision": state.revision, "plan": records})
     count = pluralize(len(_keys(plan, Action.RESTORE)), "object", "objects")
     if not plan.puts:
         echo_error("Nothing to restore")
@@ -277,6 +280,14 @@ def _print_decisions(decisions: Sequence[Decision], unknown: Sequence[str] = ())
         note = "not in the history: give --backup, before an operator generates new ones"
         rows.append((Action.CANNOT.value, printable(f"{prefix}*"), note))
     echo(format_table(_HEADER, rows))
+
+
+def _json_record(decision: Decision, prefix: bytes) -> dict[str, str]:
+    return {
+        "action": decision.action.name.lower(),
+        "key": text_of(prefix) + decision.object.key,
+        "reason": decision.note,
+    }
 
 
 def _report_outcome(shown: Plan, remaining: Plan) -> None:

@@ -47,7 +47,7 @@ def slow(session: Session, limit: int, output: str | None) -> None:
     """
     report = fetch_report(session, "slow", SlowQuery(limit), SlowReport)
     if session.wants_json(output):
-        echo_json(to_json(report), indent=2)
+        echo_json(to_json(report), indent=2, ticks_per_second=1000)
     elif report.requests:
         echo(format_filled_columns(_HEADER, [_cells(request) for request in report.requests]))
     else:

@@ -12,6 +12,7 @@ from rich.live import Live
 from rich.text import Text
 
 from vard_http._apis.web.accounting.traffic import MAX_WINDOW_SECONDS
+from vard_http._base.command_line.json_output import is_only_json
 from vard_http._base.util.formatting import UNKNOWN, format_rate, format_size
 from vard_http._features.monitoring.diagnosis.snapshot import ClusterSnapshot, Sample
 from vard_http._features.monitoring.reports.messages import (
@@ -64,7 +65,7 @@ _UNMEASURED_FIELDS: Final = (
     *("writes", "reads", "quorum_reads", "refused", "watchers", "round_trip", "memory", "cpu"),
     *("request_p50", "request_p99", "fsync_p50", "fsync_p99", "slow_fsyncs"),
 )
-"""These JSON fields of a member are always null, which means unknown."""
+"""With `-o json`, a member has these fields, which are always null."""
 
 
 @click.command(cls=GoCommand)
@@ -244,5 +245,5 @@ def _member_json(snapshot: ClusterSnapshot, member_id: str) -> dict[str, Any]:
         "applied": metrics.applied if metrics else None,
         "lag": snapshot.lag(metrics) if metrics else None,
         "database": metrics.database if metrics else None,
-        **dict.fromkeys(_UNMEASURED_FIELDS),
+        **dict.fromkeys(() if is_only_json() else _UNMEASURED_FIELDS),
     }
