@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from functools import lru_cache
 from typing import Final
 
-import msgspec
+import orjson
 
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 
@@ -62,7 +62,7 @@ def _escape(value: bytes) -> bytes:
         return _escape_slowly(value)
     if "\b" in text or "\f" in text:
         return _escape_slowly(value)
-    escaped = msgspec.json.encode(text)[1:-1]
+    escaped = orjson.dumps(text)[1:-1]
     for character, raw, replacement in _ESCAPED_BY_GO_ONLY:
         if character in text:
             escaped = escaped.replace(raw, replacement)
@@ -70,7 +70,7 @@ def _escape(value: bytes) -> bytes:
 
 
 def _escape_slowly(value: bytes) -> bytes:
-    """Escapes what msgspec writes differently (backspace, form feed) or rejects (invalid UTF-8)."""
+    """Escapes what orjson writes differently (backspace, form feed) or rejects (invalid UTF-8)."""
     # surrogateescape turns each undecodable byte into one code point of U+DC80..U+DCFF, which
     # valid UTF-8 cannot contain.
     text = value.decode("utf-8", "surrogateescape")
