@@ -6,11 +6,14 @@ unusual requests are the same with either server.
 """
 
 import asyncio
+import io
+import socket
 from collections.abc import Iterable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing, suppress
 from functools import partial
 from typing import Any, Final
 
+import aiohttp
 from aiohttp import web
 
 from vard_http._apis.httpapi.app import HANDLER_ARGS, Member, create_app
@@ -29,6 +32,7 @@ from vard_http._member.net import (
 from vard_http._member.net.handler import Http2Factory
 from vard_http._member.net.http1_handover import HandoverTransport, Http1Handover
 from vard_http._member.net.tls import TlsContexts
+from vard_http._member.replica import StartError
 
 log = Logger("wire")
 
@@ -50,8 +54,9 @@ async def serve_with_aiohttp(
     """Starts serving clients on `listening`, including those that have already connected.
 
     HTTP/2 connections are served as by `serve_clients`. Closing the returned stack closes the
-    listeners and aborts all connections.
+    listeners and aborts all connections. Raises StartError if this version of aiohttp does not fit.
     """
+    await _check_aiohttp()
     runner = web.AppRunner(
         create_app(member), handler_cancellation=True, shutdown_timeout=SHUTDOWN_TIMEOUT_SECONDS
     )
@@ -96,9 +101,51 @@ class AiohttpProtocol(web.RequestHandler):
         self, request: web.BaseRequest, response: web.StreamResponse, time: float | None
     ) -> None:
         """Ends the exchange. aiohttp calls this after the last byte of each response."""
+        self._end_response(keep_alive=bool(response.keep_alive))
+
+    def _end_response(self, *, keep_alive: bool) -> None:
         if isinstance(self.transport, HandoverTransport):
-            self.transport.end_response(keep_alive=bool(response.keep_alive))
+            self.transport.end_response(keep_alive=keep_alive)
 
     def log_exception(self, *_: Any, **details: Any) -> None:
         """Logs an error of aiohttp's without its message, which may quote a request."""
         log.error("a request failed", error=type(details.get("exc_info")).__name__)
+
+
+class _ProbeProtocol(AiohttpProtocol):
+    """Notes whether the response's body had been produced when aiohttp reported its end."""
+
+    is_produced = False
+    has_ended = False
+
+    def _end_response(self, *, keep_alive: bool) -> None:
+        self.has_ended = self.is_produced
+
+
+async def _check_aiohttp() -> None:
+    """Raises StartError unless aiohttp calls `log_access` after a response.
+
+    aiohttp does not document that. Without the call, each connection would hang after one request.
+    """
+
+    async def respond(request: web.BaseRequest) -> web.StreamResponse:
+        response = web.StreamResponse()
+        await response.prepare(request)
+        await response.write(b"body")
+        probe.is_produced = True
+        return response
+
+    probe = _ProbeProtocol(web.Server(respond))
+    loop = asyncio.get_running_loop()
+    ours, theirs = socket.socketpair()
+    ours.setblocking(False)
+    transport, _ = await loop.connect_accepted_socket(lambda: probe, theirs)
+    with ours, closing(transport), suppress(ConnectionError):
+        await loop.sock_sendall(ours, b"GET / HTTP/1.1\r\nHost: probe\r\nConnection: close\r\n\r\n")
+        while await loop.sock_recv(ours, io.DEFAULT_BUFFER_SIZE):
+            pass  # aiohttp closes the connection after its last step for this request.
+    if not probe.has_ended:
+        raise StartError(
+            f"aiohttp {aiohttp.__version__} does not report the end of a response as earlier"
+            " versions did. Install the version in constraints.txt, or use --http-server=builtin"
+        )

@@ -21,6 +21,7 @@ from vard_http._apis.httpapi import aiohttp_server
 from vard_http._member.net import connection as net_connection
 from vard_http._member.net import memory
 from vard_http._member.net.http2 import PREFACE
+from vard_http._member.replica import StartError
 from vard_http.embed import Server
 
 VERSION = request_bytes("GET", "/version")
@@ -335,3 +336,16 @@ async def test_grpc_can_have_a_listener_of_its_own(http_server):
         writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         assert (await reader.readexactly(4))[3] == 4  # The fourth byte is the type SETTINGS.
         writer.transport.abort()
+
+
+@pytest.mark.parametrize("change", ["never called", "other arguments"])
+async def test_a_member_does_not_start_on_an_aiohttp_that_changes_log_access(change, monkeypatch):
+    async def finish_response(self, request, response, start_time):
+        await response.write_eof()
+        if change == "other arguments":
+            self.log_access(response)
+        return response, False
+
+    monkeypatch.setattr(web.RequestHandler, "finish_response", finish_response)
+    with pytest.raises(StartError, match=r"aiohttp 3\..*--http-server=builtin"):
+        await aiohttp_server.serve_with_aiohttp(None, [], None, None)
