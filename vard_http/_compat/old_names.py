@@ -320,6 +320,7 @@ OLD_NAMES: Final[dict[str, dict[str, str]]] = {
     },
     "client.v3.keys": {
         "end_of": "client.v3.keys:prefix_range_end",
+        "read_range": "client.v3._paging:read_range",
         "span": "client.v3.keys:key_range",
         "changed_at": "client.v3.keys:compare_mod_revision",
         "written": "client.v3.keys:put_operation",

@@ -58,6 +58,7 @@ NEW_PATHS: Final = {
     "backup.history_tag": "_features.backup.incarnation_tag",
     "claim": "_base.config.claim",
     "config.log_rotation": "_base.config.log.rotation",
+    "ctl.apis.v3._batches": "client.v3._batches",
     "files": "_base.util.files",
     "health": "_features.monitoring.diagnosis",
     "health.units": "_base.util.formatting",

@@ -5,7 +5,7 @@ It starts a private gateway in this process, and runs an import that keeps follo
 
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack, ExitStack, suppress
 from functools import partial
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -22,13 +22,12 @@ from vard_http._features.backup.tree import parents
 from vard_http._member.net import BoundSocket
 from vard_http._member.statemachine.v2 import StoreError
 from vard_http._server.gateway import serve
-from vard_http.client import Client, ClientError, OutcomeUnknown, v3
+from vard_http.client import Client, OutcomeUnknown, v3
 from vard_http.client.runtime.sync import wait_for
+from vard_http.client.v3._batches import Batcher, write_bytes
 
 _FILES_PER_TRANSACTION: Final = 40
 """etcd allows 128 compares per transaction. Each file needs two, and each directory one."""
-
-_BATCH_BYTES: Final = 1 << 20
 
 
 def move_keys(
@@ -79,38 +78,36 @@ def _create_files(upstream: UpstreamWatcher, url: str, plan: Plan) -> Iterator[S
     files = [
         step for step in plan.steps if complex_paths.isdisjoint((step.path, *parents(step.path)))
     ]
-    for steps in _batches(files):
-        try:
-            transaction = Transaction(upstream.prefix)
-            for ancestor in {ancestor for step in steps for ancestor in parents(step.path)}:
-                transaction.if_absent(ancestor)
-            for step in steps:
-                transaction.if_absent(step.path)
-                transaction.if_no_directory(step.path)
-                transaction.put(step.path, step.entry.value or b"")
-            revision, _ = wait_for(upstream.write(transaction.message()))
-        except (v3.Refused, StoreError):
-            continue  # The batch may be too large. The import then tries its files one by one.
-        except ClientError as error:
+    revision = 0
+
+    def commit(steps: Sequence[Step]) -> None:
+        nonlocal revision
+        revision = 0
+        with suppress(StoreError):  # The names are too long for one transaction.
+            revision, _ = wait_for(upstream.write(_creation(upstream.prefix, steps).message()))
+
+    batcher = Batcher(
+        commit,
+        lambda step: write_bytes(step.path, step.entry.value),
+        max_writes=_FILES_PER_TRANSACTION,
+    )
+    for steps, error in batcher.send(files):
+        if error is not None and not isinstance(error, v3.Refused):
             yield from (StepResult(step, OutcomeUnknown({url: str(error)})) for step in steps)
             return
         yield from (StepResult(step, None, revision) for step in steps if revision)
 
 
-def _batches(steps: Sequence[Step]) -> Iterator[list[Step]]:
-    """Groups steps into batches that an etcd with default limits accepts in one transaction."""
-    batch: list[Step] = []
-    batch_bytes = 0
+def _creation(prefix: bytes, steps: Sequence[Step]) -> Transaction:
+    """Returns the transaction that creates files unless something is in their way."""
+    transaction = Transaction(prefix)
+    for ancestor in {ancestor for step in steps for ancestor in parents(step.path)}:
+        transaction.if_absent(ancestor)
     for step in steps:
-        size = len(step.path) + len(step.entry.value or b"")
-        if len(batch) == _FILES_PER_TRANSACTION or (batch and batch_bytes + size > _BATCH_BYTES):
-            yield batch
-            batch = []
-            batch_bytes = 0
-        batch.append(step)
-        batch_bytes += size
-    if batch:
-        yield batch
+        transaction.if_absent(step.path)
+        transaction.if_no_directory(step.path)
+        transaction.put(step.path, step.entry.value or b"")
+    return transaction
 
 
 def _is_plain_create(step: Step) -> bool:

@@ -36,8 +36,7 @@ from vard_http._member.statemachine.v2 import Event
 from vard_http.client import ClientError
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.v3 import messages as v3
-from vard_http.client.v3.keys import read_page
-from vard_http.client.v3.limits import PageSizer
+from vard_http.client.v3._paging import Pager
 
 log = Logger("gateway")
 
@@ -449,20 +448,12 @@ class UpstreamWatcher:
         self._expected_revision = 0
 
     async def _all_keys(self, revision: int) -> Sequence[v3.KeyValue]:
-        first: bytes | None = self.prefix + b"/"
-        end = subtree_end(self.prefix)
         keys: list[v3.KeyValue] = []
-        sizer = PageSizer()
-        while first is not None:
-            try:
-                page = await self._client.call(read_page(first, end, revision, limit=sizer.limit))
-            except v3.Refused as error:
-                if sizer.shrink_after(error):
-                    continue
-                raise
-            sizer.record(page.keys)
-            keys += (kv._replace(key=kv.key[len(self.prefix) :]) for kv in page.keys)
-            first = page.next
+        pager = Pager(self.prefix + b"/", subtree_end(self.prefix), revision)
+        while pager.start is not None:
+            with pager.shrinking():
+                page = pager.accept(await self._client.call(pager.next_call()))
+                keys += (kv._replace(key=kv.key[len(self.prefix) :]) for kv in page)
         return keys
 
     async def _watch_changes(self) -> None:

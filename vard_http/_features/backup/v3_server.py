@@ -13,7 +13,7 @@ from vard_http.client import ApiError
 from vard_http.client.model import Response
 from vard_http.client.requests import Call, json_request
 from vard_http.client.v3 import Client, KeyValue, Refused, V3Missing, keys
-from vard_http.client.v3.limits import PageSizer
+from vard_http.client.v3._paging import Pager
 from vard_http.client.v3.messages import (
     COMPACTED,
     PERMISSION_DENIED,
@@ -126,22 +126,15 @@ class V3Server:
 
         Starting over instead would never end if the scan is slower than the compactions.
         """
-        start: bytes | None = _SMALLEST_KEY
-        revision = 0
-        sizer = PageSizer()
-        while start is not None:
+        pager = Pager(_SMALLEST_KEY, _NO_RANGE_END)
+        while pager.start is not None:
             try:
-                page = self.call(keys.read_page(start, _NO_RANGE_END, revision, limit=sizer.limit))
+                with pager.shrinking():
+                    yield from pager.accept(self.call(pager.next_call()))
             except Refused as error:
-                if error.code == COMPACTED and revision:
-                    revision = 0
-                elif not sizer.shrink_after(error):
+                if error.code != COMPACTED or not pager.revision:
                     raise
-                continue
-            sizer.record(page.keys)
-            yield from page.keys
-            start = page.next
-            revision = revision or page.revision
+                pager.revision = 0
 
     def revision(self) -> int:
         """Returns the server's current revision."""

@@ -9,6 +9,7 @@ from vard_http.client.key_api import KeyApi, Lease
 from vard_http.client.model import Node
 from vard_http.client.transport.exchange import Operation
 from vard_http.client.v3 import keys, leases
+from vard_http.client.v3._paging import read_range
 from vard_http.client.v3.messages import NOT_FOUND, Api, KeyValue, Refused
 from vard_http.client.v3.watching import Compacted, Event, Watcher
 from vard_http.client.watching import BaseWatcher
@@ -32,7 +33,7 @@ class V3KeyApi(KeyApi):
         return name + "/"
 
     def read(self, prefix: str, *, deep: bool = False) -> Operation[tuple[list[Node], int]]:
-        kvs = yield from keys.read_range(self._api, prefix, None, 0)
+        kvs = yield from read_range(self._api, prefix, None, 0)
         return [_node(kv) for kv in kvs], kvs.revision
 
     def get(self, key: str, timeout: float | None = None) -> Operation[Node | None]:

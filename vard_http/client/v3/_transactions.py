@@ -15,6 +15,7 @@ from vard_http.client.runtime.methods import operation_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.transport.exchange import Operation
 from vard_http.client.v3 import keys
+from vard_http.client.v3._paging import read_range
 from vard_http.client.v3.messages import Api, KeyValue, Refused, to_base64
 
 _ABANDONED_ATTEMPTS = (
@@ -51,7 +52,7 @@ class BaseTxn(ClientResource):
             return self._written[raw(key)]
         end = raw(key) + b"\0"  # the next possible key
         try:
-            kvs = yield from keys.read_range(self._api, key, end, self._read_revision)
+            kvs = yield from read_range(self._api, key, end, self._read_revision)
         except Refused as error:
             if ErrorText.COMPACTED.matches(error):
                 self._conflict = error

@@ -14,6 +14,7 @@ from vard_http.client.runtime.streams import EventSource, stream_method
 from vard_http.client.transport.exchange import Operation
 from vard_http.client.v3 import keys, leases, maintenance
 from vard_http.client.v3._key_api import V3KeyApi as V3KeyApi
+from vard_http.client.v3._paging import read_range
 from vard_http.client.v3._transactions import AsyncTxn as AsyncTxn
 from vard_http.client.v3._transactions import BaseTxn as BaseTxn
 from vard_http.client.v3._transactions import Txn as Txn
@@ -51,7 +52,7 @@ class Operations(BaseClient, Generic[TxnT]):
 
         `end` is exclusive. All keys are read at one revision: the given one, or else the latest.
         """
-        return keys.read_range(self.api, first, end, revision)
+        return read_range(self.api, first, end, revision)
 
     @stream_method
     def watch(

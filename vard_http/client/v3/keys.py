@@ -7,12 +7,8 @@ from typing import Any, NamedTuple
 
 from vard_http.client.errors import ClientError
 from vard_http.client.requests import Call, Data, raw
-from vard_http.client.transport.exchange import Operation
 from vard_http.client.v3.messages import (
-    COMPACTED,
-    Api,
     KeyValue,
-    Refused,
     read_keys,
     rpc_call,
     to_base64,
@@ -148,25 +144,3 @@ def read_page(
         "serializable": serializable,
     }
     return rpc_call("kv/range", request).returning(read)
-
-
-def read_range(api: Api, first: Data, end: Data | None, revision: int) -> Operation[Range]:
-    """Returns all keys in [`first`, `end`), or with the prefix `first`, read at one revision."""
-    start: bytes | None = raw(first) or _SMALLEST_KEY
-    range_end = prefix_range_end(raw(first)) if end is None else raw(end)
-    kvs: list[KeyValue] = []
-    read_revision = revision
-    while start is not None:
-        try:
-            page = yield from api.exchange(read_page(start, range_end, read_revision))
-        except Refused as error:
-            if error.code != COMPACTED or revision or not read_revision:
-                raise
-            # The revision of the first page was compacted since, so start over at a newer one.
-            return (yield from read_range(api, first, end, revision))
-        read_revision = read_revision or page.revision
-        start = page.next
-        kvs += page.keys
-    complete = Range(kvs)
-    complete.revision = read_revision
-    return complete

@@ -13,10 +13,10 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._features.backup.plan import Step
 from vard_http._features.backup.tree import TreeEntry
 from vard_http._programs.ctl.apis.dump_format import DocumentError, parse_file
-from vard_http._programs.ctl.apis.v3.batches import MAX_BATCH_WRITES
 from vard_http._programs.ctl.apis.v3.dump_format import DumpedKey, DumpedLease, v3_document_of
 from vard_http._programs.ctl.apis.v3.leases import LeaseTtls
 from vard_http._programs.ctl.apis.v3.loader import Loader
+from vard_http.client.v3._batches import MAX_BATCH_WRITES
 
 
 def dump_file(nodes, **header):

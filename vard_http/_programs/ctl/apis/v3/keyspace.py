@@ -36,8 +36,8 @@ from vard_http.client import ClientError, CompareFailed, KeyNotFound, NodeExists
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.history import Change
 from vard_http.client.requests import raw
-from vard_http.client.v3.keys import Page, commit, compare_mod_revision, put_operation, read_page
-from vard_http.client.v3.limits import PageSizer
+from vard_http.client.v3._paging import Pager
+from vard_http.client.v3.keys import Page, commit, compare_mod_revision, put_operation
 from vard_http.client.v3.messages import PERMISSION_DENIED, read_keys, rpc_call, to_base64
 
 _MAX_COMPLETIONS: Final = 2000
@@ -201,27 +201,27 @@ class V3Keyspace(Keyspace):
         """Reads pages that start at the next wanted key, so all keys between must be readable."""
         wanted = sorted(keys)
         states = dict.fromkeys(wanted, KeyState())
-        sizer = PageSizer()
-        position = 0
-        while position < len(wanted):
-            # Appending a zero byte gives the next key in byte order.
-            end = wanted[-1] + b"\0" if position < len(wanted) - 1 else b""
-            page = self._read_page(KeyRange(wanted[position], end), sizer.limit)
-            sizer.record(page.keys)
-            for kv in page.keys:
-                if kv.key in states:
-                    states[kv.key] = KeyState(kv.value, kv.revision, lease=kv.lease)
-            position = len(wanted) if page.next is None else bisect_left(wanted, page.next)
+        if not wanted:
+            return states
+        # Appending a zero byte gives the next key in byte order.
+        pager = Pager(wanted[0], wanted[-1] + b"\0" if len(wanted) > 1 else b"")
+        while pager.start is not None:
+            pager.start = wanted[bisect_left(wanted, pager.start)]
+            pager.revision = 0  # Each write compares its own key, so a compaction must not matter.
+            with pager.shrinking():
+                for kv in pager.accept(self._read_page(pager)):
+                    if kv.key in states:
+                        states[kv.key] = KeyState(kv.value, kv.revision, lease=kv.lease)
         return states
 
-    def _read_page(self, key_range: KeyRange, limit: int) -> Page:
+    def _read_page(self, pager: Pager) -> Page:
         try:
-            return self._client.call(read_page(*key_range, 0, limit=limit))
+            return self._client.call(pager.next_call())
         except ClientError as error:
             if not ErrorText.SENT_TO_LEARNER.matches(error):
                 raise
         # `diff` works on a standby too. A write compares the revision, so it stays safe.
-        return self._client.call(read_page(*key_range, 0, limit=limit, serializable=True))
+        return self._client.call(pager.next_call(serializable=True))
 
     def compare_and_swap(self, key: str, expected: KeyState, value: bytes, ttl: int | None) -> int:
         with self._lease_for_write(ttl, expected.lease) as lease:

@@ -5,10 +5,10 @@ from typing import Any
 
 from vard_http._features.backup.execution import StepResult
 from vard_http._features.backup.plan import Step
-from vard_http._programs.ctl.apis.v3.batches import batches, send_in_halves
 from vard_http._programs.ctl.apis.v3.dump_format import DumpedKey, DumpedLease
 from vard_http.client import ClientError, ClusterUnavailable, v3
 from vard_http.client._error_texts import ErrorText
+from vard_http.client.v3._batches import Batcher, write_bytes
 from vard_http.client.v3.keys import commit, compare_mod_revision, key_range, put_operation
 from vard_http.client.v3.messages import NOT_FOUND
 
@@ -26,9 +26,13 @@ class Loader:
 
         A failed step does not stop the others, unless the cluster is unavailable or out of space.
         """
-        for batch in batches(steps, lambda step: (step.path, step.entry.value)):
-            for step, error in send_in_halves(batch, self._send, _is_fatal):
-                yield StepResult(step, error)
+        batcher = Batcher(
+            self._send,
+            lambda step: write_bytes(step.path, step.entry.value),
+            is_of_one_write=lambda error: not _is_fatal(error),
+        )
+        for batch, error in batcher.send(steps):
+            yield from (StepResult(step, error) for step in batch)
             if _is_fatal(error):
                 return
 

@@ -9,7 +9,8 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from vard_http.client import v3
-from vard_http.client.v3.keys import Page, prefix_range_end, read_page
+from vard_http.client.v3._paging import Pager
+from vard_http.client.v3.keys import PAGE_KEYS, prefix_range_end
 from vard_http.client.v3.messages import PERMISSION_DENIED, to_base64
 
 _NAMES_PER_PAGE: Final = 2000
@@ -65,7 +66,7 @@ class Snapshot:
         if root == directory_of(root):
             return [below]
         try:
-            self._page(KeyRange(root), values=False)
+            list(self.keys(KeyRange(root), values=False))
         except v3.Refused as error:
             if error.code != PERMISSION_DENIED:
                 raise
@@ -79,11 +80,9 @@ class Snapshot:
 
     def keys(self, key_range: KeyRange, *, values: bool = True) -> Iterator[v3.KeyValue]:
         """Yields the keys of a range, in order."""
-        first: bytes | None = key_range.first
-        while first is not None:
-            page = self._page(KeyRange(first, key_range.end), values=values)
-            yield from page.keys
-            first = page.next
+        pager = self._pager(key_range, values=values)
+        while pager.start is not None:
+            yield from self._next_page(pager)
 
     def children(
         self, prefix: bytes, *, values: bool = False
@@ -93,11 +92,10 @@ class Snapshot:
         Each name comes with its key, or with None for a directory. At most one page of a directory
         is read, however many keys it has.
         """
-        remaining = KeyRange.of_prefix(prefix)
-        while True:
-            page = self._page(remaining, values=values)
+        pager = self._pager(KeyRange.of_prefix(prefix), values=values)
+        while pager.start is not None:
             directory = None
-            for kv in page.keys:
+            for kv in self._next_page(pager):
                 slash = kv.key.find(b"/", len(prefix))
                 if slash < 0:
                     directory = None
@@ -105,14 +103,17 @@ class Snapshot:
                 elif directory != kv.key[: slash + 1]:
                     directory = kv.key[: slash + 1]
                     yield directory, None
-            if page.next is None:
-                return
-            first = page.next if directory is None else prefix_range_end(directory)
-            remaining = KeyRange(first, remaining.end)
+            if pager.start is not None and directory is not None:
+                pager.start = prefix_range_end(directory)
 
-    def _page(self, key_range: KeyRange, *, values: bool) -> Page:
-        limit = None if values else _NAMES_PER_PAGE
-        call = read_page(*key_range, self.revision, limit=limit, keys_only=not values)
-        page = self._client.call(replace(call, timeout=self._timeout))
-        self.revision = self.revision or page.revision
-        return page
+    def _pager(self, key_range: KeyRange, *, values: bool) -> Pager:
+        limit = PAGE_KEYS if values else _NAMES_PER_PAGE
+        return Pager(*key_range, self.revision, limit=limit, keys_only=not values)
+
+    def _next_page(self, pager: Pager) -> list[v3.KeyValue]:
+        """Returns the keys of the next page, or none if a smaller page has to be tried."""
+        kvs = []
+        with pager.shrinking():
+            kvs = pager.accept(self._client.call(replace(pager.next_call(), timeout=self._timeout)))
+        self.revision = pager.revision
+        return kvs

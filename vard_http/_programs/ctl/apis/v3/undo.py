@@ -11,14 +11,13 @@ from vard_http._base.undo import Write
 from vard_http._base.util.formatting import format_size
 from vard_http._programs.ctl.apis.keyspace import Moment
 from vard_http._programs.ctl.apis.recent_writes import history_query
-from vard_http._programs.ctl.apis.v3.batches import MAX_BATCH_WRITES, batches, send_in_halves
 from vard_http._programs.ctl.apis.v3.ranges import directory_of
 from vard_http._programs.ctl.output.console import ExitCode, command_error
 from vard_http._programs.ctl.session import Session
 from vard_http.client import ApiError, ClientError, v3
 from vard_http.client._error_texts import ErrorText
+from vard_http.client.v3._batches import MAX_BATCH_WRITES, Batcher, write_bytes
 from vard_http.client.v3.keys import commit, compare_mod_revision, key_range, put_operation
-from vard_http.client.v3.limits import has_too_many_operations, is_too_large
 from vard_http.client.v3.messages import NOT_FOUND, PERMISSION_DENIED
 
 _ROW_OVERHEAD_BYTES: Final = 32
@@ -131,8 +130,13 @@ def write_all(
     client: v3.Client, writes: Sequence[Write]
 ) -> Iterator[tuple[Write, ClientError | None]]:
     """Sends the writes in batches, and yields each with its error, if any."""
-    for batch in batches(writes, lambda write: (write.key, write.value)):
-        yield from send_in_halves(batch, partial(_send, client), _is_fatal)
+    batcher: Batcher[Write] = Batcher(
+        partial(_send, client),
+        lambda write: write_bytes(write.key, write.value),
+        is_of_one_write=_is_of_one_write,
+    )
+    for batch, error in batcher.send(writes):
+        yield from ((write, error) for write in batch)
 
 
 def _send(client: v3.Client, batch: Sequence[Write]) -> None:
@@ -150,9 +154,7 @@ def has_lease_ended(error: ClientError) -> bool:
     return isinstance(error, v3.Refused) and error.code == NOT_FOUND
 
 
-def _is_fatal(error: ClientError) -> bool:
-    is_of_one_key = isinstance(error, v3.Conflict) or has_lease_ended(error)
+def _is_of_one_write(error: ClientError) -> bool:
     # With --quota-mode=recover, a smaller transaction may still fit.
     lacks_space = ErrorText.NO_SPACE.matches(error)
-    is_of_size = lacks_space or is_too_large(error) or has_too_many_operations(error)
-    return not (is_of_one_key or is_of_size)
+    return isinstance(error, v3.Conflict) or has_lease_ended(error) or lacks_space

@@ -1,7 +1,7 @@
 """Reads the objects that exist now, and writes a plan. Both work on etcd too."""
 
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -13,11 +13,11 @@ from vard_http._programs.ctl.apis.v3.ranges import KeyRange, Snapshot
 from vard_http._programs.ctl.commands.kubernetes.scan import PAGE_TIMEOUT_SECONDS
 from vard_http.client import v3
 from vard_http.client.requests import raw
+from vard_http.client.v3._batches import Batcher, write_bytes
 from vard_http.client.v3.keys import commit, compare_mod_revision, put_operation
 
-# By default, etcd allows 128 comparisons and 1.5 MiB in a transaction. A put adds up to two.
 _BATCH_PUTS: Final = 50
-_BATCH_BYTES: Final = 512 << 10
+"""By default, etcd allows 128 comparisons in a transaction. A put adds up to two."""
 
 PAUSE_SECONDS: Final = 2.0
 """Controllers usually see a write within milliseconds, but nothing in the store confirms it."""
@@ -90,9 +90,8 @@ def write(client: v3.Client, prefix: bytes, puts: Iterable[Put]) -> None:
 
     Stops at the first transaction whose conditions fail, and raises Conflict.
     """
-    for batch in _batches(puts):
-        if batch[0].needs_pause:
-            wait_for_controllers()
+
+    def send(batch: Sequence[Put]) -> None:
         conditions = {key: revision for put in batch for key, revision in put.conditions.items()}
         call = commit(
             [compare_mod_revision(prefix + raw(key), at) for key, at in conditions.items()],
@@ -100,17 +99,21 @@ def write(client: v3.Client, prefix: bytes, puts: Iterable[Put]) -> None:
         )
         client.call(replace(call, timeout=PAGE_TIMEOUT_SECONDS))
 
+    batcher = Batcher(send, lambda put: write_bytes(put.key, put.value), max_writes=_BATCH_PUTS)
+    for run in _split_at_pauses(puts):
+        if run[0].needs_pause:
+            wait_for_controllers()
+        for _, error in batcher.send(run):
+            if error is not None:
+                raise error
 
-def _batches(puts: Iterable[Put]) -> Iterator[list[Put]]:
-    batch: list[Put] = []
-    size = 0
+
+def _split_at_pauses(puts: Iterable[Put]) -> Iterator[list[Put]]:
+    run: list[Put] = []
     for put in puts:
-        is_full = len(batch) == _BATCH_PUTS or size + len(put.value) > _BATCH_BYTES
-        if batch and (is_full or put.needs_pause):
-            yield batch
-            batch = []
-            size = 0
-        batch.append(put)
-        size += len(put.value)
-    if batch:
-        yield batch
+        if run and put.needs_pause:
+            yield run
+            run = []
+        run.append(put)
+    if run:
+        yield run
