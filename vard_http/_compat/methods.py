@@ -5,6 +5,8 @@ This module is loaded together with those classes, so it imports the others only
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import wraps
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -84,3 +86,29 @@ def check_disks(self: Admission, change: Change) -> None:
     verdict = self.quorum_check.judge(request_of(change, is_strict=self._is_strict))
     if verdict is not None and verdict.rejection:
         raise MembershipError(verdict.rejection)
+
+
+def accept_progress_of_0_10(construct: Callable[..., None]) -> Callable[..., None]:
+    """Wraps the constructor of Progress, whose arguments 0.10.0 ordered differently from the 13th.
+
+    Their types tell the two orders apart: there a status and a flag, otherwise a snapshot and a
+    number.
+    """
+    from vard_http.raft.messages import FollowerStatus
+
+    common = 12
+    names = (
+        *("status", "needs_heartbeat", "hint_term", "snapshot", "chunk", "chunk_end"),
+        *("last_chunk_sent", "sent_at", "chunks_sent"),
+    )
+
+    @wraps(construct)
+    def accept_both(self: object, *arguments: object, **named: object) -> None:
+        later = arguments[common:]
+        is_old = any(isinstance(each, FollowerStatus | bool) for each in later[:2])
+        if is_old or (later == (None,) and "snapshot" in named):
+            construct(self, *arguments[:common], **dict(zip(names, later, strict=False)), **named)
+        else:
+            construct(self, *arguments, **named)
+
+    return accept_both

@@ -20,8 +20,12 @@ OLD_METHODS: Final = {
     "_member.statemachine.mvcc.log.apply": {"V3Applier.is_sweep_blocked": "is_sweep_blocked"},
     "_programs.ctl.apis.keyspace": {"Keyspace.values_at": "values_at"},
     "_server.member": {"Member.grpc_urls": "grpc_urls"},
+    "raft.progress": {"Progress.__init__": "accept_progress_of_0_10"},
 }
-"""Maps a module to the old methods of its classes, and each to its name in methods.py."""
+"""Maps a module to the old methods of its classes, and each to its name in methods.py.
+
+For a constructor, that is a function which wraps the present one.
+"""
 
 
 def restore_classes(module: ModuleType, path: str) -> None:
@@ -29,4 +33,6 @@ def restore_classes(module: ModuleType, path: str) -> None:
     for dotted_name, function in OLD_METHODS.get(path, {}).items():
         owner, _, name = dotted_name.partition(".")
         method = getattr(import_module("vard_http._compat.methods"), function)
+        if name == "__init__":
+            method = method(getattr(module, owner).__init__)
         setattr(getattr(module, owner), name, method)

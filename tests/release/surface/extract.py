@@ -197,6 +197,12 @@ def commands() -> Iterator[str]:
     for name in SUBCOMMANDS:
         yield from subcommand(name)
     yield from click_command("vardctl", vardctl)
+    # `history` is no group, because its argument is a key. So ask its parser for the subcommand.
+    if history := vardctl.get_command(click.Context(vardctl), "history"):
+        with contextlib.suppress(click.ClickException):
+            purge = history.make_context("history", ["purge"], resilient_parsing=True).command
+            if purge is not history:
+                yield from click_command("vardctl history purge", purge)
 
 
 if __name__ == "__main__":

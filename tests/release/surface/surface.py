@@ -6,14 +6,20 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
+from itertools import chain
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from prometheus_client.parser import text_string_to_metric_families
 
 from loadtest.releases import source_of
+from tests.harness.clients.v2 import get
 from tests.harness.clients.v3 import put
 from tests.harness.paths import ROOT
 from tests.harness.servers.cluster import running_cluster
+from tests.harness.servers.processes import start_server
+from tests.harness.servers.standby import await_status, url_of
 from tests.harness.tables import tables
 from tests.release.surface.import_paths import can_import, import_lines
 
@@ -57,15 +63,19 @@ def routes_and_rpcs() -> Iterator[str]:
 
 
 def metrics() -> Iterator[str]:
-    """Yields the metric families and labels of a cluster that has served requests of both APIs."""
-    with running_cluster("vard", 2) as cluster:
+    """Yields the metric families and labels of a cluster with backups, and of its standby."""
+    with ExitStack() as stack:
+        backups = stack.enter_context(TemporaryDirectory())
+        cluster = stack.enter_context(running_cluster("vard", 2, [f"--backup-dir={backups}"]))
         leader = cluster.leader()
         put(leader, "k", "v")
         with leader.connect() as connection:
             for method, key in (("PUT", "k"), ("GET", "k"), ("GET", "missing")):
                 connection.request(method, f"/v2/keys/{key}")
-            text = connection.request("GET", "/metrics").body.decode()
-    for family in text_string_to_metric_families(text):
+        standby = stack.enter_context(start_server("vard", [f"--standby-of={url_of(leader)}"]))
+        await_status(standby, state="following")
+        texts = [get(server, "/metrics").body.decode() for server in (leader, standby)]
+    for family in chain(*map(text_string_to_metric_families, texts)):
         yield f"metric {family.name} {family.type}"
         for sample in family.samples:
             yield from (f"metric {family.name} {{{label}}}" for label in sample.labels)

@@ -1,6 +1,7 @@
 """Uses the code in vard_http/_compat/legacy/ as a program that was written for 0.7.0 does."""
 
 import asyncio
+import dataclasses
 import json
 import pkgutil
 import sqlite3
@@ -49,6 +50,7 @@ from vard_http.client.requests import Call, json_request
 from vard_http.client.v3.messages import read_response, to_base64
 from vard_http.embed import Server
 from vard_http.httpapi import history_queries
+from vard_http.raft.messages import FollowerStatus
 
 pytestmark = pytest.mark.smoke
 
@@ -264,3 +266,19 @@ async def test_the_middlewares_of_0_11_still_serve_the_application(aiohttp_clien
         assert created.headers["Access-Control-Allow-Origin"] == "*"
         assert (await client.post("/v3/kv/put", json={"key": "YQ=="})).status == 200
         assert (await client.patch("/v2/keys/k")).status == 405
+
+
+@pytest.mark.parametrize("count", range(12, 22))
+@pytest.mark.parametrize("status", [None, FollowerStatus(1, 2)])
+@pytest.mark.parametrize("is_of_0_10", [False, True])
+def test_progress_takes_its_arguments_in_the_order_of_each_release(is_of_0_10, status, count):
+    from vard_http.raft.progress import Progress
+
+    names = [field.name for field in dataclasses.fields(Progress)]
+    reports = {"status": status, "needs_heartbeat": True, "hint_term": 7}
+    transfer = {"snapshot": "meta", "chunk": 3, "chunk_end": 4, "last_chunk_sent": True}
+    transfer |= {"sent_at": 5, "chunks_sent": 6}
+    later = reports | transfer if is_of_0_10 else transfer | reports
+    given = [*zip(names[:12], range(12), strict=True), *later.items()][:count]
+    progress = Progress(*(value for _, value in given))
+    assert [(name, getattr(progress, name)) for name, _ in given] == given

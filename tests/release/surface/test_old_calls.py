@@ -69,7 +69,7 @@ FIELDS_OF_0_7 = {
 """0.8.0 changed fields of these, and their positions since then are the ones that are kept."""
 
 FIELDS_OF_0_10 = {"raft.progress:Progress"}
-"""0.10.0 put three new fields before `snapshot`. The positions of the earlier releases are kept."""
+"""0.10.0 put three new fields before `snapshot`. test_legacy.py calls it in both orders."""
 
 SMOKE_VERSIONS = {"0.10.0", VERSIONS[-1]}
 """0.10.0 was the last release without private folders, so it has frozen the most names."""

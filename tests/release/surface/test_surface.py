@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from loadtest.releases import VERSIONS
+from tests.harness.paths import ROOT
 from tests.release.surface.surface import current, recorded, released
 
 pytestmark = pytest.mark.smoke
@@ -32,6 +35,14 @@ def test_nothing_that_a_release_had_is_missing(today: set[str]) -> None:
 def test_additions_are_recorded(today: set[str]) -> None:
     added = sorted(line for line in today - recorded() if not labelled_family(line))
     assert not added, "run `make generate` to record:\n" + "\n".join(added)
+
+
+def test_every_documented_metric_of_our_own_is_recorded() -> None:
+    page = (ROOT / "docs/reference/metrics.md").read_text("utf-8")
+    names = {line.split()[1] for line in recorded() if line.startswith("metric ")}
+    documented = set(re.findall(r"(?m)^\| `(vard_\w+)", page))
+    assert documented
+    assert documented <= {*names, *(f"{counter}_total" for counter in names)}
 
 
 @pytest.mark.slow
