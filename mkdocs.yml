@@ -78,6 +78,7 @@ nav:
       - Security: reference/security.md
       - Slow disks: reference/slow-disks.md
       - Compatibility with etcd: reference/compatibility.md
+      - What is stable: reference/stability.md
       - The APIs: reference/api.md
       - HTTP servers and aiohttp: reference/http-servers.md
       - Metrics: reference/metrics.md
