@@ -13,6 +13,7 @@ import msgspec
 
 from vard_http._apis.vard.codec import Request, encode_error, encode_not_leader, encode_response
 from vard_http._member.replica import NotLeader, ReplicaError, ServerReplica
+from vard_http._member.statemachine.v2 import Set
 from vard_http._member.statemachine.v2.auth_model import GUEST, allows
 from vard_http._member.statemachine.v2.auth_store import Accounts
 from vard_http._member.statemachine.vard_sessions import ClientRequest
@@ -64,12 +65,26 @@ class RequestProposer:
             if guest is None or not allows(guest, key, write=write, recursive=False):
                 reply(encode_error(request.number, request.key, b"it requires user authentication"))
                 return
-        if replica.quota.rejects(command.added_bytes):
-            reply(encode_error(request.number, request.key, b"there is no space left"))
+        if reason := self._lack_of_room(command):
+            reply(encode_error(request.number, request.key, reason))
             return
         pending = PendingRequest(client, request.number, reply)
         self._pending.add(pending)
         replica.propose_as_leader(command, functools.partial(self._on_outcome, pending))
+
+    def _lack_of_room(self, command: ClientRequest) -> bytes:
+        """Returns why a write does not fit, or b"" if it does."""
+        replica = self._replica
+        last = replica.vard_clients.last(command.client)
+        if last is not None and last.number >= command.number:
+            return b""  # This is a retry, and an error would deny that it was applied.
+        if replica.quota.rejects(command.added_bytes):
+            return b"there is no space left"
+        memory = replica.key_memory
+        write = Set(command.now, command.path, command.value)
+        if command.added_bytes and memory.is_enforced and memory.rejects(write):
+            return b"the memory for keys is full"
+        return b""
 
     def _on_outcome(self, pending: PendingRequest, outcome: object) -> None:
         """Responds to a request whose proposal has been applied or has failed."""

@@ -229,3 +229,19 @@ async def test_writes_over_the_quota_are_rejected() -> None:
         b"Response 4 a x x",
         b"Response 5 a - x",
     ]
+
+
+@pytest.mark.parametrize("full", ["quota", "memory"])
+async def test_a_full_member_rejects_new_keys_but_confirms_a_retried_write(full):
+    async with running_replica() as node:
+        requests = RequestProposer(node)
+        first = await submit(requests, Request(1, "put", b"a", b"x"))
+        if full == "quota":
+            node.quota.limit = node.store.size
+            node.quota.refresh()
+        else:
+            node.key_memory.is_enforced = True
+            node.key_memory.limit.limit_bytes = 1
+        assert await submit(requests, Request(1, "put", b"a", b"x")) == first
+        assert (await submit(requests, Request(2, "put", b"b", b"y"))).startswith(b"Error 2 b")
+        assert await submit(requests, Request(3, "del", b"a")) == b"Response 3 a - x"
