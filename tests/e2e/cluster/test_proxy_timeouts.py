@@ -7,6 +7,7 @@ that the flag has an effect, however slow the machine is.
 from __future__ import annotations
 
 import contextlib
+import http.client
 import json
 import socket
 import threading
@@ -20,6 +21,7 @@ from tests.e2e.cluster.proxy import ENDPOINT_FAILED, NO_ENDPOINTS, NO_REFRESH, P
 from tests.harness.clients.v2 import get
 from tests.harness.clients.wire import FORM
 from tests.harness.servers.processes import Kind
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 
 KINDS = ("vard", pytest.param("etcd", marks=pytest.mark.etcd))
@@ -131,3 +133,19 @@ def test_an_endpoint_that_does_not_accept_fails_after_the_dial_timeout(
         started = time.monotonic()
         assert get(proxy, "/v2/keys/a").body == ENDPOINT_FAILED
         assert time.monotonic() - started >= DIAL_TIMEOUT_MS / 1000
+
+
+@pytest.mark.ci
+def test_a_long_response_that_the_member_breaks_off_does_not_look_complete(member):
+    member.socket.listen()
+    with running_proxy("vard", member) as proxy:
+        client = http.client.HTTPConnection("127.0.0.1", proxy.port, timeout=TIMEOUT_SECONDS)
+        with contextlib.closing(client):
+            client.request("GET", "/v2/keys/?recursive=true")
+            with member.socket.accept()[0] as connection, connection.makefile("rb") as request:
+                while request.readline().strip():
+                    pass
+                head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+                connection.sendall(head + b"%x\r\n%b\r\n" % (1000, b"x" * 1000))
+            with pytest.raises(http.client.IncompleteRead):
+                client.getresponse().read()

@@ -22,7 +22,11 @@ As a result, a watch sends nothing before its event.
 
 
 async def relay(head: Head, response: Response, cors: Cors, writer: ResponseWriter) -> None:
-    """Streams a member's response to the client. As in etcd, a truncated body just ends there."""
+    """Streams a member's response to the client.
+
+    A long body that the member has cut short is cut short for the client too. As in etcd, a short
+    one of unknown length just ends, because clients then repeat their watch.
+    """
     lines = response_block(
         response.raw_headers, header_pairs(cors.header_lines(head.fields.origin))
     )
@@ -35,10 +39,13 @@ async def relay(head: Head, response: Response, cors: Cors, writer: ResponseWrit
 
 async def _relay_http2(response: Response, lines: bytes, writer: Http2Exchange) -> None:
     writer.begin(lines, cors=False, status=response.status)
+    size = 0
     while data := await _read_some(response):
+        size += len(data)
         writer.send(data)
         await writer.drained()
-    if "content-length" in response.headers and not response.complete:
+    must_be_whole = "content-length" in response.headers or size >= MAX_BUFFERED_BODY_BYTES
+    if must_be_whole and not response.complete:
         writer.abort()
     else:
         writer.end()
@@ -75,10 +82,10 @@ async def _relay_http1(head: Head, response: Response, lines: bytes, writer: Htt
     while data := await _read_some(response):
         writer.write(frame(data))
         await writer.drained()
-    if frame is chunk:
+    # A client can detect a truncated body only if we close.
+    truncated = (has_length or is_long) and not response.complete
+    if frame is chunk and not truncated:
         writer.write(LAST_CHUNK)
-    # A client can detect a body that is shorter than its Content-Length only if we close.
-    truncated = has_length and not response.complete
     writer.finish_response(keep_alive=keeps_alive and not truncated)
 
 
