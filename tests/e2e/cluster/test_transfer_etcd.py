@@ -288,3 +288,20 @@ def test_extra_permissions_in_the_target_are_only_removed_with_overwrite() -> No
         assert len(post_v3(target, "auth/role/get", role="r")["perm"]) == 2
         import_keys(source, target, "--overwrite")
         assert len(post_v3(target, "auth/role/get", role="r")["perm"]) == 1
+
+
+@pytest.mark.ci
+def test_a_log_that_ends_before_the_database_is_named(tmp_path: Path) -> None:
+    with start_server("etcd") as etcd:
+        data = etcd.directory / "data"
+        write(etcd, "k", "1")
+        etcd.terminate()
+        (wal,) = (data / "member" / "wal").glob("*.wal")
+        earlier = wal.read_bytes()
+        etcd.start()
+        write(etcd, "k", "2")
+        put(etcd, "v3", "1")
+        etcd.terminate()
+        assert "warning" not in run("import", "--data-dir", data, "--into", tmp_path / "whole")
+        wal.write_bytes(earlier)
+        assert "its log ends at" in run("import", "--data-dir", data, "--into", tmp_path / "cut")

@@ -65,6 +65,7 @@ async def _lookup_srv(name: str, scheme: str, own: Mapping[str, str]) -> dict[st
             expected = own.get(await resolve_address(address))
         except OSError as error:
             reason = str(error)
+            log.warning(f"leaving {address} out of the cluster: it does not resolve", error=reason)
             continue
         if expected in (None, scheme):
             urls[f"{scheme}://{address}"] = expected is not None

@@ -121,6 +121,13 @@ def _read(
             f"etcd's log ends at entry {last.index}, but {wal.state.commit} were committed;"
             " use another member's directory"
         )
+    if applier.store.applied > last.index:
+        # This is no error, because a crash before a sync can cause it too, and etcd then starts.
+        notes.append(
+            f"warning: etcd's database has entry {applier.store.applied}, but its log ends at"
+            f" {last.index}. If the last .wal file is missing or cut, this copy lacks the latest"
+            " writes; use another member's directory"
+        )
     roots = map(store.peek, (KEYS_PREFIX, USERS_PATH, ROLES_PATH))
     has_v2 = any(isinstance(root, Directory) and root.children for root in roots)
     if not has_v2 and applier.store.revisions.revision == FIRST_REVISION:
