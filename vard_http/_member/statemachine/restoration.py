@@ -10,7 +10,7 @@ from vard_http._member.statemachine.key_history import (
     has_changes_after,
 )
 from vard_http._member.statemachine.mvcc.builder import StoreBuilder
-from vard_http._member.statemachine.mvcc.keys.key_history import V2
+from vard_http._member.statemachine.mvcc.keys.key_history import V3
 from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._member.statemachine.mvcc.snapshot import (
     begin_section,
@@ -116,7 +116,7 @@ class _HistorySection(_SmallSection):
             latest = decode_changes(chunk)
             self._has_changes = bool(latest)
             # After a crash, the member may have only a part of a write that it has yet to replay.
-            is_ahead = any(each.api == V2 and each.revision > self._v2_index for each in latest)
+            is_ahead = any(each.api != V3 and each.revision > self._v2_index for each in latest)
             self._is_needed = is_ahead or self._is_older_than(latest)
         elif self._is_needed:
             self._staging.add_history(decode_changes(chunk))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -106,6 +107,23 @@ def test_a_snapshot_replaces_an_older_history_although_a_clock_has_gone_back(
     expected = recorded_changes(storages[0])
     other.restore([*machine.freeze(), *machine.freeze_persistent()])
     assert recorded_changes(storages[1]) == expected
+
+
+@pytest.mark.parametrize("last_is_directory", [False, True])
+def test_a_snapshot_completes_a_deletion_that_a_crash_has_cut(
+    storages: list[Storage], last_is_directory: bool
+) -> None:
+    machine = make_machine(storages[0])
+    apply_all(machine, Set(5, b"/1/d/a", b"1"), Set(5, b"/1/d/b", b"2"))
+    apply_all(machine, Set(5, b"/1/d/c", b"", last_is_directory))
+    apply_all(machine, Delete(6, b"/1/d", recursive=True))
+    expected = recorded_changes(storages[0])
+    storages[1].history.replace([expected[:-2]])
+    staging = mock.Mock()
+    restoration = make_machine(storages[1]).begin_restore(staging)
+    for chunk in (*machine.freeze(), *machine.freeze_persistent()):
+        restoration.add(chunk)
+    staging.add_history.assert_called_once_with(expected)
 
 
 def test_authors_and_history_are_withheld_while_a_member_is_too_old(
