@@ -119,25 +119,29 @@ def test_a_wrong_clock_that_has_stamped_all_changes_is_noticed(error_ns):
             assert (status, "2" in choices) == (4, True)
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-def test_a_clock_that_jumps_ahead_expires_no_history(restarts):
-    with closing(Cluster("vard", 3)) as cluster:
-        leader, follower, shim = start_with_shims(cluster)
-        for api in ("--v2", "--v3"):
-            vardctl(leader, f"put {api} /app/flag good")
-            vardctl(leader, f"put {api} /app/flag bad")
-        for server in (leader, follower):  # This writes their histories to the disk.
-            vardctl(server, "diff --v2 /app/flag@0")
-        shim.set(clock_offset_ns=400 * DAY_NS)
-        if restarts:
-            follower.terminate()
-            follower.start()
-        vardctl(follower, "put --v2 /other v")
+@pytest.mark.parametrize("restarts", [0, 1, 2])
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+def test_a_clock_that_jumps_ahead_expires_no_history(api, restarts):
+    def stamp_and_sweep():
+        vardctl(follower, f"put {api} /other v")
+        vardctl(follower, "diff --v2 /app/flag@0")
         with client(follower) as connected:
             connected.compact(connected.put("other", ""), physical=True)
+
+    with closing(Cluster("vard", 3)) as cluster:
+        leader, follower, shim = start_with_shims(cluster)
+        vardctl(leader, f"put {api} /app/flag good")
+        vardctl(leader, f"put {api} /app/flag bad")
+        for server in (leader, follower):  # This writes their v2 histories to the disk.
+            vardctl(server, "diff --v2 /app/flag@0")
+        shim.set(clock_offset_ns=400 * DAY_NS)
+        for _ in range(restarts):
+            follower.kill()
+            follower.start()
+            stamp_and_sweep()
+        stamp_and_sweep()
         for server in (leader, follower):
-            for api in ("--v2", "--v3"):
-                assert "good" in vardctl(server, f"history {api} /app/flag")
+            assert "good" in vardctl(server, f"history {api} /app/flag")
 
 
 @pytest.mark.etcd

@@ -341,6 +341,14 @@ class SqliteKeyHistory:
     def latest(self) -> int:
         return self._spans[-1].at if self._spans else 0
 
+    def last_time(self, until: int) -> int:
+        earlier = [position for position, span in enumerate(self._spans) if span.at <= until]
+        count = earlier[-1] + 1 if earlier else 0
+        times = [self._spans[count - 1].at if count else 0]
+        for following in self.spans()[count : count + 1]:
+            times += (change.at for change in self._stored(following) if change.at <= until)
+        return max(times)
+
     def add(self, change: Change) -> None:
         if change.key.startswith(self.excluded):
             return

@@ -64,7 +64,7 @@ class Compactor:
         self._replica = replica
         self._applier = applier
         self._loop = asyncio.get_running_loop()
-        self._aging_clock = AgingClock(applier.last_change_time())
+        self._aging_clock = AgingClock(applier.last_change_time)
         self._scheduled = False
         self._is_subtracting = False
         self._closed = False
@@ -116,7 +116,10 @@ class Compactor:
         if self._closed:
             return
         clock = self._replica.clock
-        now = self._aging_clock.read(clock.time_ns(), clock.monotonic())
+        # The changes that show a wrong clock may yet come from the log or in a snapshot.
+        now = 0
+        if self._applier.has_changes:
+            now = self._aging_clock.read(clock.time_ns(), clock.monotonic())
         revisions = self._applier.store.revisions
         rules = self._applier.history_rules
         if revisions.is_age_check_due(rules, now):

@@ -4,6 +4,7 @@ A change is too old only if all earlier ones are. So one with a time from a slow
 itself nor others out of the history early.
 """
 
+from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
@@ -23,12 +24,9 @@ _JUMP_ACCEPTED_AFTER_SECONDS: Final = 24 * 3600
 class AgingClock:
     """Follows the wall clock, but follows a jump ahead only after that has lasted for a day."""
 
-    def __init__(self, last_change_ns: int = 0) -> None:
-        """Takes the time of the last stored change, or 0.
-
-        A start long after that counts as a jump, because nothing tells it from an outage.
-        """
-        self._last_change_ns = last_change_ns
+    def __init__(self, last_change_until: Callable[[int], int]) -> None:
+        """Takes a function that returns the time of the last change up to a given time, or 0."""
+        self._last_change_until = last_change_until
         self._offset_ns: int | None = None
         """The accepted wall clock minus the monotonic clock."""
         self._agreed_at = 0.0
@@ -36,18 +34,26 @@ class AgingClock:
     def read(self, wall_ns: int, monotonic: float) -> int:
         """Returns the time by which the history ages, in nanoseconds since 1970."""
         monotonic_ns = int(monotonic * NANOSECONDS_PER_SECOND)
-        long_ago_ns = wall_ns - _JUMP_ACCEPTED_AFTER_SECONDS * NANOSECONDS_PER_SECOND
-        if self._offset_ns is None and 0 < self._last_change_ns < long_ago_ns:
-            self._offset_ns = self._last_change_ns - monotonic_ns
+        if self._offset_ns is None:
+            self._offset_ns = self._time_at_start(wall_ns) - monotonic_ns
             self._agreed_at = monotonic
-        if self._offset_ns is not None:
-            steady_ns = monotonic_ns + self._offset_ns
-            has_jumped = wall_ns - steady_ns > _MIN_JUMP_SECONDS * NANOSECONDS_PER_SECOND
-            if has_jumped and monotonic - self._agreed_at < _JUMP_ACCEPTED_AFTER_SECONDS:
-                return steady_ns
+        steady_ns = monotonic_ns + self._offset_ns
+        has_jumped = wall_ns - steady_ns > _MIN_JUMP_SECONDS * NANOSECONDS_PER_SECOND
+        if has_jumped and monotonic - self._agreed_at < _JUMP_ACCEPTED_AFTER_SECONDS:
+            return steady_ns
         self._offset_ns = wall_ns - monotonic_ns
         self._agreed_at = monotonic
         return wall_ns
+
+    def _time_at_start(self, wall_ns: int) -> int:
+        """Returns the time before a recent gap of a day in the changes, or else `wall_ns`.
+
+        Nothing tells such a gap from a jump. A wrong clock may have stamped the last day.
+        """
+        day_ns = _JUMP_ACCEPTED_AFTER_SECONDS * NANOSECONDS_PER_SECOND
+        earlier_ns = self._last_change_until(wall_ns - day_ns)
+        has_gap = earlier_ns and self._last_change_until(earlier_ns + day_ns) == earlier_ns
+        return earlier_ns if has_gap else wall_ns
 
 
 class OldRows:

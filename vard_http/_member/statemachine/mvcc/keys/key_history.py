@@ -167,6 +167,9 @@ class KeyHistory(Protocol):
     def latest(self) -> int:
         """Returns the highest time in the last span on disk, or 0 if there is none."""
 
+    def last_time(self, until: int) -> int:
+        """Returns the time of the last change on disk up to the time `until`, or 0."""
+
     def add(self, change: Change) -> None: ...
 
     def add_all(self, changes: Iterator[Change]) -> None:

@@ -667,10 +667,15 @@ class Revisions:
         for row in takewhile(lambda row: row.revision <= last, self.rows.summaries(0)):
             yield TimedChange(row.revision, row.at, lag_of(row.by))
 
-    def last_time(self) -> int:
-        """Returns the time of the last stored row in nanoseconds since 1970, or 0."""
-        end = self._first_row(lambda _: False, [self.next_number - 1])
-        return next(self.rows.summaries(end - 1)).at if end else 0
+    def last_time(self, until: int) -> int:
+        """Returns the time of the history's last row up to `until`, or 0. Both are in nanoseconds.
+
+        If the times are out of order, it may return that of an earlier row.
+        """
+        start = self.obsolete.history_start
+        end = self._first_row(lambda row: row.revision > start and row.at > until)
+        row = next(self.rows.summaries(end - 1)) if end else None
+        return row.at if row and row.revision > start else 0
 
     def revision_at(self, at: int) -> int:
         """Returns the first revision that a time in nanoseconds since 1970 can stand for.

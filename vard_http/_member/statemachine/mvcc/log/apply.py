@@ -22,7 +22,11 @@ from vard_http._member.statemachine.mvcc.auth.auth_store import LoginListener
 from vard_http._member.statemachine.mvcc.builder import free_in_slices
 from vard_http._member.statemachine.mvcc.errors import TIMED_OUT
 from vard_http._member.statemachine.mvcc.keys.key_history import HistoryRules, KeyHistory
-from vard_http._member.statemachine.mvcc.keys.revisions import NO_HISTORY, WriteInProgress
+from vard_http._member.statemachine.mvcc.keys.revisions import (
+    FIRST_REVISION,
+    NO_HISTORY,
+    WriteInProgress,
+)
 from vard_http._member.statemachine.mvcc.keys.rows import Row, Rows, RowSummary
 from vard_http._member.statemachine.mvcc.lease.checkpoints import (
     KIND_CHECKPOINTS,
@@ -290,10 +294,16 @@ class V3Applier:
             self._history.share_limits(revisions.obsolete.unprotected_bytes, now)
         return more
 
-    def last_change_time(self) -> int:
-        """Returns the time of either API's last stored change in nanoseconds since 1970, or 0."""
-        v2_time = 0 if self._history is None else self._history.latest
-        return max(self.store.revisions.last_time(), v2_time)
+    @property
+    def has_changes(self) -> bool:
+        """Returns whether either API has stored a change."""
+        has_v2_changes = self._history is not None and self._history.size > 0
+        return has_v2_changes or self.store.revisions.revision > FIRST_REVISION
+
+    def last_change_time(self, until: int) -> int:
+        """Returns the time of either API's last change up to `until` in nanoseconds, or 0."""
+        v2_time = 0 if self._history is None else self._history.last_time(until)
+        return max(self.store.revisions.last_time(until), v2_time)
 
     def _free_slice(self) -> bool:
         """Frees a slice of the stores that are out of use, and returns whether there are any."""

@@ -32,8 +32,12 @@ def test_rows_age_by_the_right_clock():
                 assert (revision <= old.revision) == (day - written >= 10)
 
 
+def clock_after(*times):
+    return AgingClock(lambda until: max((at for at in times if at <= until), default=0))
+
+
 def test_a_jump_ahead_counts_only_after_a_day():
-    clock = AgingClock()
+    clock = clock_after()
     assert clock.read(START, 0) == START
     assert clock.read(START + 99 * DAY, 10) == START + 10 * SECOND
     assert clock.read(START + 20 * SECOND, 20) == START + 20 * SECOND
@@ -42,7 +46,14 @@ def test_a_jump_ahead_counts_only_after_a_day():
 
 
 def test_a_start_long_after_the_last_change_counts_as_a_jump():
-    assert AgingClock(START).read(START + DAY // 2, 0) == START + DAY // 2
-    clock = AgingClock(START)
+    assert clock_after(START).read(START + DAY // 2, 0) == START + DAY // 2
+    clock = clock_after(START)
     assert clock.read(START + 99 * DAY, 5) == START
     assert clock.read(START + 100 * DAY, 5 + DAY / SECOND) == START + 100 * DAY
+
+
+def test_a_restart_accepts_a_jump_only_if_it_has_stamped_changes_for_a_day():
+    ahead = START + 99 * DAY
+    times = (START, ahead, ahead + DAY // 2, ahead + DAY)
+    assert clock_after(*times[:3]).read(ahead + DAY - SECOND, 0) == START
+    assert clock_after(*times).read(ahead + DAY + SECOND, 0) == ahead + DAY + SECOND
