@@ -15,6 +15,12 @@ from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 MAX_DISORDER_NANOSECONDS: Final = 2 * NANOSECONDS_PER_SECOND
 """Requests overtake each other by less than this, so a larger difference shows a wrong clock."""
 
+ROUGH_NANOSECONDS: Final = NANOSECONDS_PER_SECOND // 2
+"""A rough time, such as an age, may stand for a state that was current up to this much earlier.
+
+That is twice the lag of a healthy standby, and far more than requests usually overtake each other.
+"""
+
 STANDBY_AUTHOR: Final = "the source"
 """A standby stores this as the client of a change, followed by its lag if it knows that."""
 
@@ -62,9 +68,12 @@ class States(NamedTuple):
 class StateSearch:
     """Works like `find_states`, for a caller that has to pause between the changes."""
 
-    def __init__(self, wanted_ns: int, clocks: Clocks, bounds: States) -> None:
+    def __init__(
+        self, wanted_ns: int, clocks: Clocks, bounds: States, *, is_rough: bool = False
+    ) -> None:
         self._before_ns = wanted_ns - clocks.behind_ns
         self._after_ns = wanted_ns + clocks.ahead_ns
+        self._rough_after_ns = self._after_ns - (ROUGH_NANOSECONDS if is_rough else 0)
         self._future_ns = clocks.now_ns + clocks.ahead_ns + MAX_DISORDER_NANOSECONDS
         self._first, self._latest = bounds
         self._highest_ns = 0
@@ -85,10 +94,11 @@ class StateSearch:
                 self._first = revision
             after = self._first_after
             if after and (
-                at_ns <= self._after_ns or at_ns < after.at_ns - MAX_DISORDER_NANOSECONDS
+                at_ns <= self._rough_after_ns or at_ns < after.at_ns - MAX_DISORDER_NANOSECONDS
             ):
                 self._first_after = None
-            if self._first_after is None and at_ns - lag_ns > self._after_ns:
+            is_after = at_ns > self._after_ns and at_ns - lag_ns > self._rough_after_ns
+            if is_after and self._first_after is None:
                 self._first_after = change
 
     @property

@@ -8,6 +8,8 @@ import subprocess
 import sys
 import time
 from contextlib import closing
+from datetime import UTC, datetime
+from types import SimpleNamespace
 
 import pytest
 
@@ -18,7 +20,9 @@ from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import Server
 from tests.harness.servers.standby import await_equal, await_status, client, url_of
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http._base.util import clocks
 from vard_http._features.backup.places.times import format_time
+from vard_http.embed import Server as EmbeddedServer
 
 DAY_NS = 24 * 3600 * 10**9
 OLD = "0.12.0"
@@ -117,6 +121,20 @@ def test_a_wrong_clock_that_has_stamped_all_changes_is_noticed(error_ns):
         for server in (leader, follower):
             status, choices = restore(server, f"--v3 /app/@{moment}")
             assert (status, "2" in choices) == (4, True)
+
+
+def test_only_a_time_with_a_fraction_asks_about_milliseconds(monkeypatch):
+    second = time.time_ns() // 10**9 * 10**9 - 60 * 10**9
+    with EmbeddedServer() as member:
+        server = SimpleNamespace(endpoint=SimpleNamespace(client_url=member.endpoint))
+        for value, milliseconds in (("good", -900), ("bad", 5), ("worse", -5)):
+            with monkeypatch.context() as patch:
+                patch.setattr(clocks, "time_ns", lambda at=second + milliseconds * 10**6: at)
+                vardctl(server, f"put --v3 /app/flag {value}")
+        whole = datetime.fromtimestamp(second // 10**9, UTC).strftime("%FT%T")
+        assert restore(server, f"--v3 /app/@{whole}.000Z") == (4, ["2", "3", "4"])
+        assert restore(server, f"--v3 /app/@{whole}Z") == (0, [])
+        assert vardctl(server, "get --v3 /app/flag") == "good\n"
 
 
 @pytest.mark.parametrize("restarts", [0, 1, 2])

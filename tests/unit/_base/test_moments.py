@@ -6,8 +6,10 @@ import random
 import pytest
 
 from vard_http._base.moments import (
+    ROUGH_NANOSECONDS,
     Clocks,
     States,
+    StateSearch,
     TimedChange,
     describe_choices,
     find_states,
@@ -78,6 +80,23 @@ def test_a_lag_never_excludes_the_true_state():
             changes.append(TimedChange(revision, arrival, lag_of(author)))
         first, last = find_states(changes, wanted, Clocks(START + DAY), ALL)
         assert first <= true <= last
+
+
+@pytest.mark.parametrize("max_lag", [SECOND // 3, 3 * SECOND])
+def test_a_rough_time_stands_for_a_state_of_the_half_second_before_it(max_lag):
+    rng = random.Random(0)
+    wanted = START + 2 * SECOND
+    for _ in range(2000):
+        times = sorted(START + rng.randrange(4 * SECOND) for _ in range(COUNT))
+        search = StateSearch(wanted, Clocks(START + DAY), ALL, is_rough=True)
+        arrival = 0
+        for revision, at in enumerate(times, 1):
+            arrival = max(arrival, at + rng.randrange(max_lag))
+            search.add([TimedChange(revision, arrival, max_lag)])
+        first, last = search.states
+        assert first <= sum(at <= wanted for at in times)
+        assert last >= sum(at <= wanted - ROUGH_NANOSECONDS for at in times)
+        assert first == last or max_lag > ROUGH_NANOSECONDS
 
 
 def test_a_time_in_the_future_casts_no_doubt_on_other_changes():

@@ -91,6 +91,8 @@ class HistoryQuery(msgspec.Struct):
     """Includes v2's hidden keys below `key`. The member clears it unless the client is root."""
     states: bool = False
     """Requests the first and the last revision that `at` can stand for, instead of values."""
+    rough: bool = False
+    """Says that `at` comes from an age or a time in whole seconds, so it is not exact."""
     until: int = 0
     """Asks whether the keys differ between the states from `then` to this revision."""
     now: int | None = None

@@ -80,7 +80,8 @@ async def states_of(replica: ServerReplica, query: HistoryQuery) -> States:
         if _needs_table(revisions):
             others += [change async for part in _table_times(replica, V3) for change in part]
         parts = _row_times(replica, revisions)
-    search = StateSearch(query.time_ns, clocks._replace(now_ns=_now_ns(replica, query)), whole)
+    clocks = clocks._replace(now_ns=_now_ns(replica, query))
+    search = StateSearch(query.time_ns, clocks, whole, is_rough=query.rough)
     others.sort(reverse=True)
     async for part in parts:
         due = []

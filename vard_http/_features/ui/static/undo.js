@@ -117,7 +117,7 @@ export const showPointInTime = (api, top, revision) =>
         // Adding 999 ms includes the whole of the given second.
         const moment = /^\d+$/.test(text)
           ? { then: Number(text) }
-          : { at: Date.parse(text.replace(" ", "T")) + 999, now: Date.now() };
+          : { at: Date.parse(text.replace(" ", "T")) + 999, now: Date.now(), rough: true };
         if (Number.isNaN(moment.at))
           throw new Error("Enter a time such as 2026-12-24 18:00, or an index or revision.");
         if (moment.at - 999 > Date.now()) throw new Error("That time is in the future.");

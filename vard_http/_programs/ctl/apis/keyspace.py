@@ -43,6 +43,8 @@ class Moment(NamedTuple):
     at: float = 0.0
     until: int = 0
     """If a time has led to `revision`, it can also stand for the revisions up to this one."""
+    is_rough: bool = False
+    """`at` comes from an age, or from a time in whole seconds."""
 
 
 class Outline(NamedTuple):

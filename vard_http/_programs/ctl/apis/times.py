@@ -5,6 +5,7 @@ are listed instead, and the same function decides here.
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
@@ -53,7 +54,7 @@ def read_past_at(
 
     Raises CommandError if the keys differ between the states that it can stand for.
     """
-    located = None if moment.revision is not None else locate_time(send, api, key, moment.at)
+    located = None if moment.revision is not None else locate_time(send, api, key, moment)
     if located is None:
         return read(moment)
     first, last = located.states
@@ -70,23 +71,24 @@ def several_states(first: int, changed_at: Collection[int]) -> CommandError:
     return command_error(ExitCode.SERVER_ERROR, describe_choices(first, changed_at))
 
 
-def locate_time(send: Send, api: int, key: bytes, at: float) -> Located | None:
-    """Returns the states that a time in seconds since 1970 can stand for.
+def locate_time(send: Send, api: int, key: bytes, moment: Moment) -> Located | None:
+    """Returns the states that a moment's time can stand for.
 
     Returns None if the server has no history, or if the user may not read `key`. A query for the
     keys then reports that. Raises CommandError and ClientError.
     """
-    at_ms = int(at * 1000)
+    at_ms = int(moment.at * 1000)
+    ask = partial(_ask, send, api, at_ms, is_rough=moment.is_rough)
     # The times of other keys reveal a wrong clock too, so the widest range comes first.
     everything = _Range(b"" if api == 3 else b"/")
     try:
-        others = list(_ask(send, api, [everything], at_ms))
+        others = list(ask([everything]))
         own = others
         if key != everything.key and not any("first" in answer for answer in others):
-            own = list(_ask(send, api, [_Range(key)], at_ms))
+            own = list(ask([_Range(key)]))
         if not own and api == 3:
             parts = [_Range(key, below=False), _Range(directory_of(key))]
-            own = list(_ask(send, api, parts, at_ms))
+            own = list(ask(parts))
     except ApiError as error:
         if not lacks_history(error):
             raise
@@ -98,13 +100,17 @@ def locate_time(send: Send, api: int, key: bytes, at: float) -> Located | None:
     return _locate_in_writes(own, others, at_ms * _NANOSECONDS_PER_MILLISECOND)
 
 
-def _ask(send: Send, api: int, ranges: Sequence[_Range], at_ms: int) -> Iterator[dict[str, Any]]:
+def _ask(
+    send: Send, api: int, at_ms: int, ranges: Sequence[_Range], *, is_rough: bool
+) -> Iterator[dict[str, Any]]:
     """Yields the answers for the readable ranges. A member up to 0.12 sees only the `summary`."""
     for key, below in ranges:
         now_ms = clocks.time_ns() // _NANOSECONDS_PER_MILLISECOND
         fields = {"api": api, "below": below, "partial": True, "summary": {"count": MAX_WRITES}}
         try:
-            yield send(history_query(key, states=True, at=at_ms, now=now_ms, **fields))
+            yield send(
+                history_query(key, states=True, at=at_ms, now=now_ms, rough=is_rough, **fields)
+            )
         except ClientError as error:
             if not (isinstance(error, Unauthorized) or ErrorText.PERMISSION_DENIED.matches(error)):
                 raise

@@ -101,13 +101,12 @@ def restore(
     """
     key, when = split_key_at_time(key_at_time)
     scope = scope_of(recursive=recursive, prefix=prefix)
-    fixed_when = _fix_moment(when)
-    moment = parse_when(fixed_when)
+    moment = parse_when(when)
     is_v3 = session.options.api == V3
     with history_session(session, history_from) as history:
         if is_v3:
             await_standby(session, history, raw(key))
-        past = read_past(type(keyspace)(history), key, fixed_when, scope)
+        past = read_past(type(keyspace)(history), key, moment, scope)
     if not (past.keys or past.directories) and keyspace.history_hint(key, moment):
         raise command_error(ExitCode.SERVER_ERROR, "nothing restored: repeat this with --v3")
     if past.revision is not None:
@@ -131,7 +130,7 @@ def restore(
     if not past.has_leases:
         echo_error("This member is too old to report leases and TTLs: keys return without them")
     if (plan.writes or plan.directories) and not dry_run:
-        argument = _arguments(key, scope, fixed_when)
+        argument = _arguments(key, scope, _fixed(moment))
         if is_v3:
             undo.require_space(session, raw(key), moment, plan.writes, argument)
             results = undo.write_all(session.v3, plan.writes)
@@ -145,11 +144,10 @@ def restore(
         raise command_error(ExitCode.SERVER_ERROR, "not all keys can be restored")
 
 
-def _fix_moment(when: str) -> str:
-    """Turns an age into a time, because a later run would take it for a later moment."""
-    moment = parse_when(when)
-    if moment.revision is not None or moment.at > time.time():
-        return when
+def _fixed(moment: Moment) -> str:
+    """Returns a revision or a time, because a later run would take an age for a later moment."""
+    if moment.revision is not None:
+        return str(moment.revision)
     return datetime.fromtimestamp(moment.at, UTC).isoformat()
 
 

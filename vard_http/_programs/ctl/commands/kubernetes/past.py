@@ -44,7 +44,7 @@ class History:
         reject_future(moment, None)
         if moment.revision is not None:
             return States(moment.revision, moment.revision)
-        located = locate_time(self._client.call, 3, self.prefix, moment.at)
+        located = locate_time(self._client.call, 3, self.prefix, moment)
         # If the history cannot be read, the scan says why.
         return located.states if located else States(0, 0)
 

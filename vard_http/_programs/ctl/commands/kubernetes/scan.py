@@ -169,7 +169,7 @@ class Scan:
             "suffix": to_base64(raw(selection.name and f"/{selection.name}")),
             "changes": changes,
         }
-        revision, at, until = self._moment
+        revision, at, until, _ = self._moment
         start = {"at": int(at * 1000)} if revision is None else {"then": revision}
         scan["until"] = until
         while True:
