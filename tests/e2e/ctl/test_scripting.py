@@ -75,6 +75,7 @@ def test_a_script_lists_members_users_history_and_backups_and_undoes_a_change(tm
         undo = f"{vardctl} undo /app/port@{creation['revision']} --json"
         call(undo, status=1)  # It was not confirmed.
         [undone] = call(f"{undo} --yes")
+        assert undone["revision"] == creation["revision"]
         assert undone["plan"] == [{"action": "create", "key": "/app/port"}]
         [read] = call(f"{vardctl} get /app/port --json")
         assert read["node"]["value"] == "8080"

@@ -120,7 +120,7 @@ def restore(
 
     _print_plan(plan, when, show_secrets, shortens=sys.stdout.isatty() and not dry_run)
     if session.options.json:
-        write_json({"revision": past.revision, "plan": list(_plan_records(plan))})
+        write_json({"revision": moment.revision, "plan": list(_plan_records(plan))})
     report_expired(past)
     if past.is_complete and not (plan.writes or plan.skipped or plan.directories):
         echo_error(
