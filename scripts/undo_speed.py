@@ -1,4 +1,4 @@
-"""Times `vardctl restore` after a mass deletion and a compaction, on three members."""
+"""Times `vardctl undo` after a mass deletion and a compaction, on three members."""
 
 import argparse
 import subprocess
@@ -30,7 +30,7 @@ def main() -> None:
             client.compact(revision + 1, physical=True)
 
             vardctl = [sys.executable, "-m", "vard_http.ctl", "--endpoints", url]
-            command = [*vardctl, "restore", "--v3", "--yes", f"@{revision}"]
+            command = [*vardctl, "undo", "--v3", "--yes", f"@{revision}"]
             started = time.monotonic()
             subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
             print(f"{time.monotonic() - started:.1f} s")

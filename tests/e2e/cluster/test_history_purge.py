@@ -58,7 +58,7 @@ def test_no_history_of_secrets_is_kept_served_or_backed_up() -> None:
         backup = get(server, "/vard/backup").body
         assert [text in backup for text in (b"stored-earlier", b"stored-later")] == [False] * 2
         assert ("put", b"of-a-pod") in changes_of(server, b"/registry/pods/a", 3)
-        # If the key were reported as absent at that revision, `vardctl restore` would delete it.
+        # If the key were reported as absent at that revision, `vardctl undo` would delete it.
         assert status_of(server, key=SECRET.encode(), then=revision) == 404
         assert SECRET.encode() not in values_at(server, b"/registry/", 3, then=revision, below=True)
         assert query_history(server, b"/registry/", 3, then=revision, below=True)["unknown"]

@@ -32,7 +32,7 @@ SCENARIOS: Final = {
     "history": (
         "vardctl histroy /shop/web/timeout",
         "vardctl history /shop/web/timeout",
-        "vardctl restore /shop/web/timeout@{index} --yes",
+        "vardctl undo /shop/web/timeout@{index} --yes",
     ),
 }
 """Maps each scenario to its command lines. The editor writes 45; `index` is the old value's."""

@@ -59,7 +59,7 @@ def test_the_examples_of_a_page_print_the_documented_output(page: str) -> None:
 def test_the_readme_writes_deletes_and_restores_a_key() -> None:
     text = (ROOT / "README.md").read_text()
     put, delete = re.findall(r"(?:\$ |`)etcdctl ([\w ]+)", text)
-    (restore,) = re.findall(r"`.venv/bin/vardctl (restore .*?)`", text)
+    (undo,) = re.findall(r"`.venv/bin/vardctl (undo .*?)`", text)
     with start_server("vard") as server:
         endpoints = ["--endpoints", server.endpoint.client_url]
 
@@ -70,7 +70,7 @@ def test_the_readme_writes_deletes_and_restores_a_key() -> None:
 
         assert etcdctl(put) == "OK\n"
         assert etcdctl(delete) == "1\n"
-        assert run_with_environment([*endpoints, *restore.split()], {}).status == 0
+        assert run_with_environment([*endpoints, *undo.split()], {}).status == 0
         assert etcdctl("get greeting") == "greeting\nhello\n"
 
 

@@ -1,4 +1,4 @@
-"""Tells `vardctl restore` before its first write whether all of its writes will fit.
+"""Tells `vardctl undo` before its first write whether all of its writes will fit.
 
 A deleted value counts toward the quota until it is compacted, so an undo may need a compaction. But
 an interrupted undo can be repeated only if the key history keeps what that compaction frees.

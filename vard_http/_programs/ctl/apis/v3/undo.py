@@ -63,7 +63,7 @@ def require_space(
         raise command_error(
             ExitCode.SERVER_ERROR,
             f"nothing was written: this needs {format_size(needs['added'])}, and {remedy}."
-            f" Then restore {argument}",
+            f" Then undo {argument}",
         )
 
 

@@ -98,7 +98,7 @@ def history(
 ) -> None:
     """Show who changed KEY, when, and to what, newest first.
 
-    With --json, values are not shortened. `diff` and `restore` accept an index from this list as
+    With --json, values are not shortened. `diff` and `undo` accept an index from this list as
     KEY@INDEX.
 
     For a directory, with -r or --prefix, or without KEY for all keys, each write is listed with the

@@ -1,4 +1,4 @@
-"""`vardctl restore`, which resets keys to their values in the past."""
+"""`vardctl undo`, which resets keys to their values in the past."""
 
 import shlex
 import sys
@@ -248,7 +248,7 @@ def _apply(
     except (ClientError, CommandError, KeyboardInterrupt):
         echo_error(
             f"Stopped after {restored} of {pluralize(total, 'key', 'keys')}."
-            f" To continue, restore {argument}"
+            f" To continue, undo {argument}"
         )
         raise
     finally:
