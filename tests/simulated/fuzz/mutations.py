@@ -81,6 +81,8 @@ def in_pieces(data: bytes, cuts: Sequence[int]) -> list[bytes]:
 CUTS = st.lists(st.integers(0, 1 << 16), max_size=6)
 
 _ENCODED_CUTS = struct.Struct("3H")
+_MAX_BYTEWISE_BYTES = 256
+"""Longer data takes a hundred times as long byte by byte, and would slow guided fuzzing down."""
 
 
 class Stream(NamedTuple):
@@ -98,4 +100,6 @@ class Stream(NamedTuple):
     def decode(cls, encoded: bytes) -> Stream:
         """Reverses `encode`, and accepts any bytes."""
         cuts = _ENCODED_CUTS.unpack_from(encoded.ljust(_ENCODED_CUTS.size, b"\0"))
-        return cls(encoded[_ENCODED_CUTS.size :], [cut for cut in cuts if cut])
+        data = encoded[_ENCODED_CUTS.size :]
+        is_bytewise = not any(cuts) and len(data) <= _MAX_BYTEWISE_BYTES
+        return cls(data, [] if is_bytewise else list(cuts))
