@@ -178,9 +178,13 @@ _first_bytes = st.sampled_from(
         CONTINUATION,
     )
 )
-# The payloads include the two halves of a character, and the close code 1000 with a reason.
-_payloads = st.binary(max_size=4) | st.sampled_from(
-    (b"{}", b"\xc3", b"\xa9", b"\x03\xe8bye", b"x" * 126, b"x" * (MAX_MESSAGE_BYTES // 2))
+# The short payloads include the two halves of a character, and the close code 1000 with a reason.
+_payloads = st.one_of(
+    st.binary(max_size=4),
+    st.sampled_from((b"{}", b"\xc3", b"\xa9", b"\x03\xe8bye")),
+    st.sampled_from((MAX_SHORT_LENGTH, MAX_MESSAGE_BYTES)).flatmap(
+        lambda limit: st.sampled_from((b"x" * limit, b"x" * (limit + 1)))
+    ),
 )
 _valid = st.lists(
     st.builds(Frame, _first_bytes, _payloads, st.sampled_from((b"mask", bytes(4)))), max_size=6
