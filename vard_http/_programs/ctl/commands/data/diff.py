@@ -78,7 +78,7 @@ def diff(
     """
     key, when = split_key_at_time(key_at_time)
     scope = scope_of(recursive=recursive, prefix=prefix)
-    past = read_past(keyspace, key, parse_when(when), scope)
+    past = read_past(keyspace, key, when, scope)
     for changed in _changed_keys(keyspace, key, past):
         if is_only_json():
             write_json(_json_record(changed, show_secrets))
@@ -121,7 +121,7 @@ def find_changed_keys(
     keyspace: Keyspace, key: str, when: str, history: Keyspace | None = None
 ) -> Iterator[ChangedKey]:
     """Yields the keys at or below `key` that had another value at `when`. Raises CommandError."""
-    past = read_past(history or keyspace, key, parse_when(when))
+    past = read_past(history or keyspace, key, when)
     yield from _changed_keys(keyspace, key, past)
     report_unknown(past.unknown_prefixes)
     report_expired(past)
@@ -143,11 +143,12 @@ def read_present(keyspace: Keyspace, key: str, past: Past) -> dict[bytes, KeySta
     return keyspace.read_all(own) | keyspace.read_all(past.keys.keys() - own)
 
 
-def read_past(keyspace: Keyspace, key: str, moment: Moment, scope: Scope = Scope.KEY) -> Past:
-    """Returns the selected keys that have changed since `moment`, as they were.
+def read_past(keyspace: Keyspace, key: str, when: str | Moment, scope: Scope = Scope.KEY) -> Past:
+    """Returns the selected keys that have changed since `when`, as they were.
 
     Adds a hint if the user seems to mean the other API. Raises CommandError.
     """
+    moment = parse_when(when) if isinstance(when, str) else when
     try:
         reject_future(moment, None)
         past = keyspace.past(key, moment, scope)
