@@ -24,7 +24,7 @@ from vard_http._member.statemachine.v2 import StoreError
 from vard_http._server.gateway import serve
 from vard_http.client import Client, OutcomeUnknown, v3
 from vard_http.client.runtime.sync import wait_for
-from vard_http.client.v3._batches import Batcher, write_bytes
+from vard_http.client.v3._batches import Batcher, size_of_write
 
 _FILES_PER_TRANSACTION: Final = 40
 """etcd allows 128 compares per transaction. Each file needs two, and each directory one."""
@@ -88,7 +88,7 @@ def _create_files(upstream: UpstreamWatcher, url: str, plan: Plan) -> Iterator[S
 
     batcher = Batcher(
         commit,
-        lambda step: write_bytes(step.path, step.entry.value),
+        lambda step: size_of_write(step.path, step.entry.value),
         max_writes=_FILES_PER_TRANSACTION,
     )
     for steps, error in batcher.send(files):

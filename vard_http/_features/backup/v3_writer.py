@@ -9,7 +9,7 @@ from vard_http._features.backup.status import print_status
 from vard_http._features.backup.v3_server import V3Server
 from vard_http.client import ClientError
 from vard_http.client.v3 import Conflict, KeyValue, Refused, keys
-from vard_http.client.v3._batches import MAX_BATCH_BYTES, MAX_BATCH_WRITES, Batcher, write_bytes
+from vard_http.client.v3._batches import MAX_BATCH_BYTES, MAX_BATCH_WRITES, Batcher, size_of_write
 from vard_http.client.v3.limits import has_too_many_operations, is_too_large
 from vard_http.client.v3.messages import NOT_FOUND
 
@@ -22,7 +22,7 @@ class _Write(NamedTuple):
 
     @property
     def size(self) -> int:
-        return write_bytes(self.kv.key, self.kv.value)
+        return size_of_write(self.kv.key, self.kv.value)
 
 
 class BatchWriter:

@@ -23,7 +23,7 @@ _SMALL_REQUEST_BYTES: Final = 64 << 10
 """If a connection fails during a request below this size, the size is not the cause."""
 
 
-def write_bytes(key: bytes | str, value: bytes | None) -> int:
+def size_of_write(key: bytes | str, value: bytes | None) -> int:
     """Estimates a write's share of a request. The key is in the comparison and in the operation."""
     return 2 * len(key) + len(value or b"") + _WRITE_OVERHEAD_BYTES
 

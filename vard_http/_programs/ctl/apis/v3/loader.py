@@ -8,7 +8,7 @@ from vard_http._features.backup.plan import Step
 from vard_http._programs.ctl.apis.v3.dump_format import DumpedKey, DumpedLease
 from vard_http.client import ClientError, ClusterUnavailable, v3
 from vard_http.client._error_texts import ErrorText
-from vard_http.client.v3._batches import Batcher, write_bytes
+from vard_http.client.v3._batches import Batcher, size_of_write
 from vard_http.client.v3.keys import commit, compare_mod_revision, key_range, put_operation
 from vard_http.client.v3.messages import NOT_FOUND
 
@@ -28,7 +28,7 @@ class Loader:
         """
         batcher = Batcher(
             self._send,
-            lambda step: write_bytes(step.path, step.entry.value),
+            lambda step: size_of_write(step.path, step.entry.value),
             is_of_one_write=lambda error: not _is_fatal(error),
         )
         for batch, error in batcher.send(steps):

@@ -16,7 +16,7 @@ from vard_http._programs.ctl.output.console import ExitCode, command_error
 from vard_http._programs.ctl.session import Session
 from vard_http.client import ApiError, ClientError, v3
 from vard_http.client._error_texts import ErrorText
-from vard_http.client.v3._batches import MAX_BATCH_WRITES, Batcher, write_bytes
+from vard_http.client.v3._batches import MAX_BATCH_WRITES, Batcher, size_of_write
 from vard_http.client.v3.keys import commit, compare_mod_revision, key_range, put_operation
 from vard_http.client.v3.messages import NOT_FOUND, PERMISSION_DENIED
 
@@ -132,7 +132,7 @@ def write_all(
     """Sends the writes in batches, and yields each with its error, if any."""
     batcher: Batcher[Write] = Batcher(
         partial(_send, client),
-        lambda write: write_bytes(write.key, write.value),
+        lambda write: size_of_write(write.key, write.value),
         is_of_one_write=_is_of_one_write,
     )
     for batch, error in batcher.send(writes):

@@ -13,7 +13,7 @@ from vard_http._programs.ctl.apis.v3.ranges import KeyRange, Snapshot
 from vard_http._programs.ctl.commands.kubernetes.scan import PAGE_TIMEOUT_SECONDS
 from vard_http.client import v3
 from vard_http.client.requests import raw
-from vard_http.client.v3._batches import Batcher, write_bytes
+from vard_http.client.v3._batches import Batcher, size_of_write
 from vard_http.client.v3.keys import commit, compare_mod_revision, put_operation
 
 _BATCH_PUTS: Final = 50
@@ -99,7 +99,7 @@ def write(client: v3.Client, prefix: bytes, puts: Iterable[Put]) -> None:
         )
         client.call(replace(call, timeout=PAGE_TIMEOUT_SECONDS))
 
-    batcher = Batcher(send, lambda put: write_bytes(put.key, put.value), max_writes=_BATCH_PUTS)
+    batcher = Batcher(send, lambda put: size_of_write(put.key, put.value), max_writes=_BATCH_PUTS)
     for run in _split_at_pauses(puts):
         if run[0].needs_pause:
             wait_for_controllers()
