@@ -46,7 +46,7 @@ HELD_LOCK_LEVEL: Final = 1.15
 """Leases and locks need not wait behind a client whose new keys have reached HELD_LEVEL."""
 
 _APPLY_LEVEL: Final = 1.16
-"""Only a member whose sweep is behind the others' reaches this, as they accept no such writes."""
+"""It is above the levels at which writes stop, so a member that keeps up rarely reaches it."""
 
 _MIN_DELETED_SHARE: Final = 0.05
 """Less than this share in deleted keys stops no write, as freeing them would make little room."""
@@ -55,12 +55,18 @@ _MAX_CREDIT_BYTES: Final = 64 << 10
 _CREDIT_DIVISOR: Final = 16
 
 
+def _indexed_deleted_bytes(revisions: Revisions) -> int:
+    """Returns an upper bound for the sums of deletions, as one key can be deleted many times."""
+    return index_bytes(*revisions.deleted_keys, leases=0)
+
+
 def _all_deleted_bytes(revisions: Revisions) -> int:
     """Works like `KeyMemory.deleted_bytes` for one store, but includes the current revision."""
     obsolete = revisions.obsolete
     readable = index_bytes(obsolete.deletion_count, obsolete.deletion_bytes, leases=0)
     unswept = index_bytes(*obsolete.unchecked_deletions, leases=0)
-    return readable + unswept + obsolete.protected_memory_bytes
+    deletions = readable + unswept + obsolete.protected_memory_bytes
+    return min(deletions, _indexed_deleted_bytes(revisions))
 
 
 class KeyMemory:
@@ -79,6 +85,7 @@ class KeyMemory:
         if self.is_enforced:
             for applier in self._v3:
                 applier.fits_beside = self._fits_beside
+        self._machine = machine
         self._credit_bytes = 0
         """Writes may add this many bytes without a new calculation."""
         self._was_full = False
@@ -108,7 +115,8 @@ class KeyMemory:
         The keys that the current revision has deleted count only from the next one on. No
         compaction frees them before that, so they must not stop the write that creates it.
         """
-        return self._compactable_bytes + self._unswept_bytes + self._history_bytes
+        deletions = self._compactable_bytes + self._unswept_bytes + self._history_bytes
+        return min(deletions, sum(map(_indexed_deleted_bytes, self._revisions)))
 
     @property
     def held_bytes(self) -> int:
@@ -174,9 +182,11 @@ class KeyMemory:
     def awaits_sweep(self) -> bool:
         """Returns whether no entry may be applied until the sweep has freed deleted keys.
 
-        Other members may have accepted the writes in it, because their sweeps are done.
+        Other members may have accepted the writes in it, because their sweeps are done. The only
+        member of a cluster has checked each write itself, so it never waits.
         """
-        return any(map(self._awaits_sweep, self._revisions))
+        may_wait = self.is_enforced and len(self._machine.cluster.members) > 1
+        return may_wait and any(map(self._awaits_sweep, self._revisions))
 
     def _awaits_sweep(self, revisions: Revisions) -> bool:
         obsolete = revisions.obsolete

@@ -578,6 +578,57 @@ def test_a_follower_applies_no_new_keys_while_its_sweep_is_behind():
     simulate(scenario, memory_limit_bytes=94_000)
 
 
+@pytest.mark.parametrize("names", [1, 30])
+def test_a_key_that_is_deleted_again_and_again_takes_memory_once(names):
+    async def scenario(world):
+        for number in range(300):
+            key = b"/slot/%02d" % (number % names)
+            assert await put(world, key, 1)
+            await delete(world, key)
+            if number == 200:
+                await restart(world)
+        assert world.site.any_host().replica.key_memory.level < 0.3
+
+    simulate(scenario, "size=1", memory_limit_bytes=94_000, quota_mode="alarm")
+
+
+async def overfill_with_deleted_keys(world):
+    """Runs a queue whose transactions are never rejected, as each also deletes, and compacts."""
+    for number in range(160):
+        operations = [
+            pb.RequestOp(request_put=pb.PutRequest(b"/job/%d" % (number + 1))),
+            pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(b"/job/%d" % number)),
+        ]
+        response = await world.site.call("KV/Txn", pb.TxnRequest(success=operations))
+    await world.site.call("KV/Compact", pb.CompactionRequest(response.header.revision))
+    await asyncio.sleep(1)
+
+
+def test_the_only_member_serves_while_a_download_keeps_it_from_freeing_deleted_keys():
+    async def scenario(world):
+        with world.site.any_host().replica.v3.pause_sweeping():
+            await overfill_with_deleted_keys(world)
+            assert await put(world, b"/job/160", 1)
+            assert not await put(world, b"/new", 1)
+
+    simulate(scenario, "size=1", memory_limit_bytes=94_000, quota_mode="alarm")
+
+
+@pytest.mark.parametrize("is_download", [False, True])
+def test_a_member_that_waits_for_its_sweep_aborts_reads_or_says_why_it_waits(is_download):
+    async def scenario(world):
+        (leader,) = world.site.leaders
+        reader = leader.replica.mvcc.revisions.readers.open(1)
+        reader.evictable = not is_download
+        await overfill_with_deleted_keys(world)
+        if is_download:
+            assert any("until deleted keys are freed" in line for line in world.system.lines)
+            reader.close()
+        assert await put(world, b"/job/160", 1, host=leader)
+
+    simulate(scenario, memory_limit_bytes=94_000, quota_mode="alarm")
+
+
 @pytest.mark.parametrize("old_keys", [10, 100])
 def test_a_snapshot_is_indexed_beside_the_old_keys_only_if_both_fit(old_keys):
     async def scenario(world):

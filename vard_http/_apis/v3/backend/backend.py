@@ -86,7 +86,11 @@ class V3Backend:
         else:
             self._quota = SpaceQuota(replica, proposer, quota_bytes, request_limit)
         self._compactor = Compactor(
-            replica, self.applier, self._memory_limit, lambda: replica.key_memory.v2_bytes
+            replica,
+            self.applier,
+            self._memory_limit,
+            lambda: replica.key_memory.v2_bytes,
+            lambda: replica.key_memory.awaits_sweep,
         )
         self.compaction_hasher = CompactionHasher(replica, self._compactor.wake)
 

@@ -58,8 +58,11 @@ class Compactor:
         applier: V3Applier,
         memory_limit: MemoryLimit | None = None,
         v2_bytes: Callable[[], int] = lambda: 0,
+        is_awaited: Callable[[], bool] = lambda: False,
     ) -> None:
+        """`is_awaited` returns whether the member applies no entry until the sweep has advanced."""
         self._v2_bytes = v2_bytes
+        self._is_awaited = is_awaited
         self._memory_limit = memory_limit or MemoryLimit(replica.settings.memory_limit_bytes)
         self._replica = replica
         self._applier = applier
@@ -69,6 +72,7 @@ class Compactor:
         self._is_subtracting = False
         self._closed = False
         self._next_warning_at = 0.0
+        self._next_memory_warning_at = 0.0
         self._next_row = 0
         """The store's next row number at the last slice."""
         self._waiting: list[tuple[int, Callable[[], None]]] = []
@@ -89,6 +93,13 @@ class Compactor:
         if is_short and now >= self._next_warning_at:
             self._next_warning_at = now + _WARNING_INTERVAL_SECONDS
             log.warning("the disk is short of space: dropping deleted keys from the history early")
+        if now >= self._next_memory_warning_at and self._is_awaited():
+            self._next_memory_warning_at = now + _WARNING_INTERVAL_SECONDS
+            log.warning(
+                "the memory for keys is full: requests wait until deleted keys are freed",
+                advice="if this lasts, end any backup or snapshot download from this member, and"
+                " raise --memory-limit-bytes",
+            )
         self.wake()
         if self._replica.is_writing and not self._is_subtracting:
             self._subtract()
@@ -187,7 +198,7 @@ class Compactor:
         revision, since = self._held_back or (revisions.compacted, now)
         if revisions.readers.oldest(revision) == revision:  # No reader needs an older revision.
             self._held_back = None
-        elif is_short or now - since >= settings.compacted_read_timeout:
+        elif is_short or self._is_awaited() or now - since >= settings.compacted_read_timeout:
             revisions.readers.close_before(revision)
         else:
             self._held_back = revision, since

@@ -146,6 +146,8 @@ class KeyIndex:
         """The latest result of `get`. A Txn usually writes the key that it has just compared."""
         self.live_count = 0
         self.live_key_bytes = 0
+        self.deleted_count = 0
+        self.deleted_key_bytes = 0
 
     def extend(self, items: Sequence[Item], revision: int) -> None:
         """Appends `items`, which must be sorted, above all other keys, and as of `revision`."""
@@ -156,8 +158,12 @@ class KeyIndex:
             keys = list(map(_key_of, chunk_items))
             self._chunks.append(_Chunk(keys, chunk_items, _count_live(chunk_items), revision))
             self._firsts.append(keys[0])
-            self.live_count += self._chunks[-1].live_count
-            self.live_key_bytes += sum(map(len, compress(keys, map(_created_of, chunk_items))))
+            live_count = self._chunks[-1].live_count
+            live_key_bytes = sum(map(len, compress(keys, map(_created_of, chunk_items))))
+            self.live_count += live_count
+            self.live_key_bytes += live_key_bytes
+            self.deleted_count += len(keys) - live_count
+            self.deleted_key_bytes += sum(map(len, keys)) - live_key_bytes
 
     def pieces(self) -> list[object]:
         """Returns objects of bounded size that together keep the index's memory alive."""
@@ -198,6 +204,8 @@ class KeyIndex:
             item = chunk.items[index]
             if item.created:
                 return item
+            self.deleted_count -= 1
+            self.deleted_key_bytes -= len(key)
         elif len(keys) >= MAX_CHUNK_KEYS:
             self._split(number)
             return self.get_for_put(key, revision)
@@ -219,6 +227,8 @@ class KeyIndex:
         index = bisect_left(chunk.keys, key)
         del chunk.keys[index]
         del chunk.items[index]
+        self.deleted_count -= 1
+        self.deleted_key_bytes -= len(key)
         if chunk.keys:
             self._firsts[number] = chunk.keys[0]
         else:
@@ -226,9 +236,12 @@ class KeyIndex:
             del self._firsts[number]
 
     def mark_deleted(self, items: Sequence[Item], revision: int) -> None:
-        """Subtracts deleted `items`, which must be sorted by key, from the live counts."""
+        """Counts live `items`, which must be sorted by key, as deleted."""
+        key_bytes = sum(map(len, map(_key_of, items)))
         self.live_count -= len(items)
-        self.live_key_bytes -= sum(map(len, map(_key_of, items)))
+        self.live_key_bytes -= key_bytes
+        self.deleted_count += len(items)
+        self.deleted_key_bytes += key_bytes
         start = 0
         # Each iteration handles all the items that are in one chunk.
         while start < len(items):

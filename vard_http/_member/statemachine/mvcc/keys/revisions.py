@@ -287,6 +287,11 @@ class Revisions:
         """Returns the number of keys that currently exist, and the total length of their names."""
         return self._index.live_count, self._index.live_key_bytes
 
+    @property
+    def deleted_keys(self) -> tuple[int, int]:
+        """Works like `live_keys` for the deleted keys that are still in the index."""
+        return self._index.deleted_count, self._index.deleted_key_bytes
+
     # Reading.
 
     def get(self, key: bytes) -> Item | None:

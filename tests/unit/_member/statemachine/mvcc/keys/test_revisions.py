@@ -236,6 +236,8 @@ def test_the_sums_of_live_and_old_data_are_exact_also_after_a_load(seed):
             revisions.revision, revisions.compacted, revisions.next_number = state
             revisions.load(lambda *_: None)
         assert revisions.live_keys == (len(live), sum(map(len, live)))
+        deleted = [key for key, _ in revisions.changed_since(b"", None, 0) if key not in live]
+        assert revisions.deleted_keys == (len(deleted), sum(map(len, deleted)))
         assert revisions.size - revisions.obsolete.readable_bytes == sum(map(len, live.values()))
         obsolete = revisions.obsolete
         deletions = [row.stamp for row in obsolete.readable() if is_deletion(row.stamp)]
