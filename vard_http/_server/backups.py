@@ -122,10 +122,10 @@ class ScheduledBackups:
         # The age is known, and in the metrics, even while the member waits for a quorum.
         with contextlib.suppress(OSError):
             await self._find_newest()
-        await self._replica.history_guard.settled.wait()
-        self._directory.history_tag = history_tag(self._replica)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._room.run())
+            await self._replica.history_guard.settled.wait()
+            self._directory.history_tag = history_tag(self._replica)
             await self._back_up_forever()
 
     async def _back_up_forever(self) -> None:

@@ -1,6 +1,6 @@
 """A real disk fills: old backups give way first, then deleted keys, and never the newest backup."""
 
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import count
 from types import SimpleNamespace
 
@@ -9,6 +9,7 @@ import pytest
 from tests.harness.clients import v3
 from tests.harness.clients.reports import report
 from tests.harness.servers.backups import fetch, inspect
+from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.disks import fill_disk, small_disk
 from tests.harness.servers.processes import Server
 from tests.harness.waiting import wait_until
@@ -92,19 +93,52 @@ def test_writes_displace_the_oldest_backups_and_then_the_deleted_keys(flags, tmp
 
 
 @KINDS
-@pytest.mark.parametrize("is_running", [True, False], ids=["running", "stopped"])
-def test_a_sudden_shortage_costs_no_deleted_key_if_backups_can_end_it(flags, is_running, tmp_path):
+@pytest.mark.parametrize(
+    ("is_running", "free_bytes"),
+    [(True, 10 * MB), (False, 10 * MB), (False, 0)],
+    ids=["running", "stopped", "stopped-full"],
+)
+def test_a_sudden_shortage_costs_no_deleted_key_if_backups_can_end_it(
+    flags, is_running, free_bytes, tmp_path
+):
     with member_on_small_disk(tmp_path, flags) as member:
         before = member.backups()
         server = member.server
         # The ballast would otherwise also take what the member frees meanwhile.
         (server.pause if is_running else server.terminate)()
-        fill_disk(tmp_path, 10 * MB)
+        fill_disk(tmp_path, free_bytes)
         (server.resume if is_running else server.start)()
         wait_until(lambda: len(member.backups()) < len(before) - 1)
         wait_until(lambda: v3.put(member.server, "a", "v"), stops_raising=(AssertionError,))
         assert len(member.backups()) > 1
         assert member.deleted_bytes() > 30 * MB
+
+
+@KINDS
+def test_a_follower_that_starts_on_a_full_disk_deletes_backups_and_rejoins(flags, tmp_path):
+    flags = (*flags, "--backup-keep=100000", "--backup-interval=1s")
+    with small_disk(tmp_path, 700 * MB), closing(Cluster("vard", 3, flags)) as cluster:
+        server, *others = cluster.servers
+        for each in cluster.servers if "--backup-continuous" in flags else [server]:
+            each.extra_flags += (f"--backup-dir={tmp_path}/backups",)
+        server.extra_flags += (f"--data-dir={tmp_path}/data",)
+        cluster.start()
+        member = Member(server, tmp_path)
+        member.write("/live/", 10)
+        member.touch_until(
+            lambda: sum(path.stat().st_size > 9 * MB for path in member.backups()) >= 8
+        )
+        for each in cluster.servers:
+            each.kill()
+            each.extra_flags += ("--backup-interval=1h",)
+        before = member.backups()
+        fill_disk(tmp_path, 0)
+        # The others stay down, so that no leader deletes the files for this member.
+        server.spawn()
+        wait_until(lambda: len(member.backups()) < len(before))
+        assert before[-1] in member.backups()
+        others[0].start()
+        wait_until(lambda: v3.put(server, "a", "v"), stops_raising=(AssertionError,))
 
 
 @KINDS

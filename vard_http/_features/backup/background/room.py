@@ -94,6 +94,7 @@ class Room:
         self._keep = keep
         self._free = free
         self._lock = asyncio.Lock()
+        self._has_logged_incarnation = replica.history_guard.is_claim_final
         self.place = place
         """A file that is written through this replaces the oldest backups if it does not fit."""
         if isinstance(place, LocalDirectory):
@@ -103,8 +104,10 @@ class Room:
         """Deletes backups as soon as writes need their space, until cancelled."""
         replica = self._replica
         rest_until = 0.0
-        while isinstance(self.place, LocalDirectory):
+        while self._is_local:
             await asyncio.sleep(CHECK_INTERVAL_SECONDS)
+            if not self._knows_own_backups:
+                continue
             started = replica.clock.monotonic()
             is_short = min_free_disk_bytes(replica) > replica.quota.measured_free_bytes
             if started >= rest_until or (is_short and replica.quota.old_backups.may_exist):
@@ -155,6 +158,14 @@ class Room:
             done(None)
 
         await await_callback(lambda done: self._replica.when_free(partial(refresh, done)))
+
+    @property
+    def _knows_own_backups(self) -> bool:
+        """A member that starts on a full disk cannot join its cluster, so it goes by its log."""
+        replica = self._replica
+        has_replayed = replica.applied >= replica.commit_index or replica.quota.disk_full
+        is_logged = self._has_logged_incarnation and has_replayed
+        return is_logged or replica.history_guard.settled.is_set()
 
     @property
     def _is_local(self) -> bool:

@@ -2,9 +2,11 @@
 
 import asyncio
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._features.backup.background.room import Freed, Room
 from vard_http._features.backup.background.status import BackupStatus
 from vard_http._features.backup.background.unverified import ARCHIVED
 from vard_http._features.backup.continuous import shipper
@@ -13,6 +15,7 @@ from vard_http._features.backup.continuous.backlog import Backlog
 from vard_http._features.backup.continuous.last_segment import ship_last_segment
 from vard_http._features.backup.continuous.observer import observe
 from vard_http._features.backup.continuous.shipper import Schedule, Shipper, is_own
+from vard_http._features.backup.continuous.timeline import TimelineFiles
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.places.transfer import Destination
 from vard_http._member.replica import ServerReplica
@@ -59,6 +62,7 @@ class ContinuousBackup:
         self._backlog = Backlog()
         self._status = BackupStatus(destination.place.path(), schedule.interval_ns, continuous=True)
         self._audit = Audit(replica, destination.place)
+        self._room = Room(replica, destination.place, self._status, schedule.keep, self._free)
         self._shipped = (0, 0)
         """The time and the fingerprint of the last progress."""
         self._current_at = 0.0
@@ -69,6 +73,8 @@ class ContinuousBackup:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._replica.while_leading(self._ship))
             tasks.create_task(self._audit_while_following())
+            # A member with a full disk cannot lead, so followers make room too.
+            tasks.create_task(self._room.run())
             while True:
                 self._poll()
                 await asyncio.sleep(POLL_SECONDS)
@@ -151,8 +157,17 @@ class ContinuousBackup:
                 self._schedule,
                 self._status,
                 self._origin,
+                self._room,
                 self._audit,
             ).run()
         finally:
             self._status.forget_all_but(ACTIVITY)
-            self._status.limited_to = 0
+
+    def _free(self, size: int) -> Freed:
+        """Deletes the oldest files of this cluster's timeline. Blocks."""
+        progress = self._replicated.progress
+        # Until the claim is final, `is_own` reads the log, which only the event loop may do.
+        if not (self._replica.history_guard.is_claim_final and is_own(self._replica, progress)):
+            return Freed(0, 0, 0)
+        files = TimelineFiles(self._destination.place, progress.cluster_id, progress.timeline)
+        return files.free(size, partial(self._audit.is_intact, thorough=True))

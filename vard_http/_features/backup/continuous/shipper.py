@@ -16,7 +16,7 @@ from vard_http._base.util import threads
 from vard_http._base.util.logger import Logger
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._features.backup.background.preconditions import history_tag, require_current_data
-from vard_http._features.backup.background.room import Freed, Room
+from vard_http._features.backup.background.room import Room
 from vard_http._features.backup.background.status import BackupStatus
 from vard_http._features.backup.background.threads import store_in_thread, stream_to_thread
 from vard_http._features.backup.background.unverified import Backoff
@@ -82,6 +82,7 @@ class Shipper:
         schedule: Schedule,
         status: BackupStatus,
         origin: Origin,
+        room: Room,
         audit: Audit | None = None,
     ) -> None:
         """Starts from the replicated progress.
@@ -91,7 +92,7 @@ class Shipper:
         self._replica = replica
         self._clock = replica.clock
         self._backlog = backlog
-        self._room = Room(replica, destination.place, status, schedule.keep, self._free)
+        self._room = room
         self._destination = destination._replace(place=self._room.place)
         self._schedule = schedule
         self._status = status
@@ -122,7 +123,6 @@ class Shipper:
             self._audit.result = None
             await asyncio.sleep(SHIP_INTERVAL_SECONDS)
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._room.run())
             tasks.create_task(self._ship_forever())
             tasks.create_task(self._repeat("backup", self._back_up_if_due))
             tasks.create_task(self._audit_forever())
@@ -400,6 +400,3 @@ class Shipper:
             )
             self._pruned_for = full
             await self._room.make()
-
-    def _free(self, size: int) -> Freed:
-        return self._files.free(size, partial(self._audit.is_intact, thorough=True))
