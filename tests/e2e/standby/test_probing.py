@@ -1,6 +1,7 @@
-"""A source with which TLS fails is running, and may serve other clients."""
+"""Probes tell a source that has stopped from one that may serve other clients."""
 
 import asyncio
+import socket
 
 import pytest
 import trustme
@@ -9,7 +10,7 @@ from tests.harness.servers.processes import Server
 from tests.harness.servers.standby import CHECK_ERRORS
 from tests.harness.waiting import wait_until
 from vard_http._base.dial.tls import Tls
-from vard_http._features.standby.probing import probe
+from vard_http._features.standby.probing import Port, probe, probe_port
 from vard_http._features.standby.source import Source
 
 pytestmark = pytest.mark.etcd
@@ -53,3 +54,17 @@ def test_a_rejected_certificate_is_not_taken_for_a_stop(tmp_path):
             assert (found.responds, found.cluster_id) == (True, 0), found
         etcd.kill()
         assert not probe_with(ca).responds
+
+
+def test_a_unix_socket_shows_a_stop(tmp_path, monkeypatch):
+    def port():
+        return asyncio.run(probe_port("unix://source:1"))
+
+    monkeypatch.chdir(tmp_path)
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind("source:1")
+        listener.listen()
+        assert port() is Port.OPEN
+    assert port() is Port.REFUSES
+    (tmp_path / "source:1").unlink()
+    assert port() is Port.REFUSES

@@ -7,6 +7,7 @@ from collections.abc import Container, Iterable, Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from vard_http._base.config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http._base.dial.dialing import create_connection, host_of, port_of, split_url
 from vard_http._base.dial.grpc import CallFailed, Code
 from vard_http._features.standby.source import Source, header_of, is_denial
@@ -16,6 +17,9 @@ from vard_http._member.statemachine.mvcc.standby.state import SourceMember
 _PEER_TIMEOUT_SECONDS: Final = 1.0
 _FORWARDER_SECONDS: Final = 0.2
 """A forwarder whose target has ended closes a new connection within this time."""
+
+_REFUSALS: Final = (ConnectionRefusedError, FileNotFoundError)
+"""A server that stops removes its Unix socket."""
 
 
 class Port(Enum):
@@ -78,7 +82,7 @@ def failed_probe(url: str, error: CallFailed, *, is_connected: bool) -> Probe:
     # A load balancer without a target says "unavailable" in its own words.
     is_from_member = error.code != Code.UNAVAILABLE or "etcdserver" in str(error)
     responds = (is_connected and is_from_member) or _is_rejection(error)
-    refuses = isinstance(error.__cause__, ConnectionRefusedError | FileNotFoundError)
+    refuses = isinstance(error.__cause__, _REFUSALS)
     return Probe(url, responds=responds, refuses=refuses, error=str(error))
 
 
@@ -124,18 +128,27 @@ async def responds_to_peers(source: Source, url: str) -> bool:
 
 
 async def probe_port(url: str) -> Port:
-    """Returns whether a TCP port is open, refuses connections or is silent.
+    """Returns whether a port is open, refuses connections or is silent.
 
     Needs no certificate, and also finds a process that hangs.
     """
     try:
-        parts = split_url(url)
         async with asyncio.timeout(_PEER_TIMEOUT_SECONDS):
-            transport, _ = await create_connection(
-                asyncio.Protocol, host_of(parts), port_of(parts), None
-            )
+            transport = await _connect(url)
     except OSError as error:
-        return Port.REFUSES if isinstance(error, ConnectionRefusedError) else Port.SILENT
+        return Port.REFUSES if isinstance(error, _REFUSALS) else Port.SILENT
     with contextlib.closing(transport):
         await asyncio.sleep(_FORWARDER_SECONDS)
         return Port.SILENT if transport.is_closing() else Port.OPEN
+
+
+async def _connect(url: str) -> asyncio.BaseTransport:
+    if scheme_of(url) in UNIX_SCHEMES:
+        loop = asyncio.get_running_loop()
+        transport, _ = await loop.create_unix_connection(asyncio.Protocol, address_of(url))
+    else:
+        parts = split_url(url)
+        transport, _ = await create_connection(
+            asyncio.Protocol, host_of(parts), port_of(parts), None
+        )
+    return transport

@@ -3,6 +3,8 @@
 import asyncio
 from unittest import mock
 
+from msgspec.structs import replace
+
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.standby import link
 from tests.simulated.simulator.members.standby.link import CLIENT_PORT, DROPPED, PEER_PORT, REFUSED
@@ -11,6 +13,7 @@ from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
 from vard_http._features.standby import probing, takeover
 from vard_http._features.standby.fence_watch import MAX_GAP_SECONDS
+from vard_http._features.standby.messages import UNWATCHED
 
 _FORWARDER = ("127.0.7.1", CLIENT_PORT)
 
@@ -115,6 +118,31 @@ async def stop_when_drained(drill):
     await drill.until_aborted()
 
 
+async def _require_watched_stop(drill):
+    drill.source.stop()
+    await asyncio.sleep(2 * MAX_GAP_SECONDS)
+    status = await drill.ask("status")
+    require(UNWATCHED not in status["problem"], "intact_fences_hold", status)
+    await drill.start(drill.source)
+    await drill.abort()
+
+
+async def stop_without_responding(drill):
+    """A member with a slow disk closes its port, but leaves a request open until it exits."""
+    await drill.fence()
+    await asyncio.sleep(0.3)
+    with link.delaying(pb.StatusRequest) as request:
+        await request.begun()
+        await _require_watched_stop(drill)
+
+
+async def stop_before_showing_fence(drill):
+    """The drain and the stop can both fall between two requests for a member's Status."""
+    with link.altering(pb.StatusResponse, lambda status: replace(status, errors=())):
+        await drill.fence()
+        await _require_watched_stop(drill)
+
+
 async def stop_before_drain(drill):
     """The source may have writes that the standby lacks."""
     with link.delaying_fence() as raising:
@@ -155,6 +183,8 @@ FUNCTIONS = (
     hide_peer_ports,
     forward_port,
     stop_when_drained,
+    stop_without_responding,
+    stop_before_showing_fence,
     stop_before_drain,
     stop_after_write,
 )
