@@ -27,6 +27,11 @@ _SNAPSHOT_BYTES_PER_SECOND: Final = 20 << 20
 _COUNTED_KEYS_PER_SECOND: Final = 2_000_000
 """This is not measured on the source, whose writes would wait for its index meanwhile."""
 
+_NEEDS_SIGKILL: Final = (
+    "stop the source with SIGKILL: the standby cannot watch a graceful stop through forwarded"
+    " ports, and would then refuse the promotion"
+)
+
 
 class Assessment(NamedTuple):
     plan: Plan
@@ -60,6 +65,8 @@ async def assess(
         wait_ns=query.wait_ns,
     )
     warnings = compare_settings(await learn_settings(local, connection, settings), settings)
+    if routes.is_mostly_forwarded and not query.source_isolated:
+        warnings.append(_NEEDS_SIGKILL)
     return Assessment(plan, warnings, await _estimate_drain(local, connection))
 
 

@@ -48,6 +48,13 @@ class Routes:
         is_any_silent = Port.SILENT in self.peer_ports.values()
         return all(map(self._open_peer_urls_of, running)) and not is_any_silent
 
+    @property
+    def is_mostly_forwarded(self) -> bool:
+        """Returns whether a majority of the members is reached only through forwarded ports."""
+        running = filter(self.urls_of, self.members)
+        forwarded = [member for member in running if not self.direct_urls_of(member)]
+        return 2 * len(forwarded) > len(self.members)
+
     def fence_urls(self, *, trusts_all: bool) -> list[str]:
         urls_of = self.urls_of if trusts_all else self.direct_urls_of
         return [url for member in self.members for url in urls_of(member)]
