@@ -279,7 +279,9 @@ class _Player:
             self._promised = list(self._scene.writes)
 
     def _is_exempt(self):
-        self._was_forced |= any("--force" in run.arguments for run in self._terminal.runs)
+        # A --force that was refused excuses nothing.
+        if store := store_of(self._scene.target):
+            self._was_forced |= bool(store.revisions.bumped_to)
         return self._was_forced or (
             self._has_diverged and self._procedure.etcd is self._scene.source
         )
