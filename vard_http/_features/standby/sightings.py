@@ -6,6 +6,7 @@ stopped member by member.
 
 import asyncio
 import contextlib
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from vard_http._base.pb import messages as pb
@@ -14,7 +15,7 @@ from vard_http._features.standby.fence import CHECK_INTERVAL_SECONDS, fence_id
 from vard_http._features.standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http._features.standby.phases import FENCED
 from vard_http._features.standby.probing import Port, probe_port
-from vard_http._features.standby.source import Source, header_of
+from vard_http._features.standby.source import ALL_KEYS, Source, header_of
 from vard_http._features.standby.tasks import all_of, first_of, now
 from vard_http._member.statemachine.mvcc.standby.state import Phase
 
@@ -47,18 +48,14 @@ class _Sightings:
     async def run(self) -> None:
         urls = self._local.state.live_urls or self._source.urls
         await first_of(
-            self._until_attempt_ends(), *map(self._watch_status, urls), *map(self._watch_port, urls)
+            self._until_attempt_ends(),
+            *(_repeat(job, url) for job in (self._poll, self._watch_writes) for url in urls),
+            *map(self._watch_port, urls),
         )
 
     async def _until_attempt_ends(self) -> None:
         while self._local.state.phase in FENCED and self._local.state.attempt == self._attempt:
             self._watch.record_attempt(system.seconds_since_boot())
-            await asyncio.sleep(CHECK_INTERVAL_SECONDS)
-
-    async def _watch_status(self, url: str) -> None:
-        while True:
-            with contextlib.suppress(*TRANSIENT_ERRORS):
-                await self._poll(url)
             await asyncio.sleep(CHECK_INTERVAL_SECONDS)
 
     async def _poll(self, url: str) -> None:
@@ -84,6 +81,26 @@ class _Sightings:
         elif has_written or header.member_id in self._fenced:
             # A member that has never shown the fence may only be behind.
             self._watch.record_breach(system.seconds_since_boot())
+
+    async def _watch_writes(self, url: str) -> None:
+        """Notices a write that a member accepts at another address while the port at `url` refuses.
+
+        etcd closes its addresses one after another, and waits up to 7 s for the open streams of
+        each. So this stream lasts until the next address closes. It can prolong a graceful stop,
+        and is therefore not opened if the member is known to have only one address.
+        """
+        local = self._local
+        if _has_one_address(await self._source.flags(url)):
+            await asyncio.Event().wait()
+        async with self._source.connect(url) as connection:
+            if header_of(await connection.status()).cluster_id != local.state.source_id:
+                return
+            async with connection.stream("Watch/Watch", pb.WatchResponse) as watch:
+                await watch.send(pb.WatchRequest(pb.WatchCreateRequest(ALL_KEYS, ALL_KEYS)))
+                await local.until(lambda: local.state.phase is Phase.DRAINED)
+                async for response in watch:
+                    if header_of(response).revision > local.state.drained_revision:
+                        self._watch.record_breach(system.seconds_since_boot())
 
     async def _watch_port(self, url: str) -> None:
         """Sights a member whose port refuses, even if it has stopped before it showed the fence.
@@ -113,3 +130,15 @@ class _Sightings:
 
     def _record_sighting(self, member_id: int) -> None:
         self._watch.record_sighting(member_id, self._voters, system.seconds_since_boot())
+
+
+def _has_one_address(flags: Mapping[str, str]) -> bool:
+    urls = flags.get("listen-client-urls")
+    return bool(urls and "," not in urls and "listen-client-http-urls" not in flags)
+
+
+async def _repeat(job: Callable[[str], Awaitable[None]], url: str) -> None:
+    while True:
+        with contextlib.suppress(*TRANSIENT_ERRORS):
+            await job(url)
+        await asyncio.sleep(CHECK_INTERVAL_SECONDS)

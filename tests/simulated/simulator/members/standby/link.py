@@ -133,6 +133,18 @@ def redirecting(hosts, destinations):
         yield
 
 
+def refusing_calls():
+    """As after a GOAWAY, the standby's open connections serve only their open streams."""
+    call = Channel.call
+
+    async def call_unless_standby(channel, *arguments, **options):
+        if running_host():
+            raise CallFailed(Code.UNAVAILABLE, "the server is closing the connection")
+        return await call(channel, *arguments, **options)
+
+    return mock.patch.object(Channel, "call", call_unless_standby)
+
+
 def cut_off(world, hosts):
     """The standby then gets no response from these, which proves nothing."""
     return blocked_links(world, links_between(hosts, world.standby.hosts))

@@ -143,6 +143,21 @@ async def stop_before_showing_fence(drill):
         await _require_watched_stop(drill)
 
 
+async def write_at_other_address(drill):
+    """A stopping etcd may accept writes at one address after it has closed another."""
+    await drill.fence()
+    await asyncio.sleep(0.3)
+    with _firewall(drill, client=REFUSED), link.refusing_calls():
+        await asyncio.sleep(0.5)
+        await drill.disarm()
+        await drill.write(0)
+        await asyncio.sleep(0.1)
+        drill.source.stop()
+        await drill.require_no_promotion()
+    await drill.start(drill.source)
+    await drill.until_aborted()
+
+
 async def stop_before_drain(drill):
     """The source may have writes that the standby lacks."""
     with link.delaying_fence() as raising:
@@ -185,6 +200,7 @@ FUNCTIONS = (
     stop_when_drained,
     stop_without_responding,
     stop_before_showing_fence,
+    write_at_other_address,
     stop_before_drain,
     stop_after_write,
 )
