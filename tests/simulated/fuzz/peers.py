@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from hypothesis import strategies as st
+from structlog.testing import capture_logs
 
 from tests.harness.in_process.http_api import FakeTransport
 from tests.simulated.fuzz.mutations import CUTS, TOKENS, Stream, edited, edits, in_pieces, mutated
@@ -207,9 +208,9 @@ _loop = asyncio.new_event_loop()
 
 def check_connection(connection: Stream) -> None:
     """Checks that only complete messages are delivered, and only after a valid handshake."""
-    received, accepted = _loop.run_until_complete(
-        _connect(in_pieces(connection.data, connection.cuts))
-    )
+    with capture_logs() as logs:
+        received, accepted = _loop.run_until_complete(_connect(in_pieces(*connection)))
+    assert not [entry for entry in logs if entry["log_level"] == "error"]
     head, separator, rest = connection.data.partition(b"\r\n\r\n")
     if not received and not accepted:
         return
