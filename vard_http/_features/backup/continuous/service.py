@@ -157,8 +157,8 @@ class ContinuousBackup:
                 self._schedule,
                 self._status,
                 self._origin,
-                self._room,
                 self._audit,
+                self._room,
             ).run()
         finally:
             self._status.forget_all_but(ACTIVITY)

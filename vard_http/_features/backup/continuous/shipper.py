@@ -16,7 +16,7 @@ from vard_http._base.util import threads
 from vard_http._base.util.logger import Logger
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._features.backup.background.preconditions import history_tag, require_current_data
-from vard_http._features.backup.background.room import Room
+from vard_http._features.backup.background.room import Freed, Room
 from vard_http._features.backup.background.status import BackupStatus
 from vard_http._features.backup.background.threads import store_in_thread, stream_to_thread
 from vard_http._features.backup.background.unverified import Backoff
@@ -82,17 +82,20 @@ class Shipper:
         schedule: Schedule,
         status: BackupStatus,
         origin: Origin,
-        room: Room,
         audit: Audit | None = None,
+        room: Room | None = None,
     ) -> None:
         """Starts from the replicated progress.
 
-        The replica must be a leader that has applied the entries of all earlier terms.
+        The replica must be a leader that has applied the entries of all earlier terms. Without a
+        `room`, no backup is deleted for lack of space.
         """
         self._replica = replica
         self._clock = replica.clock
         self._backlog = backlog
-        self._room = room
+        self._room = room or Room(
+            replica, destination.place, status, schedule.keep, lambda _: Freed(0, schedule.keep, 0)
+        )
         self._destination = destination._replace(place=self._room.place)
         self._schedule = schedule
         self._status = status
