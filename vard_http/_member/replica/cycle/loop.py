@@ -205,7 +205,8 @@ class RaftLoop:
         if is_check_due:
             self._next_check = now + CHECK_INTERVAL_SECONDS
             self._may_have_maintenance = True
-            self._congestion.check(now)
+            if self._transport.peers:
+                self._congestion.check(now)
             if now >= self._placement.next_check:
                 self._placement.check(now)
         if self._reads.are_waiting():
