@@ -109,7 +109,7 @@ def test_a_history_query_that_outlasts_its_member_logs_no_exception(monkeypatch)
         run(query_and_stop())
 
 
-def test_a_change_that_expires_before_an_earlier_one_ends_the_history_of_its_key():
+def test_a_change_with_a_slow_clocks_time_expires_no_earlier_than_the_change_before_it():
     async def put(host, value):
         body = await world.api.request(host, "PUT", "/v2/keys/a", f"value={value}")
         return json.loads(body)["node"]["modifiedIndex"]
@@ -127,9 +127,9 @@ def test_a_change_that_expires_before_an_earlier_one_ends_the_history_of_its_key
         query = {"api": 2, "key": b64encode(b"/a").decode()}
         page = json.loads(await world.api.request(host, "POST", "/vard/history", query))
         found = [(each["revision"], b64decode(each["value"])) for each in page["changes"]]
-        assert found == [(third, b"3"), (second, b"2")]
-        with pytest.raises(Failed, match="does not go back that far for all of these keys"):
-            await world.api.request(host, "POST", "/vard/history", query | {"then": first})
+        assert found == [(third, b"3"), (second, b"2"), (first, b"1")]
+        past = await world.api.request(host, "POST", "/vard/history", query | {"then": first})
+        assert [b64decode(each["value"]) for each in json.loads(past)["keys"]] == [b"1"]
 
     profile = "members:size=1,history_bytes=100000,budget_percent=0,v2_events=1,kill"
     with simulated_world(profile, 0, Schedule()) as (world, run):
