@@ -38,6 +38,7 @@ class ErrorText(Enum):
         "not enough started members",
         "status code 500",  # all that v2 says in both cases
     )
+    LEADER_CHANGED = ("leader changed",)
     NO_STABLE_LEADER = ("leader changed", "no leader", "timed out")
     SENT_TO_LEARNER = ("not supported for learner",)
     NOT_PROMOTABLE = ("only promote a learner",)

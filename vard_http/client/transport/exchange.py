@@ -14,7 +14,7 @@ from http import HTTPStatus
 from typing import TypeAlias, TypeVar
 from urllib.parse import urljoin, urlsplit
 
-from vard_http.client._error_texts import REJECTED_BEFORE_PROPOSAL
+from vard_http.client._error_texts import REJECTED_BEFORE_PROPOSAL, ErrorText
 from vard_http.client.compat import renamed_keywords
 from vard_http.client.errors import ClusterUnavailable, EtcdError, InvalidAnswer, OutcomeUnknown
 from vard_http.client.model import Response, error_from_response
@@ -152,6 +152,7 @@ def decide(outcome: Response | Failure, *, repeatable: bool, final: bool = False
 def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) -> Operation[T]:
     """Tries each endpoint once, until one gives a final response. Returns the call's result.
 
+    A member that fails a read because the leader has changed is tried a second time.
     Raises the errors of `call.read`, OutcomeUnknown, and ClusterUnavailable if all endpoints fail.
     If the call is cancelled while it waits, the next call begins with another endpoint. Otherwise a
     caller with a shorter timeout than the client's would never leave a member that hangs.
@@ -159,7 +160,10 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
     errors: dict[str, str] = {}
     timeout = call.timeout if timeout is None else timeout
     order = endpoints.order() if call.endpoint is None else (endpoints.normalize(call.endpoint),)
-    for endpoint in order:
+    remaining = list(order)
+    while remaining:
+        endpoint = remaining.pop(0)
+        is_first_try = endpoint not in errors
         probe_first = not call.request.repeatable and endpoint != order[-1]
         attempt = Attempt(endpoint, call.request, timeout, probe_first=probe_first)
         try:
@@ -181,6 +185,8 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
         endpoints.avoid(endpoint)
         if decision is Decision.UNKNOWN:
             raise OutcomeUnknown(errors)
+        if is_first_try and ErrorText.LEADER_CHANGED.matches(errors[endpoint]):
+            remaining.append(endpoint)  # That member works, and now knows the new leader.
     raise ClusterUnavailable(errors)
 
 
