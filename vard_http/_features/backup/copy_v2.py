@@ -300,8 +300,9 @@ class V2Copier:
         subtree = _list(client, path)
         if subtree.etcd_index < reached or not self.has_one_history():
             raise TransferError(
-                "a server may have been restored from a backup during this run, so copied keys may"
-                " be missing. Run this again; if no client has moved yet, with --overwrite"
+                "a server may have been restored from a backup during this run, or was compacted"
+                " just before it became unreachable, which would hide that. So copied keys may be"
+                " missing. Run this again; if no client has moved yet, with --overwrite"
             )
         self._reached[client] = max(self._reached[client], subtree.etcd_index)
         return subtree
