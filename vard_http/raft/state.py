@@ -299,7 +299,7 @@ class State:
 
         The lower bound exceeds the lease that voters grant their leader, so the first candidate is
         not rejected for being a millisecond early. The upper bound keeps the time without a leader
-        below two timeouts.
+        below two timeouts, except after `record_congestion`.
         """
         timeouts = self._timeouts()
         self.randomized_timeout = self.rng.randrange(timeouts.start, timeouts.stop)

@@ -41,6 +41,7 @@ from vard_http._member.statemachine.mvcc.keys.stamps import is_deletion, revisio
 # A step of the event loop takes this many changes or keys, which is a few milliseconds.
 _SLICE_CHANGES: Final = 1000
 _SLICE_KEYS: Final = 1000
+"""A search pauses after this many changes or keys, so that other requests are served."""
 
 _MAX_COMPARED_CHANGES: Final = 200
 """A comparison reads from the disk. Beyond this many changes, keys count as different."""

@@ -46,6 +46,7 @@ CACHE_DIVISOR: Final = 32
 _SMALL_LIMIT_BYTES: Final = 1 << 30
 """From this limit on, the share that the keys do not get covers the usual log."""
 _SMALL_LOG_DIVISOR: Final = 4
+"""With a quarter of the usual log and buffers, a full member of 256 MiB can catch up."""
 
 _MAX_CATCH_UP_FACTOR: Final = 4
 _BYTES_PER_CATCH_UP_FACTOR: Final = 512 << 20

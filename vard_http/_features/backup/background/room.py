@@ -30,6 +30,7 @@ CHECK_INTERVAL_SECONDS: Final = 0.1
 """A check without a shortage reads nothing, and clients write only a few MB in this time."""
 
 _MIN_REST_SECONDS: Final = 1.0
+"""The backups are examined at most this often, unless writes lack space."""
 _REST_FACTOR: Final = 50
 """On a disk that stays tight, each check lists the files, of which a day can leave 40,000."""
 _MAX_REST_SECONDS: Final = 30.0
