@@ -62,6 +62,7 @@ nav:
       - History and undo: guides/history.md
       - Backup and restore: guides/backups.md
       - Upgrade and rollback: guides/upgrade.md
+      - Releases before 0.12: guides/earlier-releases.md
       - Networking: guides/networking.md
       - Migration: guides/migration.md
       - A standby: guides/standby.md
@@ -93,10 +94,12 @@ nav:
       - A tour of the Raft code: internals/raft-tour.md
       - Storage and the v3 store: internals/v3-store.md
       - The decision at a start: internals/start.md
+      - Membership and repairs: internals/membership.md
+      - The choice of the leader: internals/leadership.md
       - Fairness: internals/fairness.md
       - Recovery from a full store: internals/quota.md
       - The standby: internals/standby.md
-      - Continuous backup: internals/continuous-backup.md
+      - Backups: internals/backups.md
       - The web UI's endpoints: internals/web-ui.md
       - Departures from Raft.v: internals/raft.md
       - Verification: internals/verification.md

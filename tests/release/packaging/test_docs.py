@@ -21,7 +21,8 @@ INTERNALS = tuple(
     f"docs/internals/{name}.md"
     for name in (
         "architecture",
-        "continuous-backup",
+        "backups",
+        "leadership",
         "raft",
         "raft-tour",
         "standby",
