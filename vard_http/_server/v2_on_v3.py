@@ -64,6 +64,8 @@ class V2OnV3:
         self._tasks.append(asyncio.ensure_future(self._keys.run_expiry()))
         self._tasks.append(asyncio.ensure_future(self._upstream.leases.run()))
         await self._upstream.start()
+        # The gateway's own writes were admitted beside an incomplete mirror.
+        self._replica.key_memory.drop_credit()
 
     def close(self) -> None:
         """Cancels the background tasks."""

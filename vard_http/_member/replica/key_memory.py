@@ -236,6 +236,10 @@ class KeyMemory:
         self._credit_bytes = max(0, min(room // _CREDIT_DIVISOR - size, _MAX_CREDIT_BYTES))
         return not is_full
 
+    def drop_credit(self) -> None:
+        """Makes the next write calculate the room anew. Keys that are loaded use up no credit."""
+        self._credit_bytes = 0
+
     def rejects(self, command: Command) -> bool:
         """Returns whether a v2 write must fail. Ask only if `is_enforced`."""
         size = added_bytes(command)

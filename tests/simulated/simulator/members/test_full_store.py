@@ -34,6 +34,7 @@ from vard_http._base.util import memory_limit
 from vard_http._base.util.memory_limit import KEY_MEMORY_BYTES, MemoryLimit
 from vard_http._member.statemachine.mvcc.builder import StoreBuilder
 from vard_http._member.statemachine.mvcc.keys.obsolete import ObsoleteRows
+from vard_http._server import local_upstream
 from vard_http.raft import Raft
 from vard_http.raft.messages import AppendEntries
 
@@ -305,6 +306,26 @@ def test_compactions_are_large_and_leave_each_revision_for_five_seconds(live_key
         assert 2 < len(compactions) <= 20
 
     simulate(scenario)
+
+
+def test_a_gateways_write_during_its_start_makes_no_room_for_new_keys():
+    """It was admitted while the mirror was still empty."""
+
+    async def scenario(world):
+        for number in range(10):
+            assert await put(world, b"/legacy/%d" % number, 50_000)
+        flags = {"v2-data": "v3:/legacy", "listen-vard-urls": "", "memory-limit-bytes": 600_000}
+        decode_update = local_upstream._decode_update
+
+        async def decode_late(responses, prefix):
+            await asyncio.sleep(1)
+            return await decode_update(responses, prefix)
+
+        with mock.patch.object(local_upstream, "_decode_update", decode_late):
+            await restart(world, **flags)
+        assert not await put(world, b"/new", 1)
+
+    simulate(scenario, "size=1", quota_mode="alarm")
 
 
 def test_a_large_update_is_not_starved_by_small_ones():
