@@ -59,3 +59,12 @@ def test_no_command_waits_for_the_deletion_of_a_pod():
     commands = re.findall(r"kubectl [^`\n]*\bdelete [^`\n]*\bpods?\b[^`\n]*", text)
     assert commands
     assert not [command for command in commands if "--wait=false" not in command]
+
+
+def test_the_changelog_lists_data_loss_and_security_first():
+    """Releases before 0.12 list them among their upgrade notes."""
+    text = (ROOT / "CHANGELOG.md").read_text().partition("## [0.11.0]")[0]
+    for release in text.split("\n## ")[1:]:
+        before, _, section = release.partition("\n### Data loss and security\n")
+        assert not section or "\n### " not in before
+        assert release.count("**Security:**") == section.split("\n### ")[0].count("**Security:**")
