@@ -150,14 +150,18 @@ def reject_requests(monkeypatch, error_code):
 def test_the_manuals_policy_is_enough(s3, member, monkeypatch):
     page = (DOCS / "guides/backups.md").read_text()
     policy = json.loads(re.search(r'(?s)\{"Version".*?\n\n', page)[0])
+    is_reader = False
     actions = {"ListObjectsV2": "ListBucket", "ListMultipartUploads": "ListBucketMultipartUploads"}
 
     def error_code(operation, arguments):
+        action = f"s3:{actions.get(operation, operation)}"
+        if is_reader and action not in ("s3:ListBucket", "s3:GetObject"):
+            return "AccessDenied"
         resource = "/".join(filter(None, ["arn:aws:s3:::BUCKET", arguments.get("Key")]))
         for each in policy["Statement"]:
             prefix = each["Condition"]["StringLike"]["s3:prefix"] if "Condition" in each else "*"
             if (
-                f"s3:{actions.get(operation, operation)}" in each["Action"]
+                action in each["Action"]
                 and fnmatch(resource, each["Resource"])
                 and fnmatch(arguments.get("Prefix", ""), prefix)
             ):
@@ -171,6 +175,7 @@ def test_the_manuals_policy_is_enough(s3, member, monkeypatch):
         wait_until(lambda: not any("-r1-" in file.name for file in open_place(place).files()))
         run("backup", "--endpoint", server.endpoint, place)
         assert not metric(server.endpoint, "failures_total")
+    is_reader = True
     assert keys(place) == "ab"
     assert all(report["verified"] for report in inspect(place)["backups"])
     assert "AccessDenied" in rejection(f"{URL}/other")

@@ -51,6 +51,10 @@ def test_all_stages_have_one_base_with_a_fixed_python_and_debian() -> None:
     assert re.search(r"^ARG BASE=python:3\.\d+-slim-\w+$", DOCKERFILE, re.MULTILINE)
 
 
+def test_the_images_can_back_up_to_a_bucket() -> None:
+    assert re.findall(r"pip install .* '(\.\S*)'", DOCKERFILE) == [".[s3]"]
+
+
 def test_the_image_runs_as_a_dedicated_numeric_user_and_group() -> None:
     (number,) = re.findall(r"^USER ([1-9]\d*):\1$", DOCKERFILE, re.MULTILINE)
     made = re.findall(r"groupadd --gid (\d+) .* useradd --uid (\d+) --gid (\d+) ", DOCKERFILE)

@@ -1,4 +1,4 @@
-"""A restore to a time has all writes before it, whichever leader has stored them."""
+"""A continuous backup soon has all writes before a time, whichever leader has stored them."""
 
 import asyncio
 
@@ -17,6 +17,8 @@ pytestmark = pytest.mark.ci
 
 PROFILE = "members:size=3,backup_minutes=60,election_ms=500,skew_percent=0,budget_percent=0,kill"
 MARGIN = SECOND // 20
+UPLOAD_SECONDS = 0.3
+"""Covers the upload itself, and the steps in which the leader waits for the next."""
 
 
 @pytest.mark.parametrize("pause_seconds", [1.6, 2, 2.5])
@@ -45,6 +47,23 @@ def test_a_paused_leader_hides_no_write_of_its_successor(pause_seconds):
             assert read_place(source, target, "", world.root / "restored").revision == revision
 
     writes = []
+    with simulated_world(PROFILE, 0, Schedule()) as (world, run):
+        world.site.start()
+        run(scenario())
+
+
+def test_the_location_has_each_write_two_seconds_later():
+    async def scenario():
+        await world.site.until_serving()
+        await asyncio.sleep(5)
+        (leader,) = world.site.leaders
+        source = Source(LocalDirectory(world.bucket.directory), world.bucket.identities)
+        for _ in range(10):
+            response = await world.api.call(leader, "KV/Put", pb.PutRequest(b"key", b"value"))
+            await asyncio.sleep(2 + UPLOAD_SECONDS)
+            newest = read_place(source, Target(), "", world.root / "restored")
+            assert newest.revision == response.header.revision
+
     with simulated_world(PROFILE, 0, Schedule()) as (world, run):
         world.site.start()
         run(scenario())

@@ -41,9 +41,11 @@ def test_each_reference_in_a_message_of_a_release_leads_to_its_text():
     for reference in (
         "docs/gateway.md",
         "docs/helm.md",
+        "docs/operations.md#members-whose-data-differ",
         "docs/operations.md#new-addresses",
         "docs/tools.md",
         "docs/troubleshooting.md",
+        *(f"docs/helm.md#{section}" for section in helm_sections),
         *(f"docs/helm-reference.md#{section}" for section in helm_sections),
     ):
         assert (manual.directory().parent / reference.partition("#")[0]).exists()

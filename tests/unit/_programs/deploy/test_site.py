@@ -21,7 +21,7 @@ from vard_http._base.dial.validity import first_to_expire
 from vard_http._member.net.tls import TlsContexts, TlsError
 from vard_http._programs.cli import main
 from vard_http._programs.deploy import certificates
-from vard_http._programs.deploy.bundle import read_bundle
+from vard_http._programs.deploy.bundle import read_bundle, read_config
 from vard_http._programs.deploy.handshakes import check_against_installed
 from vard_http._programs.deploy.plan import DeployError, Plan
 from vard_http._programs.deploy.site import changing_site
@@ -72,6 +72,12 @@ def test_old_and_renewed_certificates_pass_strict_checks_in_any_combination():
         connect(f"{one}/{name}/{name}-peer", f"{other}/a/a-peer", HOSTS[name], "peer-ca.pem")
         for host in (HOSTS[name], "lb.example", "localhost"):
             connect(f"{one}/{name}/{name}", f"{other}/shop/shop", host)
+
+
+def test_a_member_keeps_hourly_backups_for_a_day():
+    config = read_config(SITE / "a/vard-http.yaml")
+    assert config.backup_dir
+    assert (config.backup_interval, config.backup_keep) == (3600 * 10**9, 24)
 
 
 def test_a_clients_certificate_is_not_a_peers():
