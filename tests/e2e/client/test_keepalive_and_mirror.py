@@ -1,15 +1,20 @@
-"""`keep` and `mirror` of the v2 clients, on etcd and on vard_http."""
+"""`keep` and `mirror` of the v2 clients, on etcd and on vard_http, and a mirror's refusals."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.e2e.client.clusters import Balancer
+from tests.harness.clients.reports import enable_v2_auth, enable_v3_auth, v2_client, v3_client
 from tests.harness.in_process.client_steps import error, make_response, play
 from tests.harness.servers.processes import start_server
-from vard_http.client import AsyncClient, Client, KeyNotFound, Result
+from tests.harness.waiting import wait_until
+from vard_http.client import AsyncClient, Client, KeyNotFound, Result, Unauthorized, v3
 from vard_http.client.key_api import KeyApi
+from vard_http.client.recipes import mirror
 from vard_http.client.transport.endpoints import Endpoints
+from vard_http.client.v3 import accounts
+from vard_http.embed import Server
 
 pytestmark = pytest.mark.ci
 
@@ -81,3 +86,41 @@ def test_lost_events_make_a_mirror_reload() -> None:
     now = make_response(200, {"action": "get", "node": {"key": "/config", "dir": True}}, 5000)
     changed, _ = play(key_api.change(key_api.watch("/config/", 7)), error(401), now)
     assert changed is None
+
+
+def test_a_mirror_that_was_refused_follows_again_in_v3(monkeypatch):
+    monkeypatch.setattr(mirror, "_RETRY_AFTER_ERROR_SECONDS", 0.05)
+    with Server(bcrypt_cost=4) as server, v3_client(server) as client:
+        client.put("/config/colour", "blue")
+        with client.mirror("/config") as config, v3_client(server, "root") as root:
+            enable_v3_auth(server)
+            server.restart()
+            root.put("/config/colour", "green")
+            with pytest.raises(v3.Refused, match="user name is empty"):
+                wait_forever(config)
+            assert config["colour"] == "blue"
+            root.call(accounts.disable_auth())
+            wait_until(lambda: config["colour"] == "green", "the mirror follows again")
+            config.wait()
+
+
+def test_a_mirror_that_was_refused_follows_again_in_v2(monkeypatch):
+    monkeypatch.setattr(mirror, "_RETRY_AFTER_ERROR_SECONDS", 0.05)
+    with Server(bcrypt_cost=4) as server, v2_client(server) as client:
+        client.set("/config/colour", "blue")
+        with client.mirror("/config") as config, v2_client(server, "root") as root:
+            enable_v2_auth(server)
+            root.revoke_permissions("guest", read=["/*"])
+            server.restart()
+            root.set("/config/colour", "green")
+            with pytest.raises(Unauthorized):
+                wait_forever(config)
+            assert config["colour"] == "blue"
+            root.disable_auth()
+            wait_until(lambda: config["colour"] == "green", "the mirror follows again")
+            config.wait()
+
+
+def wait_forever(config):
+    while True:
+        config.wait()

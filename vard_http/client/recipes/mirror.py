@@ -5,15 +5,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
+from vard_http.client.errors import ClientError
 from vard_http.client.model import Node
 from vard_http.client.recipes.queueing import retry_while_unavailable
 from vard_http.client.runtime._tasks import BackgroundTasks
 from vard_http.client.runtime.methods import coroutine_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource, wait_for
-from vard_http.client.transport.exchange import Operation
+from vard_http.client.transport.exchange import Operation, Pause
 from vard_http.client.watching import BaseWatcher
+
+_RETRY_AFTER_ERROR_SECONDS: Final = 5.0
+"""An attempt can cost the cluster a password check, or a read of all keys."""
 
 
 class BaseMirror(ClientResource, Mapping[str, str]):
@@ -22,7 +26,8 @@ class BaseMirror(ClientResource, Mapping[str, str]):
     `config["colour"]` is the value of `/config/colour`, as a string. Reading it sends no request.
     Each read sees one revision, so use `items()` for several keys that belong together. The mirror
     follows the cluster, and loads everything again after a lost connection or lost events; `wait`
-    waits for a change. A blocking mirror also follows the cluster in the child of a fork.
+    waits for a change. While the cluster is unreachable or refuses the client, the mirror shows its
+    last state and keeps trying. A blocking mirror also follows the cluster in the child of a fork.
     """
 
     def __init__(self, client: ClientResource, directory: str) -> None:
@@ -31,6 +36,8 @@ class BaseMirror(ClientResource, Mapping[str, str]):
         self._values: dict[str, str] = {}
         """A revision changes or replaces it in one step, so readers need no lock."""
         self._changed = asyncio.Event()
+        self._error: ClientError | None = None
+        """Says why the mirror does not follow the cluster, until it has been loaded again."""
         self._tasks: BackgroundTasks | None = None
         self._is_open = False
         self._was_watch_open = False
@@ -60,7 +67,7 @@ class BaseMirror(ClientResource, Mapping[str, str]):
     async def wait(self) -> None:
         """Waits until something has changed since the last `wait`, or since the mirror started.
 
-        Raises the cluster's error if the watch has failed, as when read permission was revoked.
+        Raises the cluster's error while that refuses the mirror, as without read permission.
         """
         await self._follow_in_this_process()
         await self._changed.wait()
@@ -68,6 +75,8 @@ class BaseMirror(ClientResource, Mapping[str, str]):
         (task,) = self._tasks.tasks
         if task.done():
             task.result()  # raises the error that ended the task
+        if self._error is not None:
+            raise self._error.with_traceback(None)
         self._changed.clear()
 
     async def _begin(self) -> None:
@@ -124,19 +133,33 @@ class BaseMirror(ClientResource, Mapping[str, str]):
         return closed != self._known_closed
 
     def _follow(self) -> Operation[None]:
-        """Applies one revision at a time, and reloads everything when events do not suffice."""
+        """Applies events, and reloads everything when they do not suffice.
+
+        No error of the cluster ends it, since a program that only reads would never notice that.
+        """
         while True:
-            watch = self._key_api.watch(self._prefix, self.revision)
-            changes: list[Node] = []
-            is_in_doubt = partial(self._may_be_another_server, watch)
-            while node := (yield from self._key_api.change(watch, is_in_doubt)):
-                changes.append(node)
-                if watch.after >= node.modified_index:  # the last event of its revision
-                    self._apply(changes, watch.after)
-                    changes = []
-            listing = yield from retry_while_unavailable(self._load)
-            assert listing is not None
-            self._update_all(*listing)
+            try:
+                if self._error is None:
+                    yield from self._apply_events()
+                listing = yield from retry_while_unavailable(self._load)
+            except ClientError as error:
+                self._error = error
+                self._changed.set()
+                yield Pause(_RETRY_AFTER_ERROR_SECONDS)
+            else:
+                assert listing is not None
+                self._update_all(*listing)
+
+    def _apply_events(self) -> Operation[None]:
+        """Applies one revision at a time, and returns when everything has to be loaded again."""
+        watch = self._key_api.watch(self._prefix, self.revision)
+        changes: list[Node] = []
+        is_in_doubt = partial(self._may_be_another_server, watch)
+        while node := (yield from self._key_api.change(watch, is_in_doubt)):
+            changes.append(node)
+            if watch.after >= node.modified_index:  # the last event of its revision
+                self._apply(changes, watch.after)
+                changes = []
 
     def _apply(self, changes: list[Node], revision: int) -> None:
         start = len(self._prefix)
@@ -156,6 +179,7 @@ class BaseMirror(ClientResource, Mapping[str, str]):
     def _set_all(self, nodes: list[Node], revision: int) -> None:
         self._values = {node.key[len(self._prefix) :]: node.value or "" for node in nodes}
         self.revision = revision
+        self._error = None
 
     def _update_all(self, nodes: list[Node], revision: int) -> None:
         """Replaces the contents, and wakes `wait` unless they and the revision are as before."""
