@@ -305,3 +305,20 @@ def test_a_log_that_ends_before_the_database_is_named(tmp_path: Path) -> None:
         assert "warning" not in run("import", "--data-dir", data, "--into", tmp_path / "whole")
         wal.write_bytes(earlier)
         assert "its log ends at" in run("import", "--data-dir", data, "--into", tmp_path / "cut")
+
+
+def test_what_was_deleted_since_an_earlier_import_stays_and_is_named() -> None:
+    with start_server("etcd") as etcd, start_server("vard") as vard:
+        add_users(etcd)
+        for key in ("kept", *(f"old{number:02}" for number in range(12))):
+            put(etcd, key, "1")
+        assert "only in" not in import_keys(etcd, vard)
+        post_v3(etcd, "kv/deleterange", key=to_base64("old"), range_end=to_base64("ole"))
+        post_v3(etcd, "auth/user/delete", name="u")
+        post_v3(etcd, "auth/role/delete", role="r")
+        output = import_keys(etcd, vard, "--overwrite")
+        url = vard.endpoint.client_url
+        assert f"12 more keys are only in {url}: old00, old01, " in output
+        assert "old09, ...\n" in output
+        assert f"2 users and roles are only in {url}: role r, user u\n" in output
+        assert get_v3(vard, "old11") == "1"

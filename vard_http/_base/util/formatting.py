@@ -5,7 +5,7 @@ from typing import Final
 
 UNKNOWN: Final = "-"
 
-_MAX_PATHS_IN_SUMMARY: Final = 10
+MAX_PATHS_IN_SUMMARY: Final = 10
 _SIZE_UNITS: Final = "BKMGTP"
 _AGE_UNITS: Final = (("d", 86_400), ("h", 3600), ("m", 60))
 
@@ -53,8 +53,8 @@ def printable_path(path: bytes) -> str:
 
 def summarize_paths(paths: Sequence[bytes]) -> str:
     """Formats the first few paths for a message."""
-    summary = ", ".join(map(printable_path, paths[:_MAX_PATHS_IN_SUMMARY]))
-    return summary + ", ..." if len(paths) > _MAX_PATHS_IN_SUMMARY else summary
+    summary = ", ".join(map(printable_path, paths[:MAX_PATHS_IN_SUMMARY]))
+    return summary + ", ..." if len(paths) > MAX_PATHS_IN_SUMMARY else summary
 
 
 def pluralize(number: int, one: str, many: str) -> str:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from vard_http._base.pb.administration import User
 from vard_http._base.pb.protobuf import DecodeError, decode
-from vard_http._base.util.formatting import pluralize_all
+from vard_http._base.util.formatting import pluralize, pluralize_all, summarize_paths
 from vard_http._base.util.randomness import secure_rng
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.etcd.bbolt import DatabaseReader
@@ -33,7 +33,8 @@ def copy_accounts(source: V3Server, target: V3Server, *, overwrite: bool = False
 
     Unless `overwrite` is set, existing users keep their passwords, and a user or role with more
     rights in the target is left unchanged, which raises TransferError. If the source has
-    authentication enabled, it is enabled in the target too.
+    authentication enabled, it is enabled in the target too. Users and roles that only the target
+    has stay there, and are named: they may have been deleted in the source since an earlier import.
     """
     for _ in range(MAX_PASSES):
         wanted = _read_grants(source)
@@ -44,6 +45,9 @@ def copy_accounts(source: V3Server, target: V3Server, *, overwrite: bool = False
         _send_requests(requests, source, target)
     else:
         raise TransferError(f"the users of {source.url} change faster than they can be copied")
+    if extra := [" ".join(name).encode() for name in found if name not in wanted]:
+        count = pluralize(len(extra), "user or role is", "users and roles are")
+        yield f"{count} only in {target.url}: {summarize_paths(extra)}"
     conflicts = [" ".join(name) for name in found if name in wanted and found[name] - wanted[name]]
     if conflicts:
         raise TransferError(

@@ -8,7 +8,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from vard_http._base.util.formatting import pluralize, pluralize_all, summarize_paths
+from vard_http._base.util.formatting import (
+    MAX_PATHS_IN_SUMMARY,
+    pluralize,
+    pluralize_all,
+    summarize_paths,
+)
 from vard_http._features.backup.copy_leases import LeaseCopier
 from vard_http._features.backup.errors import TransferError
 from vard_http._features.backup.etcd.database import missing_leases_note
@@ -27,8 +32,15 @@ class _Comparison:
     total: int = 0
     different: int = 0
     extra: int = 0
+    first_extra: list[bytes] = field(default_factory=list)
     conflicts: list[bytes] = field(default_factory=list)
     too_large: list[bytes] = field(default_factory=list)
+
+    def add_extra(self, key: bytes) -> None:
+        """Counts a key that only the target has, and keeps as many as a summary needs."""
+        self.extra += 1
+        if len(self.first_extra) <= MAX_PATHS_IN_SUMMARY:
+            self.first_extra.append(key)
 
 
 class V3Copier:
@@ -68,11 +80,11 @@ class V3Copier:
         self._leases.begin_pass()
         comparison = _Comparison(self._source.revision())
         for wanted, existing in _join(self._source.all_keys(), self._target.all_keys()):
-            if wanted is None:
-                comparison.extra += 1
-            else:
+            if wanted is not None:
                 comparison.total += 1
                 self._copy_key(wanted, existing, comparison)
+            elif existing is not None:
+                comparison.add_extra(existing.key)
         self._writer.flush()
         self._leases.renew_due()
         return comparison
@@ -121,7 +133,7 @@ class V3Copier:
         report = [summary]
         if comparison.extra:
             extra = pluralize(comparison.extra, "more key is", "more keys are")
-            report.append(f"{extra} only in {target}")
+            report.append(f"{extra} only in {target}: {summarize_paths(comparison.first_extra)}")
         if self._leases.orphans:
             report.append(missing_leases_note(self._leases.orphans))
         return report
