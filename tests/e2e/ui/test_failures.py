@@ -1,6 +1,7 @@
 """An action that is refused, fails or is interrupted loses no data, and says what has happened."""
 
 import json
+import re
 
 import pytest
 from playwright.sync_api import expect
@@ -20,20 +21,27 @@ from tests.e2e.ui.steps import (
     write_dump,
 )
 from tests.harness.clients.browser import open_page
-from tests.harness.clients.reports import enable_v3_auth, send
+from tests.harness.clients.reports import enable_v3_auth, send, v3_client
 from vard_http import embed
+from vard_http._apis.httpapi import history_queries
 
 
 def time_out_after_applying(page, url):
-    """Answers writes as a member does whose leader has failed after it replicated them."""
+    """Answers writes as a member does whose leader has failed after it replicated them.
+
+    Returns a list that gets each write.
+    """
+    writes = []
 
     def answer(route):
         if route.request.method == "GET":
             return route.continue_()
+        writes.append(route.request)
         route.fetch()
         return route.fulfill(status=503, json={"message": "etcdserver: request timed out"})
 
     page.route(url, answer)
+    return writes
 
 
 @pytest.mark.ci
@@ -55,12 +63,71 @@ def test_a_write_that_times_out_is_not_reported_as_not_done(cluster, page, api, 
     put(cluster.leader(), key, "1")
     put_v3(cluster.leader(), key.encode(), b"1")
     (open_key if api == 2 else open_v3)(page, key)
-    time_out_after_applying(page, "**/ui/v2/keys/**" if api == 2 else "**/kv/txn")
+    writes = time_out_after_applying(page, "**/ui/v2/keys/**" if api == 2 else "**/kv/txn")
     press(page, "Delete" if action == "Delete" else "Copy or rename")
     if action == "Rename":
         page.get_by_label("New name").fill("/unknown-renamed")
     press(page.get_by_role("dialog"), action)
     expect(page.locator(".message:visible").last).to_contain_text("may have been applied")
+    assert len(writes) == 1
+
+
+def send_twice(route):
+    """Acts like a browser whose reused connection has closed before the response."""
+    if route.request.method != "GET":
+        route.fetch()
+    route.continue_()
+
+
+@pytest.mark.parametrize("api", [2, 3])
+def test_a_save_that_the_browser_repeats_is_not_reported_as_not_done(cluster, page, api):
+    put(cluster.leader(), "/repeated", "old")
+    put_v3(cluster.leader(), b"/repeated", b"old")
+    (open_key if api == 2 else open_v3)(page, "/repeated")
+    page.route("**/ui/v2/keys/**" if api == 2 else "**/kv/txn", send_twice)
+    view = page.locator("#keys-v2" if api == 2 else "#keys-v3")
+    edit(view, "new")
+    press(view, "Save")
+    expect(view.locator(".card > .message")).to_contain_text("The key already has this value")
+
+
+def test_a_rename_that_the_browser_repeats_is_not_reported_as_not_done(cluster, page):
+    put_v3(cluster.leader(), b"renamed-twice", b"1")
+    open_v3(page, "renamed-twice")
+    page.route("**/kv/txn", send_twice)
+    press(page, "Copy or rename")
+    page.get_by_label("New name").fill("renamed-once")
+    dialog = page.get_by_role("dialog")
+    press(dialog, "Rename")
+    expect(dialog.get_by_role("alert")).to_have_text(re.compile("^renamed-once already exists"))
+    assert value_v3(cluster.leader(), b"renamed-once") == b"1"
+
+
+def test_a_rename_whose_copy_fails_deletes_nothing(cluster, page):
+    keys = [f"/halfway/{name}" for name in "abc"]
+    for key in keys:
+        put(cluster.leader(), key, "1")
+    open_key(page, "/halfway")
+    refusal = {"errorCode": 107, "message": "refused"}
+    page.route("**/ui/v2/keys/arrived/c*", lambda route: route.fulfill(status=400, json=refusal))
+    press(page, "Copy or rename")
+    page.get_by_label("New name").fill("/arrived")
+    press(page.get_by_role("dialog"), "Rename")
+    expect(page.get_by_role("dialog")).to_contain_text("The operation is incomplete. /arrived/c")
+    assert [value(cluster.leader(), key) for key in keys] == ["1"] * 3
+
+
+def test_an_undo_that_is_too_large_restores_nothing_and_says_so(browser, monkeypatch):
+    monkeypatch.setattr(history_queries, "MAX_POINT_IN_TIME_BYTES", 1000)
+    with embed.Server() as server, v3_client(server) as client:
+        for name in "ab":
+            client.put(f"large/{name}", "x" * 600)
+        with open_page(browser, server.endpoint, "/ui#folder/large%2F") as page:
+            press(page, "Delete folder")
+            press(page, "Delete 2 keys")
+            press(page, "Undo")
+            expect(page.get_by_role("dialog")).to_contain_text("Too much has changed")
+        assert not client.range("large/")
 
 
 def test_an_edit_that_begins_while_another_key_is_read_is_not_discarded_unasked(cluster, page):

@@ -497,7 +497,7 @@ export class Editor {
         ? this.api.create(this.node.key, wanted)
         : this.api.write(this.node, wanted));
       this.#setSaving(false);
-      if (saved.is !== "ok") return await this.#handleRejection(saved);
+      if (saved.is !== "ok") return await this.#handleRejection(saved, wanted.raw);
       this.offset = saved.offset;
       this.#hideConflict();
       // Stay in edit mode if the user typed more while the request was in flight.
@@ -520,12 +520,15 @@ export class Editor {
     this.#updateControls();
   }
 
-  async #handleRejection({ is, node, text }) {
+  async #handleRejection({ is, node, text }, raw) {
     if (is === "forbidden") {
       this.#showMessage("You may not write this key.", "bad");
       if (await signIn(this.api.cluster, this.api.name)) await this.save();
     } else if (is === "changed") {
-      this.#showMessage("Not saved: another client changed the key.", "bad");
+      // A browser repeats a request whose connection breaks, so the other write may be this one.
+      if (node.raw === raw && raw !== this.node.raw)
+        this.#showMessage("The key already has this value, from this write or another.", "warn");
+      else this.#showMessage("Not saved: another client changed the key.", "bad");
       if (!node.dir) {
         this.gone = false;
         this.#showConflictWith(node);

@@ -122,8 +122,9 @@ async function transferV3(v3, from, to, rename) {
   if (isOwned(node)) throw new Error(USE_KUBECTL);
   if (to === from) throw new Error("The new name must not be the old one.");
   const { is, text } = await (rename ? v3.rename(node, to) : v3.create(to, node));
-  const conflict = `${v3.show(to)} already exists, or another client changed the key`;
-  if (is !== "ok") throw new Error(`Nothing was written: ${is === "changed" ? conflict : text}.`);
+  // A browser repeats a request whose connection breaks, so this write may be the conflicting one.
+  if (is === "changed") throw new Error(`${v3.show(to)} already exists, or the key has changed.`);
+  if (is !== "ok") throw new Error(`Nothing was written: ${text}.`);
 }
 
 // Prompts for a new name, then copies or renames a key or a whole directory. Resolves to the new
