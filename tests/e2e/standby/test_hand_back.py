@@ -8,6 +8,8 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -16,6 +18,7 @@ import pytest
 from msgspec.structs import replace
 
 from loadtest.releases import source_of
+from tests.harness.clients.v2 import get
 from tests.harness.clients.v3 import post_v3, to_base64
 from tests.harness.servers.processes import Endpoint, Server, etcd_release, start_server
 from tests.harness.servers.standby import (
@@ -25,6 +28,7 @@ from tests.harness.servers.standby import (
     enable_auth,
     etcdctl,
     fails,
+    jwt_setting,
     kill_command,
     succeeds,
     url_of,
@@ -32,6 +36,7 @@ from tests.harness.servers.standby import (
 )
 from tests.harness.servers.transfers import run
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from vard_http._features.standby.hand_back.journal import Journal, Step
 from vard_http._features.standby.source import SourceConnection
 from vard_http.client import ClientError
@@ -49,9 +54,9 @@ class Killed(BaseException):
 class Site:
     """Has the old cluster, and the shell commands that replace it by etcd."""
 
-    def __init__(self, old, directory, *, same_address):
+    def __init__(self, old, directory, *, same_address, flags=SOURCE_FLAGS):
         self.old = old
-        self.etcd = Server("etcd", old.endpoint if same_address else None, extra_flags=SOURCE_FLAGS)
+        self.etcd = Server("etcd", old.endpoint if same_address else None, extra_flags=flags)
         self.file = directory / "back.db"
         self._pid_file = directory / "pid"
         self._to = () if same_address else ("--to", url_of(self.etcd))
@@ -132,6 +137,44 @@ def test_etcd_gets_everything_and_clients_log_in_again(site):
             anonymous.put("k", "anonymous")
     assert "already" in succeeds(site.old, *site.command("false"))
     assert site.file.stat().st_mode & 0o777 == 0o600
+
+
+def test_a_watch_resumes_and_a_jwt_of_the_same_key_stays_valid(tmp_path):
+    flags = (*SOURCE_FLAGS, f"--auth-token={jwt_setting(tmp_path)}")
+    with (
+        start_server("vard", flags) as old,
+        closing(Site(old, tmp_path, same_address=True, flags=flags)) as site,
+    ):
+        enable_auth(old)
+        with client(old, **ROOT) as root, root.watch("k") as events:
+            revisions = [root.put("k", value) for value in "ab"]
+            assert next(events).kv.revision == revisions[0]
+            token = root.api.token
+            succeeds(old, *site.command(*site.switch))
+            revisions.append(root.put("k", "c"))
+            assert [next(events).kv.revision for _ in "bc"] == revisions[1:]
+            assert root.api.token == token
+
+
+def test_under_the_fence_reads_and_keepalives_continue_and_no_lease_expires(site):
+    with client(site.old) as user:
+        renewed, neglected = user.grant(600), user.grant(5)
+        user.put("leased", "v", lease=neglected)
+
+        def renew_until_fenced():
+            while not alarms_of(site.old):
+                user.keep_alive(neglected)
+                time.sleep(0.1)
+
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(renew_until_fenced)
+            interrupt(site, signal.SIGKILL)
+        time.sleep(7)  # The test is that nothing happens when the TTL ends.
+        assert user.get("leased").text == "v"
+        assert user.keep_alive(renewed) == 600
+        assert get(site.old, "/health").status == 503
+        assert "undone" in fails(site.old, *site.command())
+        wait_until(lambda: user.get("leased") is None, "the lease expires after the undo")
 
 
 def restart(server, source):

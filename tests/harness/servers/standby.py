@@ -88,6 +88,12 @@ def enable_auth(server):
     assert "error" not in post_v3(server, "auth/enable")
 
 
+def jwt_setting(directory):
+    """Returns a value for --auth-token with which both sides sign JWTs with one key."""
+    (directory / "jwt-key").write_text("secret" * 8)
+    return f"jwt,sign-method=HS256,priv-key={directory}/jwt-key"
+
+
 @contextmanager
 def hidden_address():
     """Yields a flag that makes a member advertise a port where nobody listens, as behind NAT."""
