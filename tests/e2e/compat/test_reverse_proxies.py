@@ -69,24 +69,31 @@ def authority(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def member(authority):
-    with secure_server(*authority.client_flags(authority.issue("member"))) as server:
+    """Requires a client certificate on its TLS port, as a member of `vard-http init` does."""
+    flags = authority.client_flags(authority.issue("member"))
+    flags += ["--client-cert-auth", f"--trusted-ca-file={authority.ca_file}"]
+    with secure_server(*flags) as server:
         yield server
 
 
-@pytest.fixture(scope="module", params=["haproxy", "nginx"])
+@pytest.fixture(scope="module", params=["haproxy", "nginx", "haproxy-to-plain-http"])
 def proxy(request, member, authority, tmp_path_factory):
-    name = request.param
+    name, _, is_plain = request.param.partition("-")
     if shutil.which(name) is None:
         pytest.skip(f"{name} is not installed")
     directory = tmp_path_factory.mktemp(name)
-    pair = authority.issue(name)
-    pem = Path(pair.cert_file).read_text() + Path(pair.key_file).read_text()
-    (directory / "proxy.pem").write_text(pem)
+    for stem in ("proxy", "client"):
+        pair = authority.issue(stem)
+        pem = Path(pair.cert_file).read_text() + Path(pair.key_file).read_text()
+        (directory / f"{stem}.pem").write_text(pem)
     shutil.copy(authority.ca_file, directory / "ca.pem")
     lease = lease_port()
     text = re.search(rf"(?s)```{name}\n(.*?)```", MANUAL.read_text())[1]
     text = text.replace("10.0.0.9:2379", f"127.0.0.1:{lease.port}")
-    text = text.replace("10.0.0.1:2379", f"127.0.0.1:{member.tls_port}")
+    if is_plain:
+        text = re.sub("ssl ca-file .* alpn h2,http/1.1", "proto h2", text)
+    member_port = member.port if is_plain else member.tls_port
+    text = text.replace("10.0.0.1:2379", f"127.0.0.1:{member_port}")
     text = text.replace("/etc/vard", str(directory))
     config = directory / "proxy.conf"
     if name == "haproxy":
@@ -98,7 +105,7 @@ def proxy(request, member, authority, tmp_path_factory):
     with running(command) as process:
         wait_until(lambda: process.poll() is not None or accepts(lease.port), f"{name} listens")
         assert process.poll() is None
-        yield Proxy(name, f"https://127.0.0.1:{lease.port}", authority.ca_file)
+        yield Proxy(request.param, f"https://127.0.0.1:{lease.port}", authority.ca_file)
     lease.release()
 
 
