@@ -35,6 +35,12 @@ def test_keep_restores_a_deleted_key_and_removes_it_at_the_end(client: Client) -
         client.get("/s/1")
 
 
+def test_keep_writes_conditionally(client: Client) -> None:
+    with client.watch("/s/1") as events, client.keep("/s/1", "here", ttl=600) as keepalive:
+        keepalive.set("there")
+        assert [next(events).action for _ in range(2)] == ["create", "compareAndSwap"]
+
+
 def test_a_mirror_follows_files_and_directories(client: Client) -> None:
     client.set("/config/db/host", "a")
     client.set("/configuration", "")

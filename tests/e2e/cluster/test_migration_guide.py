@@ -13,13 +13,15 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster.migration_guide import guide_commands
+from tests.harness.clients.v2 import get as get_v2
 from tests.harness.clients.v2 import value_of, write
 from tests.harness.clients.v3 import add_users, get, post_v3, put, to_base64
 from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.processes import Endpoint, Server, start_server
 from tests.harness.servers.stable_clusters import STABLE_LEADER
-from tests.harness.servers.transfers import run
+from tests.harness.servers.transfers import cluster_created_by, enable_auth, import_keys, only, run
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.etcd
 
@@ -131,6 +133,44 @@ def test_a_running_etcd_with_v2_and_v3_data_migrates_to_vard_and_back() -> None:
             )
         assert_migrated(vard)
         assert_migrated(fresh)
+
+
+def test_the_directory_with_the_highest_term_and_index_has_every_write(tmp_path: Path) -> None:
+    with running_cluster("etcd", 3, [STABLE_LEADER]) as old:
+        leader, lagging = old.leader(), old.followers()[0]
+        put(leader, "early", "1")
+        wait_until(lambda: get(lagging, "early", serializable=True), "the follower has a key")
+        lagging.terminate()
+        put(leader, "late", "2")
+        for server in old.servers:
+            server.kill()
+
+        def position(server: Server) -> tuple[int, int]:
+            trial = tmp_path / server.endpoint.name
+            output = run("import", "--data-dir", server.directory / "data", "--into", trial)
+            index, term = re.search(r"ends at entry (\d+) of term (\d+)", output).groups()
+            return int(term), int(index)
+
+        positions = {server: position(server) for server in old.servers}
+        chosen = max(positions, key=positions.get)
+        assert positions[lagging] < positions[chosen]
+        with cluster_created_by(1, "import", "--data-dir", chosen.directory / "data") as new:
+            assert (get(only(new), "early"), get(only(new), "late")) == ("1", "2")
+
+
+def test_v2_users_unnamed_hidden_keys_and_unused_leases_stay_in_a_running_etcd() -> None:
+    with start_server("etcd") as etcd, start_server("vard") as vard:
+        for key in ("_named/key", "_other/key", "app/_nested"):
+            write(etcd, key, "1")
+        post_v3(etcd, "lease/grant", ID="7", TTL="6000")
+        enable_auth(etcd)
+        output = import_keys(etcd, vard, "--hidden", "/_named")
+        assert value_of(vard, "_named/key") == "1"
+        for path in ("keys/_other/key", "keys/app/_nested", "auth/users/ann"):
+            assert get_v2(vard, f"/v2/{path}").status == 404
+        assert "leases" not in post_v3(vard, "lease/leases")
+        assert "v2's users" in output
+        assert "--hidden" in import_keys(etcd, vard)
 
 
 def test_a_dump_carries_hidden_keys_back_to_etcd_without_listing_them(tmp_path: Path) -> None:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
 from tests.e2e.cluster.membership import NO_RECONFIG_CHECK, dynamic_cluster, joining_server
+from tests.harness.clients.reports import send
 from tests.harness.clients.v2 import CONNECTION_ERRORS, get, metric_samples
 from tests.harness.clients.v3 import post_v3
 from tests.harness.clients.wire import Connection, request_bytes
@@ -14,6 +16,7 @@ from tests.harness.servers.ports import lease_port
 from tests.harness.servers.processes import Endpoint
 from tests.harness.servers.stable_clusters import stable_cluster
 from tests.harness.waiting import wait_until
+from vard_http.embed import Server
 
 FLAGS = [NO_RECONFIG_CHECK, "--claim-version=3.6.5", "--max-learners=2"]
 
@@ -99,3 +102,22 @@ def test_the_client_port_answers_probes_while_its_requests_wait(http_server) -> 
             assert status_of("/readyz") == 503
             second.spawn()
             assert waiting.read("PUT").status == 201
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("alarm", "readiness"), [("NOSPACE", 200), ("CORRUPT", 503)])
+def test_any_alarm_fails_health_but_only_corrupt_fails_readiness(alarm, readiness) -> None:
+    with Server() as server:
+        status, report = send(server, "GET", "/readyz?verbose")
+        checks = ["data_corruption", "serializable_read", "linearizable_read", "non_learner"]
+        assert (status, re.findall(r"\[\+\](\w+) ok", report.decode())) == (200, checks)
+        raised = {"action": "ACTIVATE", "alarm": alarm, "memberID": 1}
+        assert send(server, "POST", "/v3/maintenance/alarm", json.dumps(raised))[0] == 200
+        expected = {
+            "/livez": 200,
+            "/readyz": readiness,
+            "/readyz?exclude=data_corruption": 200,
+            "/health": 503,
+            f"/health?exclude={alarm}": 200,
+        }
+        assert {path: send(server, "GET", path)[0] for path in expected} == expected

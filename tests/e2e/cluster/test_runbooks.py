@@ -10,7 +10,7 @@ from tests.e2e.cluster.etcd_tools import etcdctl, restore_snapshot
 from tests.e2e.cluster.membership import NO_RECONFIG_CHECK, add_member, remove_member
 from tests.harness.clients.v3 import get, put
 from tests.harness.servers.cluster import running_cluster
-from tests.harness.servers.processes import start_server
+from tests.harness.servers.processes import Server, start_server
 from tests.harness.waiting import wait_until
 
 VERDICTS = ("permanently removed", "ID mismatch")
@@ -74,3 +74,20 @@ def test_only_the_replaced_member_logs_etcds_verdicts():
         assert [verdict for verdict in VERDICTS if verdict in logs()] == []
         assert all(verdict in replaced.log() for verdict in VERDICTS)
         assert "the data is not in member/" in replaced.log()
+
+
+@pytest.mark.etcd
+def test_etcd_starts_empty_on_a_members_data_and_leaves_it_intact():
+    """This happens if `kubeadm upgrade` puts etcd's image back."""
+    with start_server("vard") as server, Server("etcd") as etcd:
+        put(server, "key", "value")
+        server.terminate()
+        data = server.directory / "data"
+        assert ((data / "vard.db").exists(), (data / "member").exists()) == (True, False)
+        (etcd.directory / "data").symlink_to(data)
+        etcd.start()
+        assert get(etcd, "key") is None
+        etcd.terminate()
+        shutil.rmtree(data / "member")
+        server.start()
+        assert get(server, "key") == "value"

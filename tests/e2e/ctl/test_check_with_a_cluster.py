@@ -6,8 +6,11 @@ import contextlib
 import json
 import os
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
+import trustme
 
 from tests.harness.clients.vardctl import RunResult, run, run_with_environment
 from tests.harness.servers.cluster import Cluster, running_cluster
@@ -131,3 +134,14 @@ def test_etcd_passes(etcd: Server) -> None:
     result = run(etcd, "--timeout", "60s", "--total-timeout", "60s", "check", "-o", "json")
     assert problems(result) == set()
     assert "all run etcd 3.4.23, cluster version 3.4" in result.out
+
+
+@pytest.mark.parametrize(("days", "is_named"), [(29, True), (31, False)])
+def test_the_clients_own_certificate_is_named_30_days_before_it_expires(
+    cluster: Cluster, tmp_path: Path, days: int, is_named: bool
+) -> None:
+    pem = tmp_path / "client.pem"
+    certificate = trustme.CA().issue_cert("root", not_after=datetime.now(UTC) + timedelta(days))
+    certificate.private_key_and_cert_chain_pem.write_to_path(pem)
+    result = check(cluster, "--cert", str(pem), "--key", str(pem))
+    assert ("this client" in result.out) == is_named, result

@@ -9,6 +9,8 @@ import pytest
 
 from tests.harness.clients.wire import FORM, Connection, ReadTimeout
 from tests.harness.servers.dev import DEV_TIMEOUT_SECONDS, Dev, running
+from tests.harness.waiting import wait_until
+from vard_http.client import ClientError, ClusterUnavailable, v3
 
 
 @pytest.fixture(scope="module")
@@ -59,6 +61,25 @@ def test_a_killed_leader_is_replaced(dev: Dev, ports: dict[int, int], leader: in
     dev.wait_for(rf"  node{leader} down ")
     dev.send(f"restart {leader}")
     dev.wait_for("all nodes are healthy")
+
+
+def test_a_cluster_without_a_majority_recovers_with_every_write(
+    dev: Dev, ports: dict[int, int], leader: int
+) -> None:
+    """These are the steps of docs/start/quickstart.md."""
+    with v3.Client([f"127.0.0.1:{port}" for port in ports.values()]) as client:
+        wait_until(lambda: client.put("first", "hello"), stops_raising=(ClientError,))
+        dev.send("kill leader")
+        dev.wait_for(rf"leader node{leader} -> node\d")
+        wait_until(lambda: client.put("second", "survived"), stops_raising=(ClientError,))
+        dev.send("kill leader")
+        dev.wait_for(r"node\d ended by signal 9")
+        with pytest.raises(ClusterUnavailable):
+            client.put("unacknowledged", "")
+        dev.send("restart all")
+        dev.wait_for("all nodes are healthy")
+        stored = wait_until(lambda: client.range("first", "t"), stops_raising=(ClientError,))
+    assert [kv.text for kv in stored] == ["hello", "survived"]
 
 
 def test_a_partitioned_leader_acknowledges_nothing_and_follows_when_healed(

@@ -97,6 +97,28 @@ def test_a_cluster_that_is_imported_under_freezegun_elects_and_expires_leases():
     assert run_program(IMPORTS_WHILE_FROZEN) == "expired\n"
 
 
+SHARES_A_FROZEN_LOOP = """
+import asyncio
+from freezegun import freeze_time
+from vard_http.client.v3 import AsyncClient
+from vard_http.embed import Server
+
+async def main():
+    async with Server(shared_loop=True) as server, AsyncClient(server.endpoint) as client:
+        with freeze_time("2090-01-01", real_asyncio=True):
+            await client.put("key", "value", lease=await client.grant(1))
+            while await client.get("key"):
+                await asyncio.sleep(0.05)
+    print("expired")
+
+asyncio.run(main())
+"""
+
+
+def test_a_shared_loop_expires_leases_under_freezegun_with_real_asyncio():
+    assert run_program(SHARES_A_FROZEN_LOOP) == "expired\n"
+
+
 @contextlib.contextmanager
 def forked_pool():
     pool = multiprocessing.get_context("fork").Pool(2)

@@ -22,6 +22,7 @@ pytestmark = pytest.mark.etcd_settings(name="module", max_txn_ops=5)
 @pytest.mark.asyncio
 async def test_starts_empty(etcd, repetition):
     assert get(etcd, "key") is None
+    assert call(etcd, "kv/range", key="key")[1]["header"]["revision"] == "1"
     assert "leases" not in call(etcd, "lease/leases")[1]
     assert "roles" not in call(etcd, "auth/role/list")[1]
     create = f"{etcd.endpoint}/v2/keys/key?prevExist=false"
@@ -32,6 +33,16 @@ async def test_starts_empty(etcd, repetition):
 @pytest.mark.etcd_settings(name="own")
 def test_markers_are_merged(etcd):
     assert (etcd.name, etcd.config.max_txn_ops) == ("own", 5)
+"""
+
+IS_SHARED = """
+from tests.e2e.embed.requests import get, put
+
+def test_writes(etcd_server):
+    put(etcd_server, "key", "value")
+
+def test_reads(etcd_server):
+    assert get(etcd_server, "key") == "value"
 """
 
 WAITS = """
@@ -91,6 +102,11 @@ def test_each_test_gets_an_empty_server_under_xdist_and_asyncio(start_pytest, te
     output, _ = start_pytest(IS_ISOLATED, *plugins, "-n2").communicate(timeout=TIMEOUT_SECONDS)
     assert " 4 passed in " in output, output
     assert list(temporary.iterdir()) == []
+
+
+def test_the_server_of_the_session_keeps_its_data(start_pytest):
+    output, _ = start_pytest(IS_SHARED).communicate(timeout=TIMEOUT_SECONDS)
+    assert " 2 passed in " in output, output
 
 
 def test_ctrl_c_leaves_nothing_behind(start_pytest, temporary):

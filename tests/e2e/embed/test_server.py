@@ -18,6 +18,7 @@ import trustme
 from tests.e2e.embed.requests import call, connect, get, put, send
 from tests.harness.clients.channels import open_channel
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
 from vard_http._member.storage import StorageError, StorageFailed
 from vard_http.embed import ConfigError, Server
 
@@ -71,6 +72,8 @@ def test_a_data_directory_is_kept_and_locked(tmp_path):
 def test_a_failed_start_raises_the_cause():
     with pytest.raises(ConfigError, match="at least as 5 times"):
         Server(election_timeout=100).start()
+    with pytest.raises(ConfigError, match="cannot be a proxy"):
+        Server(proxy="on").start()
     with socket.create_server(("127.0.0.1", 0)) as taken:
         url = f"http://127.0.0.1:{taken.getsockname()[1]}"
         with pytest.raises(OSError, match="address already in use"):
@@ -150,6 +153,17 @@ async def test_a_failure_of_the_member_is_raised_at_the_end_of_the_block():
         await run_until_the_disk_fails()
 
 
+@pytest.mark.parametrize("method", [Server.stop, Server.kill, Server.start, Server.close])
+def test_a_failure_of_the_member_is_raised_by_the_next_call(method):
+    with Server() as server:
+        run, thread, _ = server._in_thread
+        failure = StorageFailed("the disk is gone")
+        thread.call_soon(lambda: run.member.finished.set_exception(failure))
+        wait_until(lambda: not server.is_running, "the server has failed")
+        with pytest.raises(StorageFailed, match="the disk is gone"):
+            method(server)
+
+
 @pytest.mark.parametrize("shared_loop", [False, True])
 async def test_a_start_without_a_quorum_can_be_cancelled(shared_loop):
     with socket.socket() as absent:
@@ -206,8 +220,9 @@ def state():
 resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 before = state()
 from vard_http.embed import Server
-server = Server()
+server = Server(warning_unary_request_duration="1ns")  # Each request logs a warning.
 server.start()
+urllib.request.urlopen(server.endpoint + "/v2/keys/").close()
 urllib.request.urlopen(server.endpoint + "/health").close()
 assert server.name == "default"
 assert state() == before

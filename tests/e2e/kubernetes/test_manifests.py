@@ -77,6 +77,28 @@ def test_the_etcd_command_has_a_default_claim(tmp_path, arguments, variables, cl
 
 
 @pytest.mark.ci
+def test_a_configuration_file_overrides_the_claim_of_the_etcd_command(tmp_path):
+    file = tmp_path / "etcd.yaml"
+    file.write_text("name: node1\n")
+    arguments = [f"--config-file={file}"]
+    in_image = configuration_of_etcd_command(tmp_path, arguments, {})
+    assert in_image.claim_version == load(arguments, {}).claim_version != CLAIM
+
+
+@pytest.mark.ci
+def test_the_stateful_set_opens_only_its_metrics_to_other_namespaces():
+    manifests = read_manifests(MANIFESTS / "statefulset.yaml")
+    (policy,) = (each["spec"] for each in manifests if each["kind"] == "NetworkPolicy")
+    # A source that has only a podSelector matches pods of the policy's own namespace.
+    open_ports = [
+        rule["ports"]
+        for rule in policy["ingress"]
+        if {name for source in rule.get("from", ()) for name in source} != {"podSelector"}
+    ]
+    assert (policy["policyTypes"], open_ports) == (["Ingress"], [[{"port": 2381}]])
+
+
+@pytest.mark.ci
 def test_the_etcd_command_ignores_the_variables_of_the_image(tmp_path):
     in_image = configuration_of_etcd_command(tmp_path, [], image_variables())
     assert in_image == load([f"--claim-version={CLAIM}"], {})

@@ -139,6 +139,27 @@ def test_a_slow_request_is_listed_and_logged_without_its_value(caplog):
     assert "secret" not in caplog.text + json.dumps(requests)
 
 
+def test_streams_and_calls_that_wait_for_other_clients_are_never_slow():
+    with Server(**EVERYTHING_IS_SLOW) as server, v3_client(server) as client:
+        lease = client.grant(600)
+        for path in ("lock/lock", "election/campaign"):
+            body = json.dumps({"name": b64(path), "lease": lease})
+            assert send(server, "POST", f"/v3/{path}", body)[0] == 200
+        client.keep_alive(lease)
+        assert [each["method"] for each in report(server, "slow")["requests"]] == ["LeaseGrant"]
+
+
+def test_a_txn_counts_under_the_key_of_its_first_operation():
+    txn = {
+        "compare": [{"key": b64("/compared/k"), "target": "VERSION", "version": 0}],
+        "success": [{"request_put": {"key": b64(key)}} for key in ("/first/k", "/second/k")],
+    }
+    with Server() as server:
+        assert send(server, "POST", "/v3/kv/txn", json.dumps(txn))[0] == 200
+        prefixes = report(server, "traffic")["prefixes"]
+    assert [unb64(row["prefix"]) for row in prefixes] == ["/first/"]
+
+
 def test_the_apply_threshold_reports_a_request_by_itself():
     with Server(warning_apply_duration="1ns", warning_unary_request_duration="1h") as server:
         with v3_client(server) as client:
@@ -201,3 +222,11 @@ def test_the_status_of_the_ui_counts_each_api_under_its_name(server):
     assert sum(status["v3"]["seconds"]) == 2
     assert len(status["v3"]["seconds"]) == len(status["seconds"]["bounds"]) + 1
     assert (status["store_v3"]["keys"], status["store_v3"]["alarms"]) == (1, [])
+
+
+def test_the_members_are_listed_as_in_v2_even_without_it():
+    with Server() as server:
+        assert send(server, "GET", "/vard/members") == send(server, "GET", "/v2/members")
+    with Server(enable_v2=False) as server:
+        members = json.loads(send(server, "GET", "/vard/members")[1])["members"]
+        assert [member["clientURLs"] for member in members] == [server.endpoints]

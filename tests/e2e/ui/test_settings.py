@@ -116,6 +116,21 @@ def test_secrets_within_values_are_recognized(page: Page) -> None:
     assert dict(zip(expected, page.evaluate(mask_all, list(expected)), strict=True)) == expected
 
 
+def test_copy_and_export_give_a_masked_value_as_it_is(cluster: Cluster, page: Page) -> None:
+    put(cluster.servers[0], "/masked/password", "hunter2")
+    page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+    expect(open_key(page, "/masked/password")).to_have_value(re.compile("^•+$"))
+    page.get_by_role("button", name="Copy", exact=True).click()
+    expect(page.get_by_role("button", name="Copied")).to_be_visible()
+    assert page.evaluate("navigator.clipboard.readText()") == "hunter2"
+    page.evaluate("location.hash = 'keys/masked'")
+    expect(page.locator("h2.path")).to_have_text("/masked")
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Export").click()
+    tree = read_document(Path(download.value.path()).read_bytes()).tree
+    assert tree[b"/masked/password"] == TreeEntry(b"hunter2")
+
+
 def test_a_password_in_json_is_masked_in_events_history_and_diffs(
     cluster: Cluster, page: Page
 ) -> None:

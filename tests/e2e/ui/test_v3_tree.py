@@ -105,3 +105,12 @@ def test_a_folder_is_not_deleted_with_keys_that_the_user_was_not_told_of(server,
         page.get_by_role("button", name="Delete 3 keys").click()
         expect(message).to_have_text("Deleted 3 keys. Undo")
         expect(page.get_by_role("treeitem").locator(".name")).to_have_text(["app", "app0"])
+
+
+def test_a_search_stops_after_200_matches_and_says_so(server, browser):
+    fill_v3(server, b"many/", 201)
+    with open_page(browser, server.endpoint.client_url, "/ui#v3") as page:
+        view = page.locator("#keys-v3")
+        view.get_by_label("Search keys").fill("any")
+        view.get_by_label("anywhere in the key").check()
+        expect(view).to_contain_text("200 found, and there may be more")

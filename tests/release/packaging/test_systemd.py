@@ -68,3 +68,12 @@ def test_the_unit_may_write_to_the_documented_backup_directory() -> None:
     directory = unit["Service"]["ReadWritePaths"].removeprefix("-")
     assert f"--backup-dir {directory} " in (DOCS / "guides/backups.md").read_text()
     assert f"d {directory} 0700 vard-http" in UNIT.with_suffix(".tmpfiles").read_text()
+
+
+def test_a_member_that_fails_or_hangs_is_restarted_as_the_manual_says() -> None:
+    unit = ConfigParser(strict=False, interpolation=None)
+    unit.read(UNIT)
+    service, limits = unit["Service"], unit["Unit"]
+    assert (service["Type"], service["Restart"]) == ("notify", "on-failure")
+    assert service["WatchdogSec"] == "60"
+    assert (limits["StartLimitBurst"], limits["StartLimitIntervalSec"]) == ("10", "300")

@@ -129,6 +129,15 @@ def test_waiting_for_consensus_does_not_count_toward_the_apply_threshold():
     assert len(log.requests) == 1
 
 
+def test_the_last_500_slow_requests_are_kept(monkeypatch):
+    monkeypatch.setattr(slow.log, "warning", lambda *_, **__: None)
+    log, _, _ = slow_log()
+    for seconds in range(1, 601):
+        log.tick()
+        log.examine(put(), Timeline(0, 0, seconds, seconds, seconds))
+    assert [request.seconds for request in log.requests] == list(range(101, 601))
+
+
 def test_a_flood_of_slow_requests_is_limited_in_the_list_and_in_the_log(monkeypatch):
     lines = []
     monkeypatch.setattr(slow.log, "warning", lambda _, **fields: lines.append(fields))

@@ -200,6 +200,12 @@ def test_frequent_elections_are_a_warning(changes: int, hours: float, warned: bo
     assert [name for _, name, _ in reported] == (["n1"] if warned else [])
 
 
+@pytest.mark.parametrize(("changes", "warned"), [(3, False), (4, True)])
+def test_more_than_three_recent_elections_are_a_warning(changes: int, warned: bool) -> None:
+    findings = list(rules.check_term(observed(healthy_metrics(1, recent_leader_changes=changes))))
+    assert [level for level, _, _ in problems(findings)] == ([Level.WARN] if warned else [])
+
+
 @pytest.mark.parametrize(("missing", "level"), [(1000, OK), (1001, WARN), (5001, FAIL)])
 def test_lagging_member_is_reported(missing: int, level: Level) -> None:
     leader = healthy_metrics(1, commit=9000, applied=9000, match={"2a": 9000, "3a": 9000 - missing})
