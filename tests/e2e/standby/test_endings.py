@@ -223,17 +223,6 @@ def test_a_fence_that_cannot_be_removed_is_handled_as_advised(is_stopped, monkey
         succeeds(standby if is_stopped else etcd, "put", "--v3", "k", "v")
 
 
-def test_the_dry_run_warns_of_a_graceful_stop_behind_a_forwarder(etcd):
-    with hidden_address() as flag, Link(etcd.port) as link:
-        etcd.extra_flags += (flag,)
-        etcd.restart()
-        for url, is_forwarded in ((link.url, True), (url_of(etcd), False)):
-            with Server(standby_of=url) as standby:
-                await_status(standby, healthy=True)
-                _, body = act(standby, "check", source_direct=True)
-                assert (b"with SIGKILL" in body) == is_forwarded
-
-
 @pytest.mark.parametrize("is_client_port_known", [True, False])
 def test_a_closed_forwarder_is_no_stop(etcd, is_client_port_known, monkeypatch):
     async def no_flags(*_):

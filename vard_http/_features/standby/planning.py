@@ -28,8 +28,8 @@ _COUNTED_KEYS_PER_SECOND: Final = 2_000_000
 """This is not measured on the source, whose writes would wait for its index meanwhile."""
 
 _NEEDS_SIGKILL: Final = (
-    "stop the source with SIGKILL: the standby cannot watch a graceful stop through forwarded"
-    " ports, and would then refuse the promotion"
+    "stop the source with SIGKILL: it has three or more client addresses, so the standby cannot"
+    " watch all of a graceful stop, and may then refuse the promotion"
 )
 
 
@@ -65,7 +65,7 @@ async def assess(
         wait_ns=query.wait_ns,
     )
     warnings = compare_settings(await learn_settings(local, connection, settings), settings)
-    if routes.is_mostly_forwarded and not query.source_isolated:
+    if routes.has_many_addresses:
         warnings.append(_NEEDS_SIGKILL)
     return Assessment(plan, warnings, await _estimate_drain(local, connection))
 

@@ -6,6 +6,7 @@ while its member runs, or stay open after it has ended. Only a member's own port
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from vard_http._features.standby.errors import Refused
 from vard_http._features.standby.probing import Port, Probe, peer_urls_of, probe_all, probe_port
@@ -13,14 +14,17 @@ from vard_http._features.standby.source import Source, is_local
 from vard_http._features.standby.tasks import all_of
 from vard_http._member.statemachine.mvcc.standby.state import SourceMember
 
+MAX_WATCHED_ADDRESSES: Final = 2
+"""With more client addresses, a part of a member's graceful stop cannot be watched."""
+
 
 @dataclass(frozen=True)
 class Routes:
     members: Sequence[SourceMember]
     probes: Sequence[Probe]
     peer_ports: Mapping[str, Port]
-    listen_urls: Mapping[str, str]
-    """For a URL, this has the --listen-client-urls of the member behind it, if it shows them."""
+    flags: Mapping[str, Mapping[str, str]]
+    """For a URL, this has the flags of the member behind it, if it shows them."""
 
     def urls_of(self, member: SourceMember) -> list[str]:
         return [probe.url for probe in self.probes if probe.member_id == member.id]
@@ -30,7 +34,7 @@ class Routes:
 
     def _is_direct(self, member: SourceMember, url: str) -> bool:
         is_own = [each for each in self.members if url in each.client_urls] == [member]
-        if not (listened := self.listen_urls.get(url)):
+        if not (listened := self.flags.get(url, {}).get("listen-client-urls")):
             return is_own
         has_port = any(_port_of(each) == _port_of(url) for each in listened.split(","))
         return url in listened.split(",") or (has_port and (is_own or is_local(url)))
@@ -49,11 +53,8 @@ class Routes:
         return all(map(self._open_peer_urls_of, running)) and not is_any_silent
 
     @property
-    def is_mostly_forwarded(self) -> bool:
-        """Returns whether a majority of the members is reached only through forwarded ports."""
-        running = filter(self.urls_of, self.members)
-        forwarded = [member for member in running if not self.direct_urls_of(member)]
-        return 2 * len(forwarded) > len(self.members)
+    def has_many_addresses(self) -> bool:
+        return any(count_addresses(each) > MAX_WATCHED_ADDRESSES for each in self.flags.values())
 
     def fence_urls(self, *, trusts_all: bool) -> list[str]:
         urls_of = self.urls_of if trusts_all else self.direct_urls_of
@@ -100,13 +101,20 @@ async def find_routes(
     ports = await all_of(map(probe_port, peer_urls))
     reached = [probe.url for probe in probes if probe.member_id]
     flags = await all_of(map(source.flags, reached))
-    listened = (each.get("listen-client-urls", "") for each in flags)
     return Routes(
         members,
         probes,
         dict(zip(peer_urls, ports, strict=True)),
-        dict(zip(reached, listened, strict=True)),
+        dict(zip(reached, flags, strict=True)),
     )
+
+
+def count_addresses(flags: Mapping[str, str]) -> int:
+    """Returns at how many addresses a member serves clients, or 0 if its flags do not say."""
+    if not (urls := flags.get("listen-client-urls")):
+        return 0
+    http_urls = flags.get("listen-client-http-urls", "")
+    return len(set(f"{urls},{http_urls}".split(",")) - {""})
 
 
 def _port_of(url: str) -> str:

@@ -2,25 +2,37 @@
 
 A member's Status needs no quorum, so the sightings continue while the source elects a leader or is
 stopped member by member.
+
+After SIGTERM, etcd closes its client addresses one after another, and waits up to 7 s for the open
+streams of each. Meanwhile it accepts writes at the remaining ones. An open watch shows those until
+the next address closes, so the client port can show the stop of a member with up to two addresses.
 """
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from typing import Final
 
+from vard_http._base.dial.grpc import Call
 from vard_http._base.pb import messages as pb
 from vard_http._base.util import system
 from vard_http._features.standby.fence import CHECK_INTERVAL_SECONDS, fence_id
 from vard_http._features.standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http._features.standby.phases import FENCED
-from vard_http._features.standby.probing import Port, probe_port
+from vard_http._features.standby.probing import Port, peer_urls_of, probe_port
+from vard_http._features.standby.routes import MAX_WATCHED_ADDRESSES, count_addresses
 from vard_http._features.standby.source import ALL_KEYS, Source, header_of
 from vard_http._features.standby.tasks import all_of, first_of, now
 from vard_http._member.statemachine.mvcc.standby.state import Phase
 
 _LATE_SECONDS: Final = 3 * CHECK_INTERVAL_SECONDS
 """A member's port is probed only after this long without a Status, because etcd logs each probe."""
+
+_PING: Final = pb.WatchRequest(pb.WatchCreateRequest(ALL_KEYS + ALL_KEYS, ALL_KEYS))
+"""Its range is empty, so the member rejects it, and tells its revision.
+
+Some versions of etcd ignore a progress request until the watch has had an event.
+"""
 
 
 async def watch_members(local: LocalCopy, source: Source) -> None:
@@ -42,6 +54,8 @@ class _Sightings:
         """Includes a learner until it has said that it is one."""
         self._member_at: dict[str, int] = {}
         self._responded_at: dict[str, float] = {}
+        self._addresses: dict[str, int] = {}
+        """Has the number of client addresses of the member at each URL, or 0 if it is unknown."""
         self._fenced: set[int] = set()
         """Has the members that have shown the fence."""
 
@@ -83,14 +97,14 @@ class _Sightings:
             self._watch.record_breach(system.seconds_since_boot())
 
     async def _watch_writes(self, url: str) -> None:
-        """Notices a write that a member accepts at another address while the port at `url` refuses.
+        """Keeps a stream open, which outlasts the port at `url` during a graceful stop.
 
-        etcd closes its addresses one after another, and waits up to 7 s for the open streams of
-        each. So this stream lasts until the next address closes. It can prolong a graceful stop,
-        and is therefore not opened if the member is known to have only one address.
+        That can prolong the stop, so a member that is known to have no other address gets none.
         """
         local = self._local
-        if _has_one_address(await self._source.flags(url)):
+        if url not in self._addresses:
+            self._addresses[url] = count_addresses(await self._source.flags(url))
+        if self._addresses[url] == 1 and self._is_direct(url):
             await asyncio.Event().wait()
         async with self._source.connect(url) as connection:
             if header_of(await connection.status()).cluster_id != local.state.source_id:
@@ -98,9 +112,15 @@ class _Sightings:
             async with connection.stream("Watch/Watch", pb.WatchResponse) as watch:
                 await watch.send(pb.WatchRequest(pb.WatchCreateRequest(ALL_KEYS, ALL_KEYS)))
                 await local.until(lambda: local.state.phase is Phase.DRAINED)
-                async for response in watch:
-                    if header_of(response).revision > local.state.drained_revision:
-                        self._watch.record_breach(system.seconds_since_boot())
+                await first_of(self._judge_responses(watch), _ping(watch))
+
+    async def _judge_responses(self, watch: Call[pb.WatchResponse]) -> None:
+        async for response in watch:
+            header = header_of(response)
+            if header.revision > self._local.state.drained_revision:
+                self._watch.record_breach(system.seconds_since_boot())
+            elif header.member_id in self._fenced:
+                self._record_sighting(header.member_id)
 
     async def _watch_port(self, url: str) -> None:
         """Sights a member whose port refuses, even if it has stopped before it showed the fence.
@@ -116,25 +136,30 @@ class _Sightings:
                     self._record_sighting(member_id)
             await asyncio.sleep(CHECK_INTERVAL_SECONDS)
 
-    def _own_ports(self, url: str, member_id: int) -> list[str]:
-        """Returns URLs that belong to the member at `url` itself, and not to a forwarder."""
+    def _is_direct(self, url: str) -> bool:
+        """Returns whether `url` belongs to a member itself, and not to a forwarder."""
         state = self._local.state
-        if url in (state.stop_urls or state.fence_urls):
-            return [url]
-        return [
-            peer_url
-            for member in state.source_members
-            for peer_url in member.peer_urls
-            if member.id == member_id and peer_url in state.stop_urls
-        ]
+        return url in (state.stop_urls or state.fence_urls)
+
+    def _own_ports(self, url: str, member_id: int) -> list[str]:
+        """Returns URLs that refuse connections only when the member at `url` has stopped."""
+        local = self._local
+        members = [each for each in local.state.source_members if each.id == member_id]
+        peer_urls = peer_urls_of(self._source, members, local.peer_urls)
+        if not self._is_direct(url):
+            return [each for each in peer_urls if each in local.state.stop_urls]
+        if self._addresses.get(url, 0) > MAX_WATCHED_ADDRESSES and local.state.sees_peer_ports:
+            return peer_urls
+        return [url]
 
     def _record_sighting(self, member_id: int) -> None:
         self._watch.record_sighting(member_id, self._voters, system.seconds_since_boot())
 
 
-def _has_one_address(flags: Mapping[str, str]) -> bool:
-    urls = flags.get("listen-client-urls")
-    return bool(urls and "," not in urls and "listen-client-http-urls" not in flags)
+async def _ping(watch: Call[pb.WatchResponse]) -> None:
+    while True:
+        await watch.send(_PING)
+        await asyncio.sleep(CHECK_INTERVAL_SECONDS)
 
 
 async def _repeat(job: Callable[[str], Awaitable[None]], url: str) -> None:

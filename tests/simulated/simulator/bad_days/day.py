@@ -94,7 +94,7 @@ class _Player:
         self._world = world
         self._day = day
         kind = PROCEDURES[day.procedure]
-        sizes = [3, 3] if day.seed % 2 else [1, 1]
+        sizes = [3, 3] if day.seed % 2 else [kind.min_source_size, 1]
         if any(event.endswith("leader") for event in day.events):
             sizes[not kind.has_clustered_source] = 3
         self._scene = scene = Scene(world, release, *sizes)

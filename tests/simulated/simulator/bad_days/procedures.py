@@ -4,6 +4,7 @@ The operator knows only what the commands print, and what the manual says about 
 """
 
 import asyncio
+from itertools import zip_longest
 
 from tests.simulated.simulator.bad_days.scene import WAIT_SECONDS, store_of, urls_of
 from tests.simulated.simulator.durability import require
@@ -23,6 +24,7 @@ class Procedure:
 
     steps = ()
     is_source_lost = False
+    min_source_size = 1
     has_clustered_source = False
     """If so, the events that need a leader among three members concern the source."""
 
@@ -100,7 +102,7 @@ class Procedure:
     def _take_over(self, standby, script):
         async def stop():
             await self.terminal.reach("before-stop")
-            self.scene.other(standby).stop()
+            await self._stop(self.scene.other(standby))
             await self.terminal.reach("after-stop")
             return 0
 
@@ -110,6 +112,10 @@ class Procedure:
         self.terminal.scripts |= {"stop": stop, "false": fail}
         options = ("--yes", "--discard-v2", f"--wait={WAIT_SECONDS}", "--stop-source", script)
         return self._vardctl(standby, "takeover", *options)
+
+    async def _stop(self, site):
+        """Is the work of --stop-source."""
+        site.stop()
 
     def _force(self):
         return self._vardctl(self.target, "promote", "--force", "--yes")
@@ -145,6 +151,21 @@ class Takeover(Procedure):
 
     def start(self):
         return self._take_over(self.target, "stop")
+
+
+class GracefulTakeover(Takeover):
+    """Stops the three members of the source one after another, with SIGTERM."""
+
+    steps = ("after-first-stop", "after-second-stop")
+    min_source_size = 3
+
+    async def _stop(self, site):
+        for host, step in zip_longest(site.hosts, self.steps):
+            host.is_enabled = False
+            host.terminate()
+            await until(lambda host=host: not host.process, "stops_end", seconds=_COMMAND_SECONDS)
+            if step:
+                await self.terminal.reach(step)
 
 
 class Abort(Procedure):
@@ -305,6 +326,7 @@ class HandBackAfterTakeover(HandBack):
 
 PROCEDURES = {
     "takeover": Takeover,
+    "graceful-takeover": GracefulTakeover,
     "abort": Abort,
     "force": Force,
     "force-after-swaps": ForceAfterSwaps,

@@ -11,7 +11,7 @@ from tests.simulated.simulator.members.standby.link import CLIENT_PORT, DROPPED,
 from tests.simulated.simulator.system.clock import SECOND
 from vard_http._base.pb import administration as admin
 from vard_http._base.pb import messages as pb
-from vard_http._features.standby import probing, takeover
+from vard_http._features.standby import probing, sightings, takeover
 from vard_http._features.standby.fence_watch import MAX_GAP_SECONDS
 from vard_http._features.standby.messages import UNWATCHED
 
@@ -158,6 +158,25 @@ async def write_at_other_address(drill):
     await drill.until_aborted()
 
 
+async def stop_with_three_addresses(drill):
+    """The standby's stream ends when the second address closes, while the third still serves."""
+    with mock.patch.object(sightings, "count_addresses", lambda _: 3):
+        await drill.fence()
+        await asyncio.sleep(0.3)
+    with (
+        _firewall(drill, client=REFUSED),
+        link.refusing_calls(),
+        link.altering(pb.WatchResponse, lambda _: None),
+    ):
+        await asyncio.sleep(2 * MAX_GAP_SECONDS)
+        await drill.disarm()
+        await drill.write(0)
+        drill.source.stop()
+        await drill.require_no_promotion()
+    await drill.start(drill.source)
+    await drill.until_aborted()
+
+
 async def stop_before_drain(drill):
     """The source may have writes that the standby lacks."""
     with link.delaying_fence() as raising:
@@ -201,6 +220,7 @@ FUNCTIONS = (
     stop_without_responding,
     stop_before_showing_fence,
     write_at_other_address,
+    stop_with_three_addresses,
     stop_before_drain,
     stop_after_write,
 )
