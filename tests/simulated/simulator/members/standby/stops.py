@@ -160,7 +160,7 @@ async def write_at_other_address(drill):
 
 async def stop_with_three_addresses(drill):
     """The standby's stream ends when the second address closes, while the third still serves."""
-    with mock.patch.object(sightings, "count_addresses", lambda _: 3):
+    with mock.patch.object(sightings, "count_addresses", return_value=3):
         await drill.fence()
         await asyncio.sleep(0.3)
     with (
