@@ -101,6 +101,7 @@ class _Player:
         self._terminal = scene.terminal
         self._procedure = kind(scene, world.system.stream(f"operator of {day}"))
         self._procedure.on_status = self._check_status
+        self._procedure.on_give_up = self._check_given_up
         self._clustered = scene.source if kind.has_clustered_source else scene.target
         self._first_write = 0
         self._promised = []
@@ -321,6 +322,14 @@ class _Player:
                 theirs = [write for write in self._scene.writes if write.site is not site]
                 lacking = missing_at(site, theirs)
                 require(not lacking, "status_is_true", f"the outdated side alone has {lacking}")
+
+    def _check_given_up(self, site):
+        """Holds even after a disarm: a target that alone has accepted writes since then stays."""
+        scene = self._scene
+        sides = [write.site for write in scene.writes[self._first_write :]]
+        if site is scene.target and site in sides:
+            has_diverged = scene.source in sides[sides.index(site) :]
+            require(has_diverged, "advice_ends_well", "the side with the later writes is given up")
 
     def _repeat(self, run):
         return self._terminal.start(*run.arguments)

@@ -38,6 +38,8 @@ class Procedure:
         """The sides that the operator has given up on advice."""
         self.on_status = None
         """Gets each side whose status was asked for, and that run."""
+        self.on_give_up = None
+        """Gets each side that the operator is about to give up."""
 
     @property
     def etcd(self):
@@ -121,6 +123,7 @@ class Procedure:
         return self._vardctl(self.target, "promote", "--force", "--yes")
 
     def _give_up(self, site):
+        self.on_give_up(site)
         self.has_stopped.add(site)
         site.stop()
 
