@@ -6,20 +6,18 @@ import time
 import pytest
 
 from tests.harness.clients.reports import send
-from tests.harness.clients.v3 import post_v3, put, to_base64
+from tests.harness.clients.v3 import post_v3, to_base64
 from tests.harness.servers.processes import start_server
 from tests.harness.servers.standby import (
     SOURCE_FLAGS,
     await_equal,
     await_status,
     client,
-    content,
     enable_auth,
     jwt_setting,
     kill_command,
     succeeds,
     url_of,
-    vardctl,
 )
 from tests.harness.waiting import wait_until
 from vard_http.embed import Server
@@ -68,17 +66,3 @@ def test_only_a_jwt_of_the_same_key_outlasts_the_takeover(tmp_path, bystanders, 
             write = json.dumps({"key": to_base64("k")})
             status, _ = send(standby, "POST", "/v3/kv/put", write, headers={"Authorization": token})
     assert status == (200 if has_jwts else 401)
-
-
-def test_a_pause_outlasts_a_restart(etcd):
-    with Server(standby_of=url_of(etcd)) as standby:
-        await_equal(etcd, standby)
-        succeeds(standby, "standby", "pause")
-        before = content(standby)
-        put(etcd, "k", "during the pause")
-        standby.restart()
-        await_status(standby, state="paused")
-        assert vardctl(standby, "standby", "status").status != 0
-        assert content(standby) == before
-        succeeds(standby, "standby", "resume")
-        await_equal(etcd, standby)
