@@ -91,6 +91,22 @@ def test_clients_continue_at_the_same_address(http_server):
         assert "rejects writes" in fails(standby, *TAKEOVER, "true")
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_repeated_takeover_succeeds_unless_the_promotion_was_forced(is_forced):
+    with start_server("vard") as old, Server(standby_of=url_of(old)) as standby:
+        await_status(standby, healthy=True)
+        if is_forced:
+            succeeds(standby, "standby", "pause")
+            put(old, "k", "lost")
+            old.kill()
+            succeeds(standby, "standby", "promote", "--force", "--yes")
+            assert "promoted by force" in fails(standby, *TAKEOVER, "true")
+        else:
+            succeeds(standby, *TAKEOVER, kill_command(old))
+            assert "already been promoted" in succeeds(standby, *TAKEOVER, "true")
+
+
 def test_the_old_source_becomes_the_standby_and_takes_over_again():
     with start_server("vard") as old, start_server("vard", [f"--standby-of={url_of(old)}"]) as new:
         put(old, "k", "first")

@@ -127,3 +127,5 @@ class Status(msgspec.Struct, kw_only=True):
     source_id: int = 0
     promoted_revision: int = 0
     """These two say from which cluster this one was promoted, and at which revision."""
+    was_forced: bool = False
+    """The promotion was forced, and so may have lost writes."""

@@ -109,6 +109,7 @@ def _status_of_ordinary_cluster(replica: ServerReplica, progress: Progress | Non
         state=Phase.PROMOTED.value,
         source_id=store.standby.source_id,
         promoted_revision=promoted_revision(store),
+        was_forced=was_forced(store),
     )
     if fences := store.alarms.members(AlarmType.CORRUPT):
         problem, advice = _HANDED_BACK if any(map(is_hand_back_fence, fences)) else _HAS_ALARM
@@ -122,6 +123,11 @@ def _status_of_ordinary_cluster(replica: ServerReplica, progress: Progress | Non
 def promoted_revision(store: MvccStore) -> int:
     """Returns the revision at which a promoted cluster began to accept writes."""
     return max(store.standby.drained_revision if store.standby else 0, store.revisions.bumped_to)
+
+
+def was_forced(store: MvccStore) -> bool:
+    """Returns whether a promoted cluster was forced, which raises the revision past any drain."""
+    return store.standby is not None and promoted_revision(store) != store.standby.drained_revision
 
 
 def with_old_source(status: Status, url: str, comparison: Comparison = "unknown") -> Status:

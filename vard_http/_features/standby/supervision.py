@@ -18,7 +18,7 @@ from vard_http._features.standby.phases import FENCED, is_overdue
 from vard_http._features.standby.probing import serves
 from vard_http._features.standby.reconciler import Reconciler
 from vard_http._features.standby.source import Source, is_denial
-from vard_http._features.standby.status import promoted_revision
+from vard_http._features.standby.status import promoted_revision, was_forced
 from vard_http._features.standby.tasks import all_of, now
 from vard_http._member.statemachine.mvcc.standby.state import Phase
 
@@ -136,6 +136,5 @@ async def _compare_with_old_source(local: LocalCopy, source: Source, url: str) -
     status = await source.standby_status(url)
     await local.replica.read_barrier()
     promoted = promoted_revision(local.store)
-    was_forced = promoted != local.state.drained_revision
-    own = OwnHistory(local.replica.cluster_id, promoted, was_forced, local.revision)
+    own = OwnHistory(local.replica.cluster_id, promoted, was_forced(local.store), local.revision)
     return compare(own, revision, status)

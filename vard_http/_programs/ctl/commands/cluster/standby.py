@@ -150,6 +150,7 @@ def takeover(
     send_query(session, STATUS_QUERY)
     status = retry_query(session, query)
     if status.state == "promoted":
+        _require_unforced(status)
         echo("the cluster has already been promoted")
         return
     if status.state in IN_TAKEOVER:
@@ -161,7 +162,18 @@ def takeover(
     if not yes:
         confirm("stop writes on the source and take over")
     status = run_takeover(session, query, status, stop_source, wait)
+    _require_unforced(status)
     echo(f"promoted at revision {status.revision}; do not start the source again as it was")
+
+
+def _require_unforced(status: Status) -> None:
+    """Raises CommandError after a forced promotion, since status 0 says that nothing was lost."""
+    if status.was_forced:
+        raise command_error(
+            ExitCode.SERVER_ERROR,
+            "the cluster was promoted by force, so it accepts writes, but may lack the source's"
+            " last ones",
+        )
 
 
 def _report_readiness(status: Status) -> None:
