@@ -223,6 +223,21 @@ def test_an_import_that_is_only_partly_permitted_writes_nothing(browser, tmp_pat
             expect(dialog).to_have_count(0)
 
 
+def test_a_directory_with_keys_that_only_root_may_list_is_not_renamed(browser):
+    with embed.Server(bcrypt_cost=4) as server:
+        for name in ("shown", "_hidden"):
+            send(server, "PUT", f"/v2/keys/ann/old/{name}?value=1")
+        enable_v2_auth_for_one_directory(server)
+        with open_page(browser, server.endpoint, "/ui#keys") as page:
+            sign_in(page, "ann")
+            open_key(page, "/ann/old")
+            press(page, "Copy or rename")
+            page.get_by_label("New name").fill("/ann/new")
+            press(page.get_by_role("dialog"), "Rename")
+            expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("hidden")
+        assert send(server, "GET", "/v2/keys/ann/new")[0] == 404
+
+
 def test_a_restore_that_is_only_partly_permitted_writes_nothing(browser):
     with embed.Server(bcrypt_cost=4) as server:
         for text in ("old", "new"):

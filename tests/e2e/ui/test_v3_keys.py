@@ -169,6 +169,10 @@ def test_a_ttl_is_set_on_a_new_key_and_removed(cluster: Cluster, page: Page) -> 
     page.get_by_label("TTL, seconds").last.fill("6000")
     page.get_by_role("button", name="Create").click()
     expect(view.get_by_role("timer")).to_contain_text(re.compile(r"in 1 h \d+ min"))
+    edit(view, "with an empty TTL field")
+    view.get_by_role("button", name="Save", exact=True).click()
+    expect(view.locator(".card > .message")).to_contain_text("Saved")
+    assert "lease" in call_v3(cluster.servers[0], "kv/range", {"key": b"brief"})["kvs"][0]
     view.get_by_role("button", name="Edit", exact=True).click()
     view.get_by_label("TTL, seconds").fill("0")
     view.get_by_role("button", name="Save", exact=True).click()
