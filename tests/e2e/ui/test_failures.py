@@ -103,6 +103,17 @@ def test_a_rename_that_the_browser_repeats_is_not_reported_as_not_done(cluster, 
     assert value_v3(cluster.leader(), b"renamed-once") == b"1"
 
 
+def test_a_deletion_that_the_browser_repeats_offers_no_undo_to_a_wrong_revision(cluster, page):
+    put_v3(cluster.leader(), b"deleted-twice/a", b"1")
+    page.goto(f"{page.url.partition('#')[0]}#folder/deleted-twice%2F")
+    press(page, "Delete folder")
+    page.route("**/kv/txn", send_twice)
+    press(page, "Delete 1 key")
+    expect(page.locator("#keys-v3 .message")).to_have_text(
+        "The keys are already deleted, by this request or another."
+    )
+
+
 def test_a_rename_whose_copy_fails_deletes_nothing(cluster, page):
     keys = [f"/halfway/{name}" for name in "abc"]
     for key in keys:

@@ -574,8 +574,11 @@ export class Editor {
     const { is, text, deleted, before } = await this.#stayUntil(api.removeFolder(prefix, revision));
     if (is === "forbidden" && (await signIn(api.cluster, api.name))) return this.remove();
     if (is !== "ok") throw new Error(is === "changed" ? "another client has added keys." : text);
-    this.#clear(prefix, `Deleted ${plural(deleted, "key")}.`, "good");
     this.history.show(null);
+    // A browser repeats a request whose connection breaks. The first one's revision is unknown.
+    if (!deleted)
+      return this.#clear(prefix, "The keys are already deleted, by this request or another.", "warn");
+    this.#clear(prefix, `Deleted ${plural(deleted, "key")}.`, "good");
     const undo = async () => {
       if (await showPointInTime(api, prefix, before)) this.go(prefix, true);
     };
