@@ -9,17 +9,16 @@ quarter before. To reach the members from another terminal, take the process ID 
 
 from __future__ import annotations
 
-import contextlib
 import itertools
 import os
-import re
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from pathlib import Path
 from typing import NamedTuple
 
+from tests.e2e.cluster.growth import directory_bytes, find_growth
+from tests.e2e.cluster.process_stats import memory_bytes
 from tests.e2e.kubernetes import workload
 from tests.e2e.kubernetes.apiserver import StoreAccess
 from tests.e2e.kubernetes.control_plane import ControlPlane
@@ -32,9 +31,6 @@ MIB = 2**20
 
 MINUTES_TO_JUDGE = 20
 """A shorter run is still filling the key history and the log in its second half."""
-
-GROWTH_ALLOWED_RATIO = 1.05
-GROWTH_ALLOWED_BYTES = 8 * MIB
 
 Client = Callable[[StoreAccess, threading.Event], None]
 
@@ -112,13 +108,9 @@ def _check_no_election(history: Sequence[Sequence[Sample]]) -> None:
 
 def check_growth(name: str, samples: Sequence[Sample]) -> None:
     """Raises Failure if a peak in the last quarter clearly exceeds that of the quarter before."""
-    quarter = len(samples) // 4
     for field in ("memory_bytes", "file_bytes"):
-        values = [getattr(sample, field) for sample in samples]
-        before = max(values[-2 * quarter : -quarter])
-        last = max(values[-quarter:])
-        if last > before * GROWTH_ALLOWED_RATIO + GROWTH_ALLOWED_BYTES:
-            raise Failure(f"{field} of {name} still grows, from {before:,} to {last:,}")
+        if growth := find_growth([getattr(sample, field) for sample in samples]):
+            raise Failure(f"{field} of {name} {growth}")
 
 
 def _churn(ledger: Ledger, stop: threading.Event) -> None:
@@ -170,18 +162,12 @@ def _observe(
 
 
 def _file_bytes(member: Server) -> int:
-    total = 0
-    for path in (member.directory / "data").rglob("*"):
-        with contextlib.suppress(FileNotFoundError):  # The member has just removed it.
-            total += path.stat().st_size if path.is_file() else 0
-    return total
+    return directory_bytes(member.directory / "data")
 
 
 def _sample(member: Server, file_bytes: int) -> Sample:
-    status = Path(f"/proc/{member.pid}/status").read_text()
-    (resident_kib,) = re.findall(r"^VmRSS:\s*(\d+) kB", status, re.MULTILINE)
     return Sample(
-        memory_bytes=int(resident_kib) * 1024,
+        memory_bytes=memory_bytes(member),
         file_bytes=file_bytes,
         term=int(post_v3(member, "maintenance/status")["raftTerm"]),
     )

@@ -40,6 +40,19 @@ def lease_port() -> PortLease:
     raise RuntimeError(f"no free port between {FIRST_PORT} and {LAST_PORT}")
 
 
+def lease_consecutive_ports(count: int) -> list[PortLease]:
+    """Returns `count` consecutive ports, as a member from `vard-http init` needs them."""
+    for _ in range(100):
+        leases = [lease_port()]
+        while len(leases) < count and (lease := _try_lease(leases[-1].port + 1)):
+            leases.append(lease)
+        if len(leases) == count:
+            return leases
+        for unused in leases:
+            unused.release()
+    raise RuntimeError(f"no {count} consecutive ports are free")
+
+
 def _try_lease(port: int) -> PortLease | None:
     lock = os.open(_LOCKS / str(port), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:

@@ -1,0 +1,82 @@
+"""Samples memory, open files and disk space, and judges whether they are level."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tests.e2e.cluster.growth import ALLOWED_BYTES, directory_bytes, file_statuses, find_growth
+from tests.e2e.cluster.process_stats import memory_bytes
+from tests.e2e.endurance.site import BACKUPS_KEPT, Site
+from tests.e2e.faults.checks import Verdict, expect_none
+
+ALLOWED_GROWTH: Final = {"memory": ALLOWED_BYTES, "disk": ALLOWED_BYTES, "files": 10}
+
+Series = Mapping[str, Sequence[int]]
+"""Maps a name such as "n1 memory" to its samples."""
+
+
+class Sampler:
+    """Keeps the samples, and appends each round to a JSON Lines file."""
+
+    def __init__(self, site: Site, path: Path) -> None:
+        self.series: dict[str, list[int]] = defaultdict(list)
+        self._site = site
+        self._path = path
+
+    def sample(self, seconds: float) -> None:
+        site = self._site
+        values = {"clients files": _open_files(os.getpid())}
+        for server in site.servers:
+            name = server.name
+            values[f"{name} disk"] = directory_bytes(server.folder / "data")
+            values[f"{name} memory"] = values[f"{name} files"] = 0
+            with contextlib.suppress(OSError, StopIteration):  # The process has ended.
+                values[f"{name} memory"] = memory_bytes(server)
+                values[f"{name} files"] = _open_files(server.pid)
+        backups = [*file_statuses(site.backups), *file_statuses(site.standby.folder / "backups")]
+        values["backups bytes"] = sum(status.st_size for status in backups)
+        now = time.time()
+        values["backups age"] = int(now - min((s.st_mtime for s in backups), default=now))
+        for name, value in values.items():
+            self.series[name].append(value)
+        with self._path.open("ab") as file:
+            file.write(msgspec.json.encode({"seconds": int(seconds)} | values) + b"\n")
+
+    def describe(self) -> str:
+        last = {name: values[-1] for name, values in self.series.items()}
+        columns = [
+            f"{name} {last[f'{name} memory'] >> 20}/{last[f'{name} disk'] >> 20} MiB"
+            f" {last[f'{name} files']} files"
+            for name in (server.name for server in self._site.servers)
+        ]
+        return ", ".join([*columns, f"backups {last['backups bytes'] >> 20} MiB"])
+
+
+def _open_files(pid: int) -> int:
+    return sum(1 for _ in Path(f"/proc/{pid}/fd").iterdir())
+
+
+def check_level(series: Series, restarted: Collection[str], hour_seconds: int) -> list[Verdict]:
+    """Judges the second half of a run. Of a `restarted` member, only the disk says anything.
+
+    Each election adds a full backup, so the backups are judged by the age of their oldest file.
+    """
+    verdicts = []
+    for name, values in series.items():
+        owner, quantity = name.split()
+        if quantity in ALLOWED_GROWTH and (quantity == "disk" or owner not in restarted):
+            growth = find_growth(values, ALLOWED_GROWTH[quantity])
+            peak = f"at most {max(values[len(values) // 2 :]):,}"
+            verdicts.append(expect_none(f"level: {name}", [growth] if growth else [], peak))
+    age = max(series["backups age"])
+    detail = f"the oldest file was {age} s old"
+    too_old = [detail] if age > 3 * BACKUPS_KEPT * hour_seconds else []
+    return [*verdicts, expect_none("old backups are deleted", too_old, detail)]
