@@ -28,7 +28,7 @@ define unpack
 endef
 
 .PHONY: help run cluster dev-cluster lint unit test test-slow test-all test-pythons coverage etcd \
-    system-deps dist docs screenshots patroni kubernetes simulate bad-days mutation-score faults fuzz fuzz-guided inputs bench-vard \
+    system-deps dist docs screenshots patroni kubernetes simulate bad-days mutation-score faults endurance fuzz fuzz-guided inputs bench-vard \
     bench-etcd bench-compare bench-cost bench-locust bench-sizing upgrade clean test-simulation test-verification test-clusters \
     test-conformance test-e2e images check-release check-upgrade verify-release
 # The groups of tests must not overlap, even under `make -j`.
@@ -57,6 +57,8 @@ help:
 	@echo "make mutation-score  count the random faults that the simulator finds; FLAGS='--count 30'"
 	@echo "make faults        inject kills, partitions, disk faults and clock jumps into real members;"
 	@echo "                   FLAGS='--nodes 5 --seconds 60 --seed 1 --faults kill,partition'"
+	@echo "make endurance     two hours of load and faults, with TLS, users, a backup and a standby;"
+	@echo "                   FLAGS='--minutes 2 --fault-seconds 15'"
 	@echo "make fuzz          fuzz each parser for a minute; FLAGS='--seconds 600 --target http'"
 	@echo "make fuzz-guided   the same for the parsers on open ports, guided by coverage; installs atheris"
 	@echo "make inputs        send awkward values to every RPC and route; FLAGS='--seconds 3600'"
@@ -328,6 +330,9 @@ mutation-score: $(VENV)/.dev
 
 faults: $(VENV)/.dev
 	@$(BIN)/python -m tests.e2e.faults $(FLAGS)
+
+endurance: $(VENV)/.dev
+	@$(BIN)/python -m tests.e2e.endurance $(FLAGS)
 
 fuzz: $(VENV)/.dev
 	@$(BIN)/python -m tests.simulated.fuzz $(FLAGS)

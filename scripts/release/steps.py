@@ -1,7 +1,7 @@
 """Lists the checks of a release, in the order in which they run.
 
 Steps that change files come before those that read these files, so that one pass is enough.
-The whole list takes about six hours on two cores. The nightly workflow runs the random checks for
+The whole list takes about seven hours on two cores. The nightly workflow runs the random checks for
 longer.
 """
 
@@ -49,11 +49,12 @@ UPGRADE_CHECKS: Final = "tests/release/upgrade/check_*.py"
 HARNESSES: Final = (
     "tests/simulated/simulator",
     "tests/e2e/faults",
+    "tests/e2e/endurance",
     "tests/simulated/fuzz",
     "tests/e2e/kubernetes",
     UPGRADE_CHECKS,
 )
-"""None of these imports another, so a fix in one keeps the results of the others."""
+"""A fix in one of these keeps the results of the steps that do not import it."""
 
 NOT_RUN: Final = ("tests/*/test_*.py", "scripts/release/steps.py")
 """Only the last steps collect test modules. A changed command in this list has no result anyway."""
@@ -62,8 +63,8 @@ CHART: Final = "config/helm"
 """Only the Kubernetes scenarios and the last steps read it."""
 
 
-def _tests_except(own_harness: str) -> tuple[str, ...]:
-    return (*NOT_RUN, *(path for path in HARNESSES if path != own_harness))
+def _tests_except(*imported: str) -> tuple[str, ...]:
+    return (*NOT_RUN, *(path for path in HARNESSES if path not in imported))
 
 
 def _missing_for_python(version: str) -> str | None:
@@ -139,6 +140,12 @@ STEPS: Final = (
         (*MANUAL, CHART, "vard_http", "tests", "loadtest", "scripts"),
     ),
     # The steps that share the machine begin with the longest, so that they end together.
+    Step(
+        "endurance",
+        [Part("make endurance")],
+        (*MANUAL, CHART, *_tests_except("tests/e2e/endurance", "tests/e2e/faults"), "loadtest"),
+        shares_machine=True,
+    ),
     _kubernetes_step("pods", isolation.SCENARIOS),
     _kubernetes_step(
         "kubernetes", [name for name in kubernetes.SCENARIOS if name not in isolation.SCENARIOS]

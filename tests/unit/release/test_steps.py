@@ -15,6 +15,7 @@ COMMANDS = [part.command for step in STEPS for part in step.parts]
 PACKAGES = {
     "simulation": "tests.simulated.simulator",
     "faults": "tests.e2e.faults",
+    "endurance": "tests.e2e.endurance",
     "upgrade": "tests.release.upgrade",
     "fuzz": "tests.simulated.fuzz",
     "kubernetes": "tests.e2e.kubernetes",
