@@ -124,6 +124,7 @@ class Member:
         """Says how the unusable data could be used after all, if it may be intact."""
         self._identity: Identity | None = None
         self._jobs: list[BackgroundJob] = []
+        self._client_limiters: list[ConnectionLimiter] = []
         self._tasks: list[asyncio.Task[object]] = []
 
     async def __aenter__(self) -> Self:
@@ -317,9 +318,11 @@ class Member:
         return successor
 
     def halt(self) -> None:
-        """Ends the member's part in Raft immediately, so that `stop` then looks like a crash."""
+        """Ends Raft and the clients' connections at once, so that `stop` looks like a crash."""
         if self._is_loaded:
             self.replica.halt()
+        for limiter in self._client_limiters:
+            limiter.close()
 
     async def stop(self) -> None:
         """Transfers the leadership if possible, and closes all connections and the data directory.
@@ -483,6 +486,7 @@ class Member:
             max_streams=stream_limit(self.config),
             fairness=self.service.fairness,
         )
+        self._client_limiters.append(limiter)
         if self.sockets["client-http"]:
             await self._serve_http(self.sockets["client-http"], limiter, with_grpc=False)
             await self._serve_grpc(self.sockets["client"], limiter)
@@ -524,6 +528,7 @@ class Member:
 
     async def _serve_vard(self) -> None:
         limiter = ConnectionLimiter(self._vard_connections, memory=self.memory)
+        self._client_limiters.append(limiter)
         self.on_stop(limiter.close)
         vard = VardServer(self.replica, limiter)
         for listener in await serve(self.sockets["vard"], vard.make_session, self.client_tls):

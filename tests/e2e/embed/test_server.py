@@ -120,6 +120,18 @@ def test_a_server_that_is_killed_while_paused_writes_nothing_more():
         assert get(server, "key") is None
 
 
+@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
+def test_a_server_that_is_killed_while_paused_responds_to_no_read(http_server):
+    with Server(http_server=http_server) as server, connect(server) as connection:
+        send(connection, "kv/range", key="key")
+        connection.getresponse().read()
+        server.pause()
+        send(connection, "kv/range", key="key", serializable=True)
+        server.kill()
+        with pytest.raises(ConnectionError):
+            connection.getresponse()
+
+
 def test_password_checks_leave_no_thread():
     with Server() as server:
         assert call(server, "auth/user/add", name="root", password="secret")[0] == 200
