@@ -94,20 +94,24 @@ class DiscoveryClient:
         return await self.members(allow_full=False)
 
     async def members(self, *, allow_full: bool = True) -> Members:
-        """Waits until the cluster is complete and returns its members. Raises DiscoveryError."""
+        """Waits until the cluster is complete and returns its members. Raises DiscoveryError.
+
+        It reads the list again after each event, because an event may also be the deletion or the
+        change of a registration. Otherwise early and late members would found different clusters.
+        """
+        seen = 0
         while True:
             nodes, size, index = await self._list_registered(full_is_fine=allow_full)
+            if len(nodes) >= size:
+                log.info(f"found {size} needed peer(s)")
+                return parse_members(nodes[:size], size)
+            log.info(f"found {len(nodes)} peer(s), waiting for {size - len(nodes)} more")
             try:
-                while len(nodes) < size:
-                    log.info(f"found {len(nodes)} peer(s), waiting for {size - len(nodes)} more")
-                    event = await self._watch("", index + 1, recursive=True)
-                    index = event.node.modified_index
-                    nodes.append(event.node)
+                event = await self._watch("", max(index, seen) + 1, recursive=True)
             except ServiceDown as error:
                 await self._back_off("waiting for other nodes", error)
             else:
-                log.info(f"found {size} needed peer(s)")
-                return parse_members(nodes[:size], size)
+                seen = event.node.modified_index
 
     async def _list_registered(self, *, full_is_fine: bool = False) -> tuple[list[Node], int, int]:
         """Returns the registrations in order of creation, the cluster size and the etcd index."""

@@ -1,6 +1,7 @@
 """Finds the members of a new cluster in DNS SRV records (--discovery-srv)."""
 
 import asyncio
+import socket
 from collections.abc import Mapping
 from itertools import count
 from typing import Final
@@ -56,6 +57,8 @@ async def _lookup_srv(name: str, scheme: str, own: Mapping[str, str]) -> dict[st
     try:
         records = await dns.asyncresolver.resolve(name, "SRV")
     except dns.exception.DNSException as error:
+        if not isinstance(error, dns.resolver.NXDOMAIN | dns.resolver.NoAnswer):
+            log.warning(f"leaving the members of {name} out of the cluster", error=str(error))
         raise LookupError(f"lookup {name}: {error}") from error
     urls: dict[str, bool] = {}
     reason = "no such host"
@@ -80,8 +83,11 @@ async def _lookup_srv(name: str, scheme: str, own: Mapping[str, str]) -> dict[st
 
 
 async def resolve_address(address: str) -> str:
-    """Resolves `host:port` to `ip:port` with the system resolver. Raises OSError."""
+    """Resolves `host:port` to `ip:port` with the system resolver. Raises OSError.
+
+    As in Go, an IPv4 address is preferred.
+    """
     host, port = split_host_port(address)
     addresses = await asyncio.get_running_loop().getaddrinfo(host, port)
-    *_, socket_address = addresses[0]
+    *_, socket_address = min(addresses, key=lambda result: result[0] != socket.AF_INET)
     return f"{socket_address[0]}:{port}"

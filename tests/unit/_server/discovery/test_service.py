@@ -87,6 +87,7 @@ async def test_a_member_registers_and_waits_for_the_others(
         *((201, {"node": own}), event(own)),
         *(size("3"), listing(own, node("c", 9))),
         event(node("d", 47)),
+        *(size("3"), listing(own, node("c", 9), node("d", 47))),
     ]
     assert await join(client) == {
         "c": ("http://h:9",),
@@ -101,7 +102,24 @@ async def test_a_member_registers_and_waits_for_the_others(
         f"GET {TOKEN}/ab?recursive=false&wait=true&waitIndex=12",
         *reads,
         f"GET {TOKEN}?recursive=true&wait=true&waitIndex=41",
+        *reads,
     ]
+
+
+async def test_a_deleted_registration_counts_for_nothing(
+    service: FakeService, client: DiscoveryClient
+) -> None:
+    own = node("ab", 12)
+    deletion = {"key": "/d/t/c", "createdIndex": 9, "modifiedIndex": 45}
+    service.responses = [
+        *(size("3"), listing(node("c", 9))),
+        *((201, {"node": own}), event(own)),
+        *(size("3"), listing(own, node("c", 9)), event(deletion)),
+        *(size("3"), listing(own), event(node("d", 46))),
+        *(size("3"), listing(own, node("d", 46), node("e", 47))),
+    ]
+    assert set(await join(client)) == {"ab", "d", "e"}
+    assert service.requests[-3].endswith("waitIndex=46")
 
 
 async def test_a_member_does_not_register_with_a_full_cluster(

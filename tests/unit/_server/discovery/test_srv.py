@@ -6,6 +6,7 @@ import asyncio
 import socket
 from collections.abc import AsyncIterator
 from typing import cast
+from unittest.mock import AsyncMock
 
 import dns.asyncresolver
 import dns.flags
@@ -16,10 +17,12 @@ import pytest
 
 from vard_http._base.config import Config
 from vard_http._server.discovery.common import DiscoveryError
-from vard_http._server.discovery.srv import members_in_dns
+from vard_http._server.discovery.srv import members_in_dns, resolve_address
 
 PLAIN = "_etcd-server._tcp.example.com."
 SECURE = "_etcd-server-ssl._tcp.example.com."
+
+SERVER_FAILURE = ["SERVFAIL"]
 
 
 class NameServer(asyncio.DatagramProtocol):
@@ -36,7 +39,9 @@ class NameServer(asyncio.DatagramProtocol):
         response = dns.message.make_response(query)
         response.flags |= dns.flags.RA
         name = str(query.question[0].name)
-        if records := self._records.get(name):
+        if self._records.get(name) is SERVER_FAILURE:
+            response.set_rcode(dns.rcode.SERVFAIL)
+        elif records := self._records.get(name):
             response.answer.append(dns.rrset.from_text_list(name, 60, "IN", "SRV", records))
         else:
             response.set_rcode(dns.rcode.NXDOMAIN)
@@ -114,6 +119,27 @@ async def test_a_service_name_is_a_suffix(records: dict[str, list[str]]) -> None
 async def test_targets_without_an_address_are_skipped(records: dict[str, list[str]]) -> None:
     records[PLAIN] = ["0 0 2380 gone.example.com.", "1 0 2380 b.example.com."]
     assert await members() == {"me": ("http://b.example.com:2380",)}
+
+
+async def test_a_host_with_both_kinds_of_address_is_known_by_its_ipv4_address(monkeypatch) -> None:
+    results = [
+        (socket.AF_INET6, socket.SOCK_STREAM, 0, "", ("fd00::2", 2380, 0, 0)),
+        (socket.AF_INET, socket.SOCK_STREAM, 0, "", ("10.0.0.2", 2380)),
+    ]
+    lookup = AsyncMock(return_value=results)
+    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", lookup)
+    assert await resolve_address("b.example.com:2380") == "10.0.0.2:2380"
+
+
+async def test_a_service_whose_lookup_fails_is_named_unless_it_does_not_exist(
+    records: dict[str, list[str]], caplog: pytest.LogCaptureFixture
+) -> None:
+    records[PLAIN] = ["0 0 2380 b.example.com."]
+    await members()
+    assert "leaving" not in caplog.text
+    records[SECURE] = SERVER_FAILURE
+    assert await members() == {"me": ("http://b.example.com:2380",)}
+    assert "leaving the members of _etcd-server-ssl._tcp.example.com out" in caplog.text
 
 
 async def test_a_scheme_other_than_the_advertised_one_is_rejected(
