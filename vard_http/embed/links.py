@@ -3,7 +3,8 @@
 `Cluster`, `vard-http dev` and the fault-injection tests use it. All members are given the same peer
 URLs, so a link has no address of its own. However, each member sends on connections that it opens
 itself, and names itself in the handshake. One listener per member can therefore identify every
-directed link that ends at that member.
+directed link that ends at that member. A call between members, such as the renewal of a lease,
+names only its sender's ID, which the proxy knows from the handshakes. Cuts apply to calls too.
 
 Messages flow the other way in one case: a member that cannot confirm a peer's address replies on
 that peer's connection (see peer/transport.py). Those replies are subject to the cuts of the link
@@ -28,6 +29,7 @@ from typing import Final
 import msgspec
 
 from vard_http._member.peer.handshake import MAX_HEAD_BYTES, HandshakeRejected, parse_request
+from vard_http._member.replica.peer_calls import SENDER_HEADER
 
 Link = tuple[str, str]
 """A link is a pair of member names: the source and the target."""
@@ -39,6 +41,7 @@ _MAX_QUEUED_FRAMES: Final = 1000
 _END_OF_HTTP_HEAD: Final = b"\r\n\r\n"
 _STREAM_HEADER: Final = re.compile(rb"X-Vard-Stream: \w+\r\n")
 _NEW_STREAM_HEADER: Final = b"X-Vard-Stream: new\r\n"
+_SENDER_ID: Final = re.compile(rb"(?i)\r\n%b: ([0-9a-f]+)\r\n" % SENDER_HEADER.encode())
 _NOT_A_PEER: Final = ""
 """The source of any other connection, such as a request for /members or /version."""
 _CONNECTION_ERRORS: Final = (OSError, EOFError, asyncio.LimitOverrunError)
@@ -80,6 +83,7 @@ class LinkProxy:
         self._parse_frames = parse_frames
         self._rng = rng or random.Random()
         self._names_by_url: dict[str, str] = {}
+        self._names_by_id: dict[int, str] = {}
         self._servers: list[asyncio.Server] = []
         self._rules: dict[Link, Rule] = {}
         self._rules_changed = asyncio.Event()
@@ -163,8 +167,8 @@ class LinkProxy:
         head = await reader.readuntil(_END_OF_HTTP_HEAD)
         if len(head) > MAX_HEAD_BYTES:
             return
-        source = self._identify_source(head)
-        link = (source, target)
+        peer = self._read_handshake(head)
+        link = (peer or self._identify_caller(head), target)
         if not await self._wait_while_cut(link):
             return
         target_reader, target_writer = await asyncio.open_connection("127.0.0.1", port)
@@ -174,7 +178,7 @@ class LinkProxy:
             # Flow control could not count dropped frames, and stops within a frame.
             stream_header = b"" if self._parse_frames else _NEW_STREAM_HEADER
             target_writer.write(_STREAM_HEADER.sub(stream_header, head))
-            if self._parse_frames and source != _NOT_A_PEER:
+            if self._parse_frames and peer != _NOT_A_PEER:
                 forward = self._copy_frames(link, reader, target_writer)
             else:
                 forward = self._copy_bytes(link, reader, target_writer)
@@ -186,13 +190,21 @@ class LinkProxy:
             writers -= {writer, target_writer}
             target_writer.transport.abort()
 
-    def _identify_source(self, head: bytes) -> str:
-        """Returns the name of the member whose peer URL is in the handshake `head`."""
+    def _read_handshake(self, head: bytes) -> str:
+        """Returns the name of the member whose peer URL is in `head`, and records its ID."""
         try:
-            urls = parse_request(head).urls
+            handshake = parse_request(head)
         except HandshakeRejected:
             return _NOT_A_PEER
-        return self._names_by_url.get(urls[0], _NOT_A_PEER) if urls else _NOT_A_PEER
+        urls = handshake.urls
+        name = self._names_by_url.get(urls[0], _NOT_A_PEER) if urls else _NOT_A_PEER
+        self._names_by_id[handshake.source] = name
+        return name
+
+    def _identify_caller(self, head: bytes) -> str:
+        """Returns the name of the member whose ID is in the head of a call."""
+        found = _SENDER_ID.search(head)
+        return self._names_by_id.get(int(found[1], 16), _NOT_A_PEER) if found else _NOT_A_PEER
 
     async def _copy_bytes(
         self, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

@@ -10,7 +10,9 @@ import socket
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http._base.dial.http import HttpClient
 from vard_http._member.peer.handshake import Handshake, encode_request
+from vard_http._member.replica.peer_calls import PeerCalls, PeerMethod
 from vard_http.embed.links import Cut, LinkProxy, Rule
 
 LINK = [("n1", "n2")]
@@ -99,6 +101,21 @@ async def test_cutting_the_reverse_link_has_no_effect(network, how):
     network.proxy.cut([("n2", "n1")], how)
     _, writer = await network.connect()
     await network.deliver(writer, "one")
+
+
+async def test_a_cut_also_holds_back_the_calls_of_a_member(network):
+    _, writer = await network.connect()
+    await network.deliver(writer, "one")
+    network.proxy.cut(LINK, Cut.STALL)
+    url = "http://{}:{}".format(*network.listeners["n2"].getsockname())
+    async with contextlib.aclosing(HttpClient(None)) as http:
+        calls = PeerCalls(http, 1, 1, lambda: 0, lambda _: [url])
+        calling = asyncio.create_task(calls.call(2, PeerMethod(b"/call", int, int), 0))
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(network.wait_for(b"POST /call"), 0.1)
+        network.proxy.heal()
+        await network.wait_for(b"POST /call")
+        calling.cancel()
 
 
 async def test_drop_discards_data_and_resets_the_connection_on_healing(network):

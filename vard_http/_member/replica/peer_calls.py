@@ -30,6 +30,9 @@ CONFIRM_PATH: Final = b"/vard/insight/confirm"
 
 CONFIRM_TIMEOUT_SECONDS: Final = 5.0
 
+SENDER_HEADER: Final = "x-server-from"
+"""The link proxy of a local cluster reads it. A member must not, because anybody can send it."""
+
 _NONCE_BYTES: Final = 16
 _DECODE_ERRORS: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 
@@ -159,7 +162,7 @@ class PeerCalls:
         self, member: int, method: PeerMethod[Any, Any], body: bytes
     ) -> tuple[Response, bytes]:
         urls = self._urls_of(member)
-        headers = self._address(member)
+        headers = [*self._address(member), (SENDER_HEADER, f"{self._me:x}")]
         reason = "not a member"
         for url in urls:
             seconds = method.timeout_seconds and method.timeout_seconds / len(urls)
