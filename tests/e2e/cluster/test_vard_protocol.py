@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import random
 import socket
 import struct
 import threading
@@ -191,6 +192,69 @@ def test_increments_are_exact_though_leaders_are_killed(fast_failover: VardClust
     wait_converged(fast_failover.servers)
     for name, number in counts.items():
         assert value_of(fast_failover.leader(), name) == f"v{number}"
+
+
+def random_request(rng: random.Random, key: str, old: str) -> tuple[str, str]:
+    """Returns a request without its number, and the value that it leaves in place of `old`."""
+    new = f"v{rng.getrandbits(32)}"
+    expected = rng.choice([old, old, "other"])
+    choices = [
+        (f"GET {key} - -", old),
+        (f"PUT {key} {new} -", new),
+        (f"DEL {key} - -", "-"),
+        (f"CAS {key} {expected} {new}", new if expected == old else old),
+    ]
+    if expected != "-":
+        choices.append((f"CAD {key} {expected} -", "-" if expected == old else old))
+    return rng.choice(choices)
+
+
+def follow_model(ports: list[int], seed: int, stop: threading.Event, done: list[int]) -> None:
+    """Sends random requests for a key of its own, and repeats or abandons them at random."""
+    rng = random.Random(seed)
+    client, key, value = uuid.uuid4().hex, f"k{seed}", "-"
+    number = 0
+    while not stop.is_set():
+        number += 1
+        request, after = random_request(rng, key, value)
+        expected = f"Response {number} {key} {after} {value}"
+        with (
+            contextlib.suppress(OSError, ConnectionEnded),
+            VardClient(rng.choice(ports), client, timeout=rng.choice([0.002, 3])) as connection,
+        ):
+            response = connection.request(f"{number} {request}")
+            if response == f"NotLeader {number}":
+                continue  # The next response shows it if the request was applied all the same.
+            assert response == expected
+        for _ in range(rng.randint(1, 2)):
+            assert send_to_leader(ports, client, f"{number} {request}") == expected
+        value = after
+        done.append(seed)
+
+
+def test_random_requests_are_applied_once_under_faults(fast_failover: VardCluster) -> None:
+    rng = random.Random(1)
+    stop = threading.Event()
+    done: list[int] = []
+    with ThreadPoolExecutor() as pool:
+        clients = [pool.submit(follow_model, fast_failover.ports, n, stop, done) for n in range(4)]
+
+        def wait_for_requests(count: int) -> None:
+            enough = len(done) + count
+            wait_until(lambda: len(done) > enough or any(c.done() for c in clients), "progress")
+
+        try:
+            for fault, repair in [("kill", "start"), ("pause", "resume")] * 3:
+                wait_for_requests(rng.randint(20, 60))
+                leader = fast_failover.leader()
+                getattr(leader, fault)()
+                wait_for_requests(4)
+                getattr(leader, repair)()
+            wait_for_requests(20)
+        finally:
+            stop.set()
+    for client in clients:
+        client.result()
 
 
 def test_a_retry_on_a_new_leader_is_not_applied_again(three: VardCluster) -> None:

@@ -121,6 +121,13 @@ def _read(
             f"etcd's log ends at entry {last.index}, but {wal.state.commit} were committed;"
             " use another member's directory"
         )
+    if wal.is_torn:
+        # A file that was cut short, or has lost a sector, looks just like an interrupted write.
+        notes.append(
+            f"warning: {files[-1]} cannot be read beyond entry {last.index}. That is harmless if"
+            " etcd crashed while it wrote the next entry. If the file is damaged or cut, this copy"
+            " lacks all later writes; use another member's directory"
+        )
     if applier.store.applied > last.index:
         # This is no error, because a crash before a sync can cause it too, and etcd then starts.
         notes.append(

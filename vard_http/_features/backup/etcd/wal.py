@@ -43,6 +43,8 @@ class Wal(msgspec.Struct, frozen=True):
     state: pb.EtcdHardState
     snapshots: frozenset[pb.Position]
     entries: Sequence[pb.EtcdEntry]
+    is_torn: bool = False
+    """The last file has data after the last valid record: a torn write, or the rest of the log."""
 
 
 class _Kind(IntEnum):
@@ -69,7 +71,7 @@ def wal_files(directory: Path) -> list[Path]:
 
 
 def read_wal(files: Sequence[Path]) -> Wal:
-    """Reads all records in `files`, except a last one that was torn by a crash.
+    """Reads all records in `files`, up to one that looks torn by a crash.
 
     Raises TransferError for a wrong checksum or a malformed record.
     """
@@ -77,25 +79,30 @@ def read_wal(files: Sequence[Path]) -> Wal:
     state = pb.EtcdHardState()
     snapshots: set[pb.Position] = set()
     entries: list[pb.EtcdEntry] = []
-    for path, record in _records(files):
-        try:
-            match record.kind:
-                case _Kind.IDENTITY:
-                    identities.add(record.data)
-                case _Kind.ENTRY:
-                    entries.append(decode(pb.EtcdEntry, record.data))
-                case _Kind.STATE:
-                    state = decode(pb.EtcdHardState, record.data)
-                case _Kind.SNAPSHOT:
-                    snapshot = decode(pb.WalSnapshot, record.data)
-                    snapshots.add(pb.Position(snapshot.index, snapshot.term))
-                case kind:
-                    raise damaged(path, f"it has a record of the unknown type {kind}")
-            if len(identities) > 1:
-                raise damaged(path, "it belongs to two members")
-        except DecodeError as error:
-            raise damaged(path, str(error)) from error
-    return Wal(decode(pb.WalMetadata, b"".join(identities)), state, frozenset(snapshots), entries)
+    is_torn = False
+    try:
+        for path, record in _records(files):
+            try:
+                match record.kind:
+                    case _Kind.IDENTITY:
+                        identities.add(record.data)
+                    case _Kind.ENTRY:
+                        entries.append(decode(pb.EtcdEntry, record.data))
+                    case _Kind.STATE:
+                        state = decode(pb.EtcdHardState, record.data)
+                    case _Kind.SNAPSHOT:
+                        snapshot = decode(pb.WalSnapshot, record.data)
+                        snapshots.add(pb.Position(snapshot.index, snapshot.term))
+                    case kind:
+                        raise damaged(path, f"it has a record of the unknown type {kind}")
+                if len(identities) > 1:
+                    raise damaged(path, "it belongs to two members")
+            except DecodeError as error:
+                raise damaged(path, str(error)) from error
+    except _TornWrite:
+        is_torn = True
+    member = decode(pb.WalMetadata, b"".join(identities))
+    return Wal(member, state, frozenset(snapshots), entries, is_torn)
 
 
 def entries_after(entries: Sequence[pb.EtcdEntry], start: int) -> list[pb.EtcdEntry]:
@@ -125,7 +132,10 @@ def damaged(path: Path, what: str) -> TransferError:
 
 
 def _records(files: Sequence[Path]) -> Iterator[tuple[Path, pb.Record]]:
-    """Verifies the running checksum, and yields every record except the checksum records."""
+    """Verifies the running checksum, and yields every record except the checksum records.
+
+    Raises _TornWrite and TransferError.
+    """
     crc = 0
     for path in files:
         try:
@@ -144,6 +154,7 @@ def _records(files: Sequence[Path]) -> Iterator[tuple[Path, pb.Record]]:
         except _TornWrite:
             if path != files[-1]:  # a crash can tear only the end of the last file
                 raise damaged(path, "it ends within a record") from None
+            raise
 
 
 def _frames(path: Path, content: bytes) -> Iterator[tuple[pb.Record, bool]]:
@@ -158,6 +169,8 @@ def _frames(path: Path, content: bytes) -> Iterator[tuple[pb.Record, bool]]:
             raise _TornWrite
         length = int.from_bytes(content[position : position + _FRAME_HEADER_BYTES], "little")
         if not length:
+            if content.count(0, position) < end - position:
+                raise _TornWrite
             return
         size = length & _SIZE_MASK
         padding = (length >> _SIZE_BITS) & _PADDING_MASK if length & _HAS_PADDING else 0
