@@ -269,6 +269,24 @@ def test_a_key_that_is_written_meanwhile_does_not_stop_its_batch():
         assert (result.status, state(server)) == (4, keys | {b"app/1": b"new"})
 
 
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+def test_a_value_that_is_too_large_for_a_request_is_named_and_stops_no_other(api, tmp_path):
+    values = {"/app/a": "1", "/app/big": "v" * 50_000, "/app/c": "2"}
+    with Server(data_dir=tmp_path) as server:
+        for key, value in values.items():
+            vardctl(server, f"put {api} {key} {value}")
+        revision = vardctl(server, f"history {api} /app/c").out.splitlines()[1].split()[0]
+        vardctl(server, f"rm {api} -r /app")
+    undo_all = f"undo {api} --yes /app/@{revision}"
+    with Server(data_dir=tmp_path, max_request_bytes=20_000) as server:
+        result = vardctl(server, undo_all)
+        assert "/app/big: too large for the members' --max-request-bytes" in result.err
+        assert (result.status, vardctl(server, f"get {api} /app/c").out) == (4, "2\n")
+    with Server(data_dir=tmp_path) as server:
+        assert vardctl(server, undo_all).status == 0
+        assert {key: vardctl(server, f"get {api} {key}").out.strip() for key in values} == values
+
+
 def test_without_a_choice_of_api_the_deleted_keys_of_v3_are_pointed_out():
     with Server() as server:
         _, revision = fill_and_delete(server)

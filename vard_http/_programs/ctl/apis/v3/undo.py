@@ -1,4 +1,4 @@
-"""Applies the plan of an undo to v3's keys, after it has made sure that all of it fits."""
+"""Applies the plan of an undo to v3's keys, after it has made sure that there is room."""
 
 import re
 from collections.abc import Iterator, Sequence

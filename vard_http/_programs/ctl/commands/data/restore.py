@@ -94,10 +94,12 @@ def restore(
     written only if it has not changed since it was shown. Keys whose lease or TTL has ended are
     skipped, and so are new keys that have one. Without KEY, @WHEN means all keys.
 
-    In v3, nothing is written unless all of it fits. An interrupted run can be repeated.
+    In v3, nothing is written unless all keys fit into the quota, the memory and the disk. A value
+    that is too large for a request is named and left out. An interrupted run can be repeated.
 
-    The exit status is 4 if the history may lack some of the keys. If a time can stand for several
-    states in which the keys differ, nothing is written, and the status is 4 too.
+    The exit status is 4 if a key could not be written, or if the history may lack some keys. If a
+    time can stand for several states in which the keys differ, nothing is written, and the status
+    is 4 too.
     """
     key, when = split_key_at_time(key_at_time)
     scope = scope_of(recursive=recursive, prefix=prefix)
@@ -296,6 +298,8 @@ def _problem_of_one_key(error: ClientError) -> str:
         return "changed by another client in the meantime"
     if isinstance(error, NotDirectory):
         return "its directory is a key now"
+    if ErrorText.TOO_LARGE.matches(error):
+        return "too large for the members' --max-request-bytes"
     if undo.has_lease_ended(error):
         return SkipReason.LEASE_ENDED
     if isinstance(error, v3.Refused) and ErrorText.NO_SPACE.matches(error):
