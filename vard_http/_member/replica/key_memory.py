@@ -92,6 +92,13 @@ class KeyMemory:
         self._compacts = settings.recovers_from_quota
         self._has_refused = False
         """True from when deleted keys have stopped a write until there is room again."""
+        self._peak_bytes = 0
+        """The most that live keys have taken in this process, which has thus room for that."""
+
+    def record_peak(self) -> None:
+        """Notes how much the live keys take. Call it regularly."""
+        if self.is_enforced:
+            self._peak_bytes = max(self._peak_bytes, self.used_bytes)
 
     @property
     def v2_bytes(self) -> int:
@@ -193,7 +200,9 @@ class KeyMemory:
         is_sweeping = obsolete.unchecked_deletions[0] or revisions.size_includes_compacted
         if not (is_sweeping or obsolete.protected_memory_bytes):
             return False
-        if self.room_beside_deleted(_APPLY_LEVEL):
+        # Data that exceeded the limit from the start is no reason to wait until it has grown.
+        peak_level = self._peak_bytes / self.limit.for_keys()
+        if self.room_beside_deleted(max(_APPLY_LEVEL, peak_level + _MIN_DELETED_SHARE)):
             return False
         waiting = index_bytes(obsolete.deletion_count, obsolete.deletion_bytes, leases=0)
         allowed = self.limit.for_deleted_keys(self.used_bytes, waiting)

@@ -635,6 +635,25 @@ def test_the_only_member_serves_while_a_download_keeps_it_from_freeing_deleted_k
     simulate(scenario, "size=1", memory_limit_bytes=94_000, quota_mode="alarm")
 
 
+@pytest.mark.parametrize("mode", ["alarm", "recover"])
+def test_a_download_stops_no_member_whose_data_exceeded_the_limit_at_its_start(mode):
+    async def scenario(world):
+        for number in range(200):
+            assert await put(world, b"/%d/%d" % (number % 10, number), 1)
+        await restart(world, **{"memory-limit-bytes": 94_000})
+        await asyncio.sleep(2)
+        (leader,) = world.site.leaders
+        assert leader.replica.key_memory.level > 1.5
+        with leader.replica.v3.pause_sweeping():
+            await delete(world, b"/0/")
+            response = await world.site.call("KV/Put", pb.PutRequest(b"/1/1"))
+            await world.site.call("KV/Compact", pb.CompactionRequest(response.header.revision))
+            await asyncio.sleep(1)
+            assert await put(world, b"/1/1", 0, host=leader)
+
+    simulate(scenario, quota_mode=mode)
+
+
 @pytest.mark.parametrize("is_download", [False, True])
 def test_a_member_that_waits_for_its_sweep_aborts_reads_or_says_why_it_waits(is_download):
     async def scenario(world):

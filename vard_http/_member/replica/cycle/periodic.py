@@ -36,6 +36,7 @@ class PeriodicWork:
         self._context.metrics.record_round_trips(self._context.transport.peers)
         self._disk.storage.inspect_files()
         self._disk.quota.refresh()
+        self._disk.key_memory.record_peak()
         self._context.raft.set_snapshot_room(self._disk.quota.snapshot_room_bytes)
         self._disk.receiver.tick(self._context.raft, now)
         self._disk.snapshotter.tick(now)
