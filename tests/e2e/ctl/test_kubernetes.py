@@ -545,6 +545,8 @@ def test_the_changes_of_people_stand_out_with_the_right_name(store):
     store.vardctl("kubernetes undelete deployment a -n shop -y")
     assert rows() == [("helm", "created"), (mock.ANY, "deleted"), ("vardctl", "created")]
     assert len(rows("--all")) == 6
+    as_json = store.vardctl(f"kubernetes changes -n shop --since {then} --json").out
+    assert sorted(re.findall(r'"routine": ?(\w+)', as_json)) == 3 * ["false"] + 3 * ["true"]
 
 
 def test_a_second_run_keeps_its_moment_after_other_deletions(store):

@@ -717,8 +717,12 @@ def test_a_stalled_read_is_aborted_before_it_holds_all_memory():
 
 def test_a_store_far_beyond_its_quota_serves_updates_and_recovers_by_a_deletion():
     async def scenario(world):
+        lease = await world.site.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600))
         await fill(world, b"/app/%d", 10_000)
         await restart(world, **{"quota-backend-bytes": QUOTA_BYTES // 4})
+        renewal = await world.site.call("Lease/LeaseKeepAlive", pb.LeaseKeepAliveRequest(lease.ID))
+        assert renewal.TTL == 600
+        assert (await world.site.call("KV/Range", pb.RangeRequest(b"/app/0"))).kvs
         assert await put(world, b"/app/0", 10_000)
         assert not await put(world, b"/other/key", 10_000)
         await delete(world, b"/app/")
