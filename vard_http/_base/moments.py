@@ -29,6 +29,18 @@ _STANDBY_AUTHOR_WITH_LAG: Final = re.compile(rf"{STANDBY_AUTHOR}, lag (\d+\.\d\d
 _LAG_STEP_NANOSECONDS: Final = NANOSECONDS_PER_SECOND // 100
 """A lag is stored with two decimals."""
 
+_NANOSECONDS_PER_MILLISECOND: Final = NANOSECONDS_PER_SECOND // 1000
+
+_DOUBT_DIGITS: Final = range(700, 735)
+"""The last six digits of a time from a clock that disagreed with a peer's. This is a format.
+
+700 + N says that the time may be off by 2**N seconds. A time that ends so by chance, as one in
+30,000 does, is only doubted without need. To a release before 0.13, it is an ordinary time.
+"""
+
+_MAX_TIME_NANOSECONDS: Final = 2**63 - 1
+"""This is the largest integer that SQLite stores."""
+
 _NAMED_CHOICES: Final = 5
 """A message names this many revisions at each end of a long list."""
 
@@ -90,14 +102,16 @@ class StateSearch:
             # than its time says, and the earlier one may be earlier.
             self._highest_ns = max(self._highest_ns, at_ns)
             is_in_order = at_ns >= self._highest_ns - MAX_DISORDER_NANOSECONDS
-            if is_in_order and self._highest_ns <= self._before_ns:
+            doubt_ns = doubt_of(at_ns)
+            if is_in_order and max(self._highest_ns, at_ns + doubt_ns) <= self._before_ns:
                 self._first = revision
             after = self._first_after
             if after and (
                 at_ns <= self._rough_after_ns or at_ns < after.at_ns - MAX_DISORDER_NANOSECONDS
             ):
                 self._first_after = None
-            is_after = at_ns > self._after_ns and at_ns - lag_ns > self._rough_after_ns
+            earliest_ns = at_ns - doubt_ns
+            is_after = earliest_ns > self._after_ns and earliest_ns - lag_ns > self._rough_after_ns
             if is_after and self._first_after is None:
                 self._first_after = change
 
@@ -117,6 +131,24 @@ def find_states(
     search = StateSearch(wanted_ns, clocks, bounds)
     search.add(changes)
     return search.states
+
+
+def with_doubt(time_ns: int, error_ns: float) -> int:
+    """Returns a time, less than a millisecond later, that says that it may be off by `error_ns`."""
+    seconds = max(1, error_ns / NANOSECONDS_PER_SECOND)
+    exponent = math.ceil(min(math.log2(seconds), len(_DOUBT_DIGITS) - 1))
+    return time_ns + (_DOUBT_DIGITS[exponent] - time_ns) % _NANOSECONDS_PER_MILLISECOND
+
+
+def doubt_of(time_ns: int) -> int:
+    """Returns by how many nanoseconds a stored time may be off in either direction, or 0."""
+    digits = time_ns % _NANOSECONDS_PER_MILLISECOND
+    return NANOSECONDS_PER_SECOND << _DOUBT_DIGITS.index(digits) if digits in _DOUBT_DIGITS else 0
+
+
+def latest_time(time_ns: int) -> int:
+    """Returns the latest true time that a stored one can stand for. A change ages from that."""
+    return min(time_ns + doubt_of(time_ns), _MAX_TIME_NANOSECONDS)
 
 
 def standby_author(lag_ns: int) -> str:

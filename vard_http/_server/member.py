@@ -276,6 +276,7 @@ class Member:
         await self._loss_detector.check_before_start()
         self.replica.start()
         await self._serve_metrics()
+        self.spawn(self.replica.compare_clocks())
         for job in self._jobs:
             self.spawn(job())
         ready = self.spawn(self._prepare_for_clients())
@@ -554,6 +555,8 @@ async def _wait_until_ready(
     """Waits until this member is published and v2's keys can be served. Raises StartError."""
     await asyncio.shield(replica.published)
     await replica.history_guard.settled.wait()
+    if replica.voters != (replica.me,):
+        await replica.peer_clocks.compared.wait()
     await wait_until_rejoined(replica)
     check_may_follow(replica)
     await agree_on_v2_data(replica, config.v2_data)

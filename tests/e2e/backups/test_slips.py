@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import threading
 import time
 from contextlib import closing
 from types import SimpleNamespace
@@ -9,9 +10,11 @@ from unittest import mock
 
 import pytest
 
+from tests.harness.in_process.leaps import count_as_elapsed
 from tests.harness.servers.backups import inspect, keys, metric, new_key, put, rejection, ship
 from tests.harness.servers.transfers import run
 from tests.harness.waiting import wait_until
+from vard_http._base.util import clocks
 from vard_http._features.backup.continuous.backlog import Backlog
 from vard_http._features.backup.continuous.shipper import Shipper
 from vard_http._features.backup.places.local import LocalDirectory
@@ -154,6 +157,32 @@ def test_one_write_with_a_wrong_clock_hides_no_other(minutes, member, place, clo
     message = rejection(place, "--to-time", before, status=4)
     assert "clock has jumped" in message
     assert "revision 2 at" in message
+
+
+def test_a_leaders_clock_that_was_wrong_without_disorder_selects_no_state(place, monkeypatch):
+    """The cluster is quiet for longer than the error, and the clock is right again afterwards."""
+
+    def time_ns():
+        return time.time_ns() + offset_ns + errors_ns.get(threading.current_thread().name, 0)
+
+    offset_ns = -600 * MINUTE_NS
+    errors_ns = {}
+    monkeypatch.setattr(clocks, "time_ns", time_ns)
+    monkeypatch.setattr(clocks, "time", lambda: time_ns() / 10**9)
+    count_as_elapsed(monkeypatch, lambda: offset_ns)
+    with Cluster(3, backup_dir=str(place), backup_continuous=True) as cluster:
+        leader = cluster.leader
+        ship(leader, "a")
+        offset_ns += 60 * MINUTE_NS
+        errors_ns[f"vard-http {leader.name}"] = -10 * MINUTE_NS
+        put(leader, "b")
+        moment = format_time(time_ns())
+        put(leader, "c")
+        ship(leader, "")
+        errors_ns.clear()
+        offset_ns += 60 * MINUTE_NS
+        ship(leader, "d")
+    assert "was wrong" in rejection(place, "--to-time", moment, status=4)
 
 
 def test_a_proposer_whose_clock_is_behind_does_not_backdate_its_write(member, place, monkeypatch):

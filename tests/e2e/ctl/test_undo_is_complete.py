@@ -22,11 +22,13 @@ import pytest
 
 from tests.harness.clients.reports import send, v2_client, v3_client
 from tests.harness.clients.vardctl import run_with_environment
+from tests.harness.in_process.leaps import count_as_elapsed
 from tests.harness.servers.standby import await_equal, await_status
 from tests.harness.waiting import wait_until
 from vard_http._base.util import clocks
 from vard_http._features.standby import session
 from vard_http._features.standby.progress import Progress
+from vard_http._member.replica import peer_clocks
 from vard_http._member.replica.disk import snapshotter
 from vard_http._member.statemachine.mvcc.keys.ages import AgingClock
 from vard_http._member.statemachine.v2 import event_history
@@ -46,6 +48,14 @@ MAX_NEEDLESS_SHARE = 0.3
 """Of the undos that could restore everything, this share may warn or ask for a revision."""
 
 CLOCK_ERRORS_NS = (-40 * DAY, -DAY, -600 * SECOND, 600 * SECOND, DAY, 40 * DAY)
+
+seeds = pytest.mark.parametrize(
+    "first_seed",
+    [
+        pytest.param(seed, marks=[pytest.mark.ci] if seed == 0 else [])
+        for seed in range(FIRST_SEED, END_SEED, SEEDS_PER_TEST)
+    ],
+)
 
 
 @dataclass
@@ -95,6 +105,8 @@ class World:
             "read",
             lambda clock, wall_ns, steady: read(clock, wall_ns, steady + self.offset_ns / SECOND),
         )
+        count_as_elapsed(monkeypatch, lambda: self.offset_ns)
+        monkeypatch.setattr(peer_clocks, "INTERVAL_SECONDS", 0.2)
         # With these, a few keys reach the limits that take thousands otherwise.
         monkeypatch.setattr(key_history, "_BATCH_CHANGES", rng.choice((4, 16)))
         monkeypatch.setattr(event_history, "MAX_HISTORY_EVENTS", rng.choice((10, 1000)))
@@ -215,20 +227,24 @@ class World:
         self.offset_ns += self.rng.choice((2, 20, 31)) * DAY
         self.update_moments(has_deleted_keys=False)
 
-    def set_clock_wrong(self):
-        """Lets the clock of the member in use jump. A change before that has the right time."""
+    def set_clock_wrong(self, max_error_ns=40 * DAY):
+        """Lets the clock of the member in use jump, and in a cluster perhaps another's too."""
         self.mark_time()
-        error_ns = self.rng.choice(CLOCK_ERRORS_NS)
-        self.clock_errors = {f"vard-http {self.server.name}": error_ns}
+        error_ns = self.rng.choice([each for each in CLOCK_ERRORS_NS if abs(each) <= max_error_ns])
+        wrong = [self.server, self.rng.choice([*self.cluster])] if self.cluster else [self.server]
+        self.clock_errors = {f"vard-http {server.name}": error_ns for server in wrong}
         now = clocks.time_ns()
-        self.wrong_periods.append(range(now - abs(error_ns), now + abs(error_ns) + 600 * SECOND))
+        # A stored doubt is up to twice the error, around a time that is itself off by the error.
+        reach_ns = abs(error_ns) * (3 if self.cluster else 1)
+        self.wrong_periods.append(range(now - reach_ns, now + reach_ns + 600 * SECOND))
 
     def correct_clock(self):
         self.clock_errors = {}
         self.mark_time()
 
     def mark_time(self):
-        for api in (2, 3):
+        """Makes changes with the right time. Only those can reveal a single member's error."""
+        for api in () if self.cluster else (2, 3):
             self.put(api, [f"/time/{self.writes}"])
 
     def use_wrong_clock(self, api):
@@ -421,8 +437,9 @@ def check_route(world, moment, selection, by_time, expected):
 def check_undo(world, moment, selection, tally, time_share=0.5):
     api = moment.api
     by_time = world.rng.random() < time_share
-    # Once v2's history has dropped the changes with the right time, nothing reveals a past error.
-    if api == 2 and world.wrong_periods and not (moment.is_within_limits or world.clock_errors):
+    # Once a single member has dropped v2's changes with the right time, nothing reveals an error.
+    is_revealed = world.cluster or moment.is_within_limits or world.clock_errors
+    if api == 2 and world.wrong_periods and not is_revealed:
         by_time = False
     selected = f"--v{api} {selection.flag} {selection.key}"
     arguments = f"{selected}@{as_time(moment) if by_time else moment.revision}"
@@ -470,13 +487,7 @@ def check_undo(world, moment, selection, tally, time_share=0.5):
     world.note_written(api, written)
 
 
-@pytest.mark.parametrize(
-    "first_seed",
-    [
-        pytest.param(seed, marks=[pytest.mark.ci] if seed == 0 else [])
-        for seed in range(FIRST_SEED, END_SEED, SEEDS_PER_TEST)
-    ],
-)
+@seeds
 def test_an_undo_is_complete_or_says_what_may_be_missing(first_seed, tmp_path):
     tally = Counter()
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
@@ -518,13 +529,33 @@ def undo_with_wrong_clock(world, api, tally):
     world.correct_clock()
 
 
-@pytest.mark.parametrize(
-    "first_seed",
-    [
-        pytest.param(seed, marks=[pytest.mark.ci] if seed == 0 else [])
-        for seed in range(FIRST_SEED, END_SEED, SEEDS_PER_TEST)
-    ],
-)
+@seeds
+def test_a_wrong_clock_that_left_no_disorder_misleads_no_undo(first_seed, tmp_path):
+    """A leader or a follower is wrong between two quiet periods, and then right again or down."""
+    tally = Counter()
+    with pytest.MonkeyPatch.context() as monkeypatch, ExitStack() as resources:
+        world = World(first_seed - first_seed % SEEDS_PER_TEST, monkeypatch, tmp_path, resources)
+        rng = world.rng
+        for api in rng.sample((2, 2, 3, 3), 4):
+            world.offset_ns += 2 * DAY
+            wrong = world.server = rng.choice((world.cluster.leader, world.cluster.followers[0]))
+            world.set_clock_wrong(max_error_ns=DAY)
+            world.put(api, ["/app/good"])
+            world.remember(api)
+            world.put(api, ["/app/good", "/app/bad"])
+            world.churn(api)
+            if is_down := rng.random() < 0.5:
+                wrong.stop()
+            world.correct_clock()
+            world.offset_ns += 2 * DAY
+            world.server = rng.choice([each for each in world.cluster if each is not wrong])
+            check_undo(world, world.moments[-1], Selection("/app", "-r"), tally, time_share=1)
+            if is_down:
+                wrong.start()
+    assert tally["asked"]
+
+
+@seeds
 def test_an_undo_from_a_standby_that_lags_never_guesses(first_seed, tmp_path):
     tally = Counter()
     with pytest.MonkeyPatch.context() as monkeypatch, ExitStack() as resources:

@@ -72,7 +72,7 @@ def now():
 
 
 def start_with_shims(cluster, old=None):
-    """Starts the cluster, and returns its leader, a follower, and that one's shim."""
+    """Starts the cluster, and returns its leader, a follower, and each member's shim."""
     library = compiled()
     if library is None:
         pytest.skip(MISSING)
@@ -86,14 +86,14 @@ def start_with_shims(cluster, old=None):
         server.command = command.copy
     cluster.start()
     follower = cluster.followers()[0]
-    return cluster.leader(), follower, shims[follower]
+    return cluster.leader(), follower, shims
 
 
 @versions
 def test_a_follower_whose_clock_is_behind_hides_no_bad_value(old):
     with closing(Cluster("vard", 3)) as cluster:
-        leader, follower, shim = start_with_shims(cluster, old)
-        shim.set(clock_offset_ns=-DAY_NS)
+        leader, follower, shims = start_with_shims(cluster, old)
+        shims[follower].set(clock_offset_ns=-DAY_NS)
         for api in ("--v2", "--v3"):
             vardctl(leader, f"put {api} /app/flag good")
             good = vardctl(leader, f"history {api} /app/flag").splitlines()[1].split()[0]
@@ -113,14 +113,50 @@ def test_a_follower_whose_clock_is_behind_hides_no_bad_value(old):
 @pytest.mark.parametrize("error_ns", [-DAY_NS, DAY_NS])
 def test_a_wrong_clock_that_has_stamped_all_changes_is_noticed(error_ns):
     with closing(Cluster("vard", 3)) as cluster:
-        leader, follower, shim = start_with_shims(cluster)
-        shim.set(clock_offset_ns=error_ns)
+        leader, follower, shims = start_with_shims(cluster)
+        shims[follower].set(clock_offset_ns=error_ns)
         vardctl(follower, "put --v3 /app/flag good")
         moment = now()
         vardctl(follower, "put --v3 /app/flag bad")
         for server in (leader, follower):
             status, choices = restore(server, f"--v3 /app/@{moment}")
             assert (status, "2" in choices) == (4, True)
+
+
+@pytest.mark.parametrize(
+    ("role", "ending"),
+    [
+        pytest.param("follower", "corrected", marks=pytest.mark.ci),
+        ("follower", "down"),
+        ("leader", "corrected"),
+        ("leader", "down"),
+        ("restarted", "down"),
+    ],
+)
+def test_a_clock_that_is_no_longer_wrong_hides_no_bad_value(role, ending):
+    with closing(Cluster("vard", 3)) as cluster:
+        leader, follower, shims = start_with_shims(cluster)
+        wrong = leader if role == "leader" else follower
+        if role == "restarted":
+            wrong.kill()
+        shims[wrong].set(clock_offset_ns=-DAY_NS)
+        if role == "restarted":
+            wrong.start()
+        for api in ("--v2", "--v3"):
+            vardctl(wrong, f"put {api} /app/flag good")
+        moment = now()
+        for api in ("--v2", "--v3"):
+            vardctl(wrong, f"put {api} /app/flag bad")
+        shims[wrong].set(clock_offset_ns=0)
+        other = next(server for server in cluster.servers if server is not wrong)
+        if ending == "down":
+            wrong.terminate()
+        other.terminate()  # It forgets what it has seen of that clock.
+        other.start()
+        for api in ("--v2", "--v3"):
+            good = vardctl(other, f"history {api} /app/flag").splitlines()[2].split()[0]
+            status, choices = restore(other, f"{api} /app/@{moment}")
+            assert (status, good in choices) == (4, True)
 
 
 def test_only_a_time_with_a_fraction_asks_about_milliseconds(monkeypatch):
@@ -147,12 +183,12 @@ def test_a_clock_that_jumps_ahead_expires_no_history(api, restarts):
             connected.compact(connected.put("other", ""), physical=True)
 
     with closing(Cluster("vard", 3)) as cluster:
-        leader, follower, shim = start_with_shims(cluster)
+        leader, follower, shims = start_with_shims(cluster)
         vardctl(leader, f"put {api} /app/flag good")
         vardctl(leader, f"put {api} /app/flag bad")
         for server in (leader, follower):  # This writes their v2 histories to the disk.
             vardctl(server, "diff --v2 /app/flag@0")
-        shim.set(clock_offset_ns=400 * DAY_NS)
+        shims[follower].set(clock_offset_ns=400 * DAY_NS)
         for _ in range(restarts):
             follower.kill()
             follower.start()

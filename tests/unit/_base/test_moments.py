@@ -12,10 +12,12 @@ from vard_http._base.moments import (
     StateSearch,
     TimedChange,
     describe_choices,
+    doubt_of,
     find_states,
     lag_of,
     outermost,
     standby_author,
+    with_doubt,
 )
 
 SECOND = 10**9
@@ -66,6 +68,30 @@ def test_clocks_that_are_still_wrong_never_exclude_the_true_state():
             clocks = clocks.with_offset(error, error)
         first, last = states_of([at + rng.choice(errors) for at in times], wanted, clocks)
         assert first <= true <= last
+
+
+def test_times_with_a_doubt_never_exclude_the_true_state():
+    rng = random.Random(0)
+    for _ in range(5000):
+        times, wanted, true = draw_times(rng)
+        error = rng.choice((-1, 1)) * rng.choice((3, 8, 100, 10**7)) * SECOND
+        start, end = sorted(rng.sample(range(COUNT + 1), 2))
+        times[start:end] = [with_doubt(at + error, abs(error)) for at in times[start:end]]
+        first, last = states_of(times, wanted)
+        assert first <= true <= last
+
+
+def test_a_small_doubt_troubles_no_time_that_is_far_from_the_changes():
+    times = [with_doubt(START + 100 * SECOND * each, 3 * SECOND) for each in range(COUNT)]
+    assert states_of(times, START + 150 * SECOND) == (2, 2)
+    assert states_of(times, START + 103 * SECOND) == (1, 2)
+
+
+@pytest.mark.parametrize(("error", "seconds"), [(2.5 * SECOND, 4), (DAY, 2**17), (math.inf, 2**34)])
+def test_a_doubt_is_rounded_up_and_moves_a_time_by_less_than_a_millisecond(error, seconds):
+    for at in (START, START + 702, START + 999_999):
+        assert doubt_of(with_doubt(at, error)) == seconds * SECOND
+        assert 0 <= with_doubt(at, error) - at < SECOND // 1000
 
 
 def test_a_lag_never_excludes_the_true_state():

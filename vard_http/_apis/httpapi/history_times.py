@@ -30,7 +30,6 @@ from vard_http._base.moments import (
     describe_choices,
     outermost,
 )
-from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.key_history import V2, V3
 from vard_http._member.statemachine.mvcc.keys.key_index import Item, bounds
@@ -65,7 +64,6 @@ async def at_revision(replica: ServerReplica, query: HistoryQuery) -> HistoryQue
 
 async def states_of(replica: ServerReplica, query: HistoryQuery) -> States:
     """Returns the states that the query's time can stand for. Raises HistoryUnavailable."""
-    clocks = await _read_clocks(replica, query.behind * NANOSECONDS_PER_MILLISECOND)
     revisions = replica.mvcc.revisions
     history = replica.key_history
     replacements = history.replacements
@@ -81,8 +79,7 @@ async def states_of(replica: ServerReplica, query: HistoryQuery) -> States:
         if _needs_table(revisions):
             others += [change async for part in _table_times(replica, V3) for change in part]
         parts = _row_times(replica, revisions)
-    clocks = clocks._replace(now_ns=_now_ns(replica, query))
-    search = StateSearch(query.time_ns, clocks, whole, is_rough=query.rough)
+    search = StateSearch(query.time_ns, _clocks(replica, query), whole, is_rough=query.rough)
     others.sort(reverse=True)
     async for part in parts:
         due = []
@@ -99,28 +96,14 @@ def _up_to(last: int, changes: Iterable[TimedChange]) -> Iterator[TimedChange]:
     return (change for change in changes if change.revision <= last)
 
 
-def _now_ns(replica: ServerReplica, query: HistoryQuery) -> int:
-    return replica.clock.time_ns() + query.behind * NANOSECONDS_PER_MILLISECOND
+def _clocks(replica: ServerReplica, query: HistoryQuery) -> Clocks:
+    """Compares the members' clocks with the client's.
 
-
-async def _read_clocks(replica: ServerReplica, behind_ns: int) -> Clocks:
-    """Compares the members' clocks with the client's, which this member's is `behind_ns` behind.
-
-    A wrong clock leaves no trace in the history while no other one has stamped a change.
+    A change records no doubt if all of them are equally wrong, or if its member is before 0.13.
     """
-    sent_ns = replica.clock.time_ns() + behind_ns
-    peers = [member for member in replica.cluster.members if member != replica.me]
-
-    async def offset_of(member: int) -> tuple[int, int]:
-        seconds = await replica.calls.read_clock(member)
-        if seconds is None:
-            return 0, 0
-        received_ns = replica.clock.time_ns() + behind_ns
-        earliest_ns = seconds * NANOSECONDS_PER_SECOND
-        return earliest_ns - received_ns, earliest_ns + NANOSECONDS_PER_SECOND - sent_ns
-
-    clocks = Clocks(sent_ns).with_offset(-behind_ns, -behind_ns)
-    for offset in await asyncio.gather(*map(offset_of, peers)):
+    behind_ns = query.behind * NANOSECONDS_PER_MILLISECOND
+    clocks = Clocks(replica.clock.time_ns() + behind_ns).with_offset(-behind_ns, -behind_ns)
+    for offset in replica.peer_clocks.offsets(clocks.now_ns):
         clocks = clocks.with_offset(*offset)
     return clocks
 

@@ -16,6 +16,8 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from vard_http._apis.httpapi.history_request import (
     MAX_POINT_IN_TIME_BYTES,
     TOO_MUCH,
@@ -124,6 +126,13 @@ async def v2_changes_between(
     async for change in _selected_changes(replica, query, V2_DIRECTORY):
         if indexes := [index for index in (change.since, change.revision) if index in between]:
             changed_at.update(indexes)
+            differs = True
+    # An undo also acts on the events, which can reach further back than the table.
+    from_first = replace(query, then=states.first, at=None)
+    lacking = range(between.start, await _incomplete_until(replica, from_first, state.index) + 1)
+    for event in filter(is_recorded, state.history):
+        if event.index in lacking and event.index in between and _concerns(query, event):
+            changed_at.add(event.index)
             differs = True
     return changed_at if differs else set()
 
@@ -280,6 +289,12 @@ def _events_reach(query: HistoryQuery, state: StoreSnapshot) -> bool:
 
 def _later_events(query: HistoryQuery, events: Sequence[Event]) -> Iterator[Event]:
     return (each for each in events if is_recorded(each) and query.precedes(each.index, each.now))
+
+
+def _concerns(query: HistoryQuery, event: Event) -> bool:
+    key = event.path.removeprefix(KEYS_PREFIX)
+    is_selected = _overlaps(query, key) if event.removes_directory else _selects(query, key)
+    return is_selected and not query.omitted_prefix(key)
 
 
 def _changes_file(event: Event) -> bool:

@@ -87,7 +87,7 @@ async def _propose(service: Service, prefix: bytes) -> Response:
     revisions = replica.mvcc.revisions
     revision = revisions.revision
     compacted = max(0, revisions.compacted)
-    body = purges.encode(Purge(prefix, replica.store.index, revision, replica.clock.time_ns()))
+    body = purges.encode(Purge(prefix, replica.store.index, revision, replica.change_time_ns()))
     index = await await_callback(partial(replica.propose, ApplierCommand(purges.KIND, body)))
     # A member that was added but has never started has no name.
     started = (member for member in replica.cluster.members.values() if member.name)

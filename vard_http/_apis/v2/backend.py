@@ -7,6 +7,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Container
 from typing import Final, Protocol, TypeVar
 
+from msgspec.structs import replace
+
 from vard_http._base.pb.messages import AlarmType
 from vard_http._base.util.logger import Logger
 from vard_http._member.replica import (
@@ -154,6 +156,8 @@ class MemberBackend:
         elif self._memory.is_enforced and self._memory.rejects(command):
             callback(StoreError(errors.RAFT_INTERNAL, NO_MEMORY, 0))
         else:
+            if (now := self._replica.peer_clocks.stamp(command.now)) != command.now:
+                command = replace(command, now=now)
             self._replica.propose(AuthoredCommand(by, command), callback)
 
     @property

@@ -56,7 +56,7 @@ class RequestProposer:
             reply(encode_error(request.number, request.key, b"this cluster is a standby"))
             return
         fields = msgspec.structs.astuple(request)
-        command = ClientRequest(replica.clock.time_ns(), client, *fields)
+        command = ClientRequest(replica.change_time_ns(), client, *fields)
         if replica.store.auth_enabled():
             # The protocol has no credentials, so every client has the guest role.
             guest = self._accounts.role(GUEST)

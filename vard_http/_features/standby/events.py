@@ -122,7 +122,7 @@ class EventCopier:
         if changes := self._changes:
             await self._copy_new_leases(changes)
             after = changes[0].revision - 1
-            at_ns = self._local.now_ns()
+            at_ns = self._local.replica.change_time_ns()
             await self._local.propose(commands.Append(after, at_ns, changes, self._lag_ns(at_ns)))
             self._changes = []
             self._cost = 0
@@ -134,7 +134,7 @@ class EventCopier:
         return max(0, now_ns - reached_ns) if reached_ns else 0
 
     async def _stage(self, revision: int, entries: Iterable[list[Change]]) -> None:
-        at_ns = self._local.now_ns()
+        at_ns = self._local.replica.change_time_ns()
         lag_ns = self._lag_ns(at_ns)
         count = 0
         for changes in entries:

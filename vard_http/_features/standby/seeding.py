@@ -25,7 +25,7 @@ _KEYS_PER_SLICE: Final = 2000
 async def seed(local: LocalCopy, connection: SourceConnection) -> None:
     after = local.revision
     is_first = after == FIRST_REVISION
-    at_ns = 0 if is_first else local.now_ns()
+    at_ns = 0 if is_first else local.replica.change_time_ns()
     staged = 0
 
     async def stage(entries: AsyncIterator[list[Change]]) -> None:

@@ -8,6 +8,7 @@ from vard_http._member.peer import Transport
 from vard_http._member.replica.clock import Clock
 from vard_http._member.replica.leadership import Leadership
 from vard_http._member.replica.metrics import Metrics, Traffic
+from vard_http._member.replica.peer_clocks import PeerClocks
 from vard_http._member.replica.scheduler import CycleScheduler
 from vard_http._member.replica.settings import ReplicaSettings
 from vard_http._member.statemachine import Machine
@@ -23,6 +24,7 @@ class ReplicaContext(msgspec.Struct, frozen=True, kw_only=True):
     me: int
     settings: ReplicaSettings
     clock: Clock
+    peer_clocks: PeerClocks
     raft: Raft
     machine: Machine
     transport: Transport

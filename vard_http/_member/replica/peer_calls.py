@@ -11,7 +11,7 @@ else can write one that would be confirmed.
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Any, Final, Generic, TypeVar
@@ -104,10 +104,6 @@ _CONFIRM: Final = PeerMethod(
 )
 
 
-_ANY_RESPONSE: Final = replace(_CONFIRM, timeout_seconds=1.0)
-"""Every version responds to this at once. A silent member delays the caller by the timeout."""
-
-
 def new_nonce() -> str:
     return secure_rng.randbytes(_NONCE_BYTES).hex()
 
@@ -153,7 +149,8 @@ class PeerCalls:
     async def read_clock(self, member: int) -> int | None:
         """Returns a member's time in whole seconds since 1970, or None if it does not respond."""
         try:
-            response, _ = await self.exchange(member, _ANY_RESPONSE, msgspec.Raw(b"null"))
+            # Every version rejects this at once, and the rejection has a Date.
+            response, _ = await self.exchange(member, _CONFIRM, msgspec.Raw(b"null"))
             return int(parsedate_to_datetime(response.headers.get("date", "")).timestamp())
         except (Unreachable, ValueError):
             return None

@@ -23,6 +23,7 @@ from vard_http._member.replica.disk.snapshot_receiver import SnapshotReceiver
 from vard_http._member.replica.disk.writer import StorageWriter
 from vard_http._member.replica.leadership import Leadership
 from vard_http._member.replica.metrics import Metrics, Traffic
+from vard_http._member.replica.peer_clocks import PeerClocks
 from vard_http._member.replica.requests.waiting import WaitingRequests
 from vard_http._member.replica.scheduler import CycleScheduler
 from vard_http._member.replica.settings import ReplicaSettings
@@ -62,6 +63,7 @@ class Replica(Generic[M]):
         """
         self.settings = settings
         self.clock = clock
+        self.peer_clocks = PeerClocks(clock)
         self.raft = raft
         self.storage = storage
         self.machine = machine
@@ -88,6 +90,7 @@ class Replica(Generic[M]):
             me=self.me,
             settings=settings,
             clock=clock,
+            peer_clocks=self.peer_clocks,
             raft=raft,
             machine=machine,
             transport=transport,
@@ -155,6 +158,10 @@ class Replica(Generic[M]):
         return False
 
     # The client APIs use these methods.
+
+    def change_time_ns(self) -> int:
+        """Returns the time to store with a change that is proposed now."""
+        return self.peer_clocks.stamp(self.clock.time_ns())
 
     @property
     def cluster(self) -> Cluster:

@@ -4,6 +4,7 @@ It covers four cases: bootstrapping a new cluster, joining an existing one, rest
 data, and --force-new-cluster.
 """
 
+import asyncio
 import os
 import shutil
 import socket
@@ -27,6 +28,7 @@ from vard_http._base.util.memory_limit import (
 )
 from vard_http._base.util.randomness import rng as process_rng
 from vard_http._member.peer import Handshake, InboundConnection, Transport
+from vard_http._member.replica import peer_clocks
 from vard_http._member.replica.clock import Clock
 from vard_http._member.replica.cluster.incarnation import IncarnationGuard, random_id
 from vard_http._member.replica.cluster.join import (
@@ -145,6 +147,15 @@ class ServerReplica(Replica[ServerMachine]):
 
         client = self.transport.http
         return PeerCalls(client, self.cluster_id, self.me, lambda: self.history_id, urls_of)
+
+    async def compare_clocks(self) -> None:
+        """Keeps `peer_clocks` up to date from when this member is published, until cancelled."""
+        await asyncio.shield(self.published)
+        while True:
+            peers = [member for member in self.cluster.members if member != self.me]
+            is_alone = self.voters == (self.me,)
+            await self.peer_clocks.compare(peers, self.calls.read_clock, is_alone=is_alone)
+            await asyncio.sleep(peer_clocks.INTERVAL_SECONDS)
 
     @cached_property
     def _accepted(self) -> dict[tuple[int, bool], tuple[Handshake, Cluster, IncarnationClaim]]:

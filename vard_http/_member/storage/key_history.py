@@ -43,7 +43,7 @@ from zlib import crc32
 
 import msgspec
 
-from vard_http._base.moments import TimedChange
+from vard_http._base.moments import TimedChange, latest_time
 from vard_http._base.util import clocks
 from vard_http._member.statemachine.mvcc.keys.ages import FUTURE_NANOSECONDS
 from vard_http._member.statemachine.mvcc.keys.key_history import (
@@ -102,7 +102,7 @@ _Column = str | bytes | None
 
 
 class _StoredSpan(msgspec.Struct, gc=False):
-    """Describes a span on disk: its last number, its size, and the highest time in it."""
+    """Describes a span on disk: its last number, its size, and a time after all its changes."""
 
     last: int
     size: int
@@ -115,11 +115,18 @@ class Batch(msgspec.Struct, gc=False):
     data: bytearray = msgspec.field(default_factory=lambda: bytearray(_ARRAY_HEADER))
     count: int = 0
     at: int = 0
+    last_at: int = 0
+
+    @property
+    def end_time(self) -> int:
+        """Returns a time by which all changes were made, even if the last one's clock was slow."""
+        return max(self.at, latest_time(self.last_at))
 
     def add(self, change: Change) -> bool:
         """Appends a change and returns whether the batch is now full."""
         # The offset -1 appends.
         _encode_into(change, self.data, -1)
+        self.last_at = change.at
         self.at = max(self.at, change.at)
         self.count += 1
         return self.count >= _BATCH_CHANGES or len(self.data) >= _BATCH_BYTES
@@ -128,6 +135,7 @@ class Batch(msgspec.Struct, gc=False):
         """Appends changes that do not fill the batch, with one call of the encoder."""
         # The header of a MessagePack array has one byte for up to 15 items, and then three.
         self.data += _encode(changes)[1 if len(changes) <= 15 else 3 :]
+        self.last_at = changes[-1].at
         self.at = max(self.at, *map(_time_of, changes))
         self.count += len(changes)
 
@@ -185,7 +193,10 @@ class SqliteKeyHistory:
 
     def _load_spans(self) -> None:
         """Initializes the state that mirrors the tables."""
-        unpacked = list(self._row_spans())
+        unpacked = [
+            (last, size, max(at, latest_time(self._time_of_row(last))))
+            for last, size, at in self._row_spans()
+        ]
         packed = self._database.query("SELECT last, length(changes), at FROM history_packed")
         self._packed_count = len(packed)
         self._last_write_time = clocks.monotonic()
@@ -198,6 +209,10 @@ class SqliteKeyHistory:
         self._lost_until: int | None = None
         """No change after this time is missing. It is None while that time is unknown."""
         self._began_empty = not self._spans
+
+    def _time_of_row(self, number: int) -> int:
+        ((at,),) = self._database.query("SELECT at FROM history WHERE number = ?", (number,))
+        return int(at)
 
     def _row_spans(self) -> Iterator[tuple[int, int, int]]:
         """Divides the table `history` into spans of bounded size, as _StoredSpan fields.
@@ -312,7 +327,8 @@ class SqliteKeyHistory:
         limit = self.expired_before
         first_retained = cache(find_first_retained)
         return lambda change: (
-            change.at < limit and (change.api == V3 or change.revision < first_retained())
+            latest_time(change.at) < limit
+            and (change.api == V3 or change.revision < first_retained())
         )
 
     def _first_retained(self) -> float:
@@ -321,7 +337,7 @@ class SqliteKeyHistory:
         first = self._first
         for span in self._spans.copy():
             for change in self._stored((first, span.last)) if span.at >= recent.start else ():
-                if change.api != V3 and change.at in recent:
+                if change.api != V3 and latest_time(change.at) in recent:
                     return change.revision
             first = span.last + 1
         return math.inf
@@ -640,14 +656,14 @@ class SqliteKeyHistory:
         self._last_write_time = clocks.monotonic()
         self._packed_count += 1
         self.size += len(data)
-        self._spans.append(_StoredSpan(last, len(data), batch.at))
+        self._spans.append(_StoredSpan(last, len(data), batch.end_time))
         self._database.on_rollback(self._spans.pop)
         self._expire(connection, self._now)
 
     def _insert_packed(self, connection: sqlite3.Connection, batch: Batch, last: int) -> None:
         data = batch.data
         data[_ARRAY_LENGTH] = batch.count.to_bytes(4)
-        row = (last, batch.at, data, _batch_checksum(last, data))
+        row = (last, batch.end_time, data, _batch_checksum(last, data))
         connection.execute("INSERT INTO history_packed VALUES (?, ?, ?, ?)", row)
         self._database.count_written(len(data))
 

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 from sqlite_utils import Database as SqliteUtils
 
+from vard_http._base.moments import with_doubt
 from vard_http._base.util import clocks
 from vard_http._member.statemachine.mvcc.keys.key_history import V2, V3, Change, Purge
 from vard_http._member.storage import StorageFull, drafts, key_history
@@ -127,6 +128,21 @@ def test_resume_deletes_the_last_index_if_it_will_be_replayed(opened: Database) 
     assert revisions(history) == [1, 2, 2, 7]
     assert history.resume(2) == 1
     assert revisions(history) == [1, 7]
+
+
+@pytest.mark.parametrize("is_unpacked", [False, True])
+def test_a_dropped_change_from_a_slow_clock_may_be_as_late_as_its_doubt_says(
+    opened: Database, monkeypatch: pytest.MonkeyPatch, is_unpacked: bool
+) -> None:
+    history = SqliteKeyHistory(opened)
+    write(history, opened, change(2, at=with_doubt(10 * HOUR, 5 * HOUR), size=1000))
+    if is_unpacked:
+        unpack(history, opened, monkeypatch)
+    history = SqliteKeyHistory(opened)
+    history.set_limits(500, 1000 * HOUR)
+    write(history, opened, change(3, at=100 * HOUR))
+    assert revisions(history) == [3]
+    assert 15 * HOUR <= history.complete_after() < 100 * HOUR
 
 
 def test_unpacking_pauses_between_batches(

@@ -212,7 +212,7 @@ class Proposer:
                 # A member of an older version has joined since these requests were accepted.
                 self._complete(batch, [batches.TOO_COSTLY] * len(batch.requests))
                 continue
-            batch.at = self._replica.clock.time_ns()
+            batch.at = self._replica.change_time_ns()
             decoded = batches.Batch(batch.at, batch.writes)
             body = batches.encode_batch(batch.records, decoded.at)
             batch.records.clear()
@@ -291,7 +291,7 @@ class Proposer:
 
     def _command_of(self, request: Message, peer: str, user: str) -> ApplierCommand:
         """Chooses the kind of command for a single request. Raises StatusError."""
-        now = self._replica.clock.time_ns()
+        now = self._replica.change_time_ns()
         if isinstance(request, pb.TxnRequest) and self._supports(KIND_TXN):
             record = batches.encode_write(request, peer, user)
             return ApplierCommand(KIND_TXN, batches.encode_batch([record], now))

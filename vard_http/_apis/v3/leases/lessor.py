@@ -290,7 +290,7 @@ class Lessor:
 
     def _command(self, request: Message) -> ApplierCommand:
         """Returns a command of the cluster itself, which has no client and needs no permission."""
-        body = commands.encode_command(request, self._replica.clock.time_ns(), "")
+        body = commands.encode_command(request, self._replica.change_time_ns(), "")
         return ApplierCommand(commands.KIND_V3, body)
 
     # Leadership.

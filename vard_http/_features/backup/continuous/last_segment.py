@@ -18,6 +18,7 @@ from vard_http._features.backup.continuous.pieces import SEGMENT, Piece, segment
 from vard_http._features.backup.continuous.segment import VERSION, SegmentHeader, write_segment
 from vard_http._features.backup.continuous.timeline import TimelineFiles
 from vard_http._features.backup.errors import TransferError
+from vard_http._features.backup.places.times import truncate_time
 from vard_http._features.backup.places.transfer import Destination
 from vard_http._features.backup.recovery.write_times import write_time
 from vard_http._member.replica import ServerReplica
@@ -56,7 +57,7 @@ async def ship_last_segment(
         last,
         kind=SEGMENT,
         index=now.index,
-        time_ns=now.time_ns if is_leader else records[-1].seen_ns,
+        time_ns=now.time_ns if is_leader else truncate_time(records[-1].seen_ns),
         revision=now.revision,
         after=progress.index,
         checksum=now.checksum,

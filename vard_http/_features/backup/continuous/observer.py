@@ -33,7 +33,7 @@ class Moment(msgspec.Struct, frozen=True):
 def observe(replica: ServerReplica, backlog: Backlog) -> Moment:
     """Brings `backlog` up to the applied index, and describes the state there."""
     now_ns = truncate_time(replica.clock.time_ns())
-    backlog.collect(replica.raft.state.log, replica.applied, now_ns)
+    backlog.collect(replica.raft.state.log, replica.applied, replica.peer_clocks.stamp(now_ns))
     store = replica.mvcc
     counters = (
         replica.store.index,

@@ -38,6 +38,7 @@ class Record(msgspec.Struct, array_like=True, frozen=True, gc=False):
     kind: int
     data: bytes
     seen_ns: int
+    """Like the time of a change, it says if clocks disagreed; see `moments.with_doubt`."""
     not_before_ns: int = 0
     """The earlier entries hold every write that was acknowledged by this time. It is 0 if unknown.
 

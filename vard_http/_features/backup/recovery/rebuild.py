@@ -1,7 +1,8 @@
 """Rebuilds a state from the pieces of one timeline, and works around damaged ones if it can."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -28,6 +29,7 @@ from vard_http._features.backup.recovery.write_times import (
     WriteTime,
     count_until,
     cut_records,
+    is_in_doubt,
     positions_around,
     write_time,
 )
@@ -132,7 +134,7 @@ class Rebuild:
             records = records[before.index - segment.after :]
             span_ns = (times_ns[count - 1], max(segment.time_ns, times_ns[count]))
             cut = cut_records(machine, records, span_ns, wanted_ns, now_ns)
-            if cut is None:
+            if cut is None or is_in_doubt(chain(records, self._records_up_to(before)), wanted_ns):
                 raise self._clock_jump(wanted_ns)
             if cut.index < segment.index:
                 return cut
@@ -151,6 +153,14 @@ class Rebuild:
             return Cut(before.index, before.time_ns, is_exact=True, is_witnessed=False)
         route = plan_route(pieces[:count], lambda piece: piece not in self.damage)
         raise self._unreachable(route[-1]) if route else self._too_early()
+
+    def _records_up_to(self, last: Piece) -> list[Record]:
+        """Returns the records of a readable segment that ends where `last` does, if any."""
+        for piece in self._timeline.pieces:
+            if piece.kind != FULL and piece.index == last.index:
+                with suppress(*_UNUSABLE, KeyNeeded):
+                    return load_segment(self._source, piece)[1]
+        return []
 
     def _first_write_of_successor(
         self, machine: ServerMachine, last: Piece, term: int
@@ -269,9 +279,9 @@ class Rebuild:
         shown = dict.fromkeys([*near[:half], *near[-half:], pieces[-1]])
         states = ", ".join(describe_state(each.revision, each.time_ns) for each in shown)
         return SeveralStates(
-            f"cannot restore {self._target}: a member's clock has jumped, so several states may be"
-            f" meant. In their true order, the backup has {states}: give --to-revision with one of"
-            " these or one in between, or exactly one of these times"
+            f"cannot restore {self._target}: a member's clock has jumped or was wrong, so several"
+            f" states may be meant. In their true order, the backup has {states}: give"
+            " --to-revision with one of these or one in between, or exactly one of these times"
         )
 
 

@@ -4,13 +4,13 @@ The log's order is certain, but its times come from several clocks, any of which
 two disagree, nothing shows which clock was right, so such a time selects no state.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
 
 from vard_http._base.moments import MAX_DISORDER_NANOSECONDS as MAX_DISORDER_NANOSECONDS
-from vard_http._base.moments import Clocks, States, TimedChange, find_states
+from vard_http._base.moments import Clocks, States, TimedChange, doubt_of, find_states
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._features.backup.continuous.segment import Record
 from vard_http._member.statemachine import (
@@ -79,6 +79,11 @@ def write_time(machine: ServerMachine, record: Record) -> WriteTime | None:
     if proposed_ns < record.not_before_ns - PRECISION_NANOSECONDS:
         proposed_ns = record.not_before_ns
     return WriteTime(min(proposed_ns, record.seen_ns), is_exact=True)
+
+
+def is_in_doubt(records: Iterable[Record], wanted_ns: int) -> bool:
+    """Returns whether clocks disagreed by so much that a record may be on either side of a time."""
+    return any(abs(record.seen_ns - wanted_ns) < doubt_of(record.seen_ns) for record in records)
 
 
 def count_until(times_ns: Sequence[int], wanted_ns: int, now_ns: int) -> int | None:

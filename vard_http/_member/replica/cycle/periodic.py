@@ -50,7 +50,8 @@ class PeriodicWork:
         context = self._context
         context.scheduler.next_leader_tick = now + LEADER_TICK_INTERVAL_SECONDS
         leader_seconds = now - context.leadership.elected_at
-        for command in context.machine.due_commands(context.clock.time_ns(), leader_seconds):
+        time_ns = context.peer_clocks.stamp(context.clock.time_ns())
+        for command in context.machine.due_commands(time_ns, leader_seconds):
             self._proposals.propose_as_leader(command, self._on_due_command_applied)
 
     def _on_due_command_applied(self, outcome: object) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
+from vard_http._base.moments import latest_time
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND
 from vard_http._member.statemachine.mvcc.keys.rows import Rows
 
@@ -72,11 +73,12 @@ class OldRows:
         start = self._next_number
         count = 0
         for row in islice(rows.summaries(start), limit):
-            if row.number >= end or now - age_ns < row.at <= now + FUTURE_NANOSECONDS:
+            at = latest_time(row.at)
+            if row.number >= end or now - age_ns < at <= now + FUTURE_NANOSECONDS:
                 return False
             count += 1
-            if row.at <= now - age_ns:
+            if at <= now - age_ns:
                 self.revision = row.revision
                 self._next_number = row.number + 1
-                self._highest_ns = max(self._highest_ns, row.at)
+                self._highest_ns = max(self._highest_ns, at)
         return count == limit and self._next_number > start

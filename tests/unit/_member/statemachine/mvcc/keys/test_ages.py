@@ -3,6 +3,7 @@
 import random
 
 from tests.harness.in_process.v3_rows import MemoryRows
+from vard_http._base.moments import with_doubt
 from vard_http._member.statemachine.mvcc.keys.ages import AgingClock, OldRows
 from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
 
@@ -30,6 +31,17 @@ def test_rows_age_by_the_right_clock():
                 pass
             for revision, written in right_days.items():
                 assert (revision <= old.revision) == (day - written >= 10)
+
+
+def test_a_row_from_a_clock_in_doubt_ages_from_the_latest_time_that_it_can_have():
+    revisions = Revisions(MemoryRows())
+    revisions.at = with_doubt(START - 20 * DAY, 20 * DAY)
+    revisions.put(b"key", b"", 0)
+    revisions.commit()
+    old = OldRows()
+    for days, revision in ((0, 0), (10, 0), (20, revisions.revision)):
+        old.advance(revisions.rows, revisions.next_number, START + days * DAY, 10 * DAY, 5)
+        assert old.revision == revision
 
 
 def clock_after(*times):

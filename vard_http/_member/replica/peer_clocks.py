@@ -1,0 +1,92 @@
+"""Compares this member's clock with its peers', so that a change records when they disagree.
+
+A wrong clock can be corrected, or its member be gone, long before somebody asks for a time. So the
+doubt is stored with each change. No clock is taken for the right one, as even most can be wrong.
+"""
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Collection
+from itertools import compress
+from typing import Final, NamedTuple
+
+from vard_http._base.moments import MAX_DISORDER_NANOSECONDS, with_doubt
+from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._member.replica.clock import Clock
+
+INTERVAL_SECONDS: Final = 5.0
+"""Peers are asked this often. A member notices a jump of its own clock at once."""
+
+ReadClock = Callable[[int], Awaitable[int | None]]
+"""Returns a member's time in whole seconds since 1970, or None if it does not respond."""
+
+
+class _Bounds(NamedTuple):
+    low_ns: float
+    high_ns: float
+
+
+_ANY: Final = _Bounds(-math.inf, math.inf)
+
+
+class PeerClocks:
+    """Knows each peer's wall clock by its *origin*, its time when our monotonic clock was 0.
+
+    An origin stays valid when this member's own wall clock jumps.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self.compared = asyncio.Event()
+        """Is set once a peer has answered, or all have been asked."""
+        self._clock = clock
+        self._origins: dict[int, _Bounds] = {}
+        self._agreed = _ANY
+        """An origin within these bounds agrees with those of all peers."""
+
+    def stamp(self, now_ns: int) -> int:
+        """Returns the time to store with a change, given the one that was just read."""
+        origin_ns = now_ns - self._clock.monotonic() * NANOSECONDS_PER_SECOND
+        low_ns, high_ns = self._agreed
+        if low_ns <= origin_ns <= high_ns:
+            return now_ns
+        errors_ns = (abs(bound - origin_ns) for each in self._origins.values() for bound in each)
+        return with_doubt(now_ns, max(errors_ns, default=math.inf))
+
+    def offsets(self, now_ns: int) -> list[tuple[int, int]]:
+        """Returns for each peer the least and the most by which its clock is ahead of `now_ns`."""
+        origin_ns = now_ns - self._monotonic_ns()
+        return [
+            (int(low - origin_ns), int(high - origin_ns)) for low, high in self._origins.values()
+        ]
+
+    async def compare(self, peers: Collection[int], read: ReadClock, *, is_alone: bool) -> None:
+        """Asks all `peers`. A member that `is_alone` is the only voter, and needs no answer."""
+        answered = await asyncio.gather(*(self._ask(peer, read) for peer in peers))
+        # A silent peer stamps nothing. But while all are silent, their last answers are the best.
+        if any(answered) or is_alone:
+            self._set_origins({peer: self._origins[peer] for peer in compress(peers, answered)})
+        elif not self._origins:
+            self._agreed = _Bounds(math.inf, -math.inf)
+        self.compared.set()
+
+    async def _ask(self, peer: int, read: ReadClock) -> bool:
+        sent_ns = self._monotonic_ns()
+        seconds = await read(peer)
+        if seconds is None:
+            return False
+        earliest_ns = seconds * NANOSECONDS_PER_SECOND
+        latest_ns = earliest_ns + NANOSECONDS_PER_SECOND
+        origin = _Bounds(earliest_ns - self._monotonic_ns(), latest_ns - sent_ns)
+        self._set_origins({**self._origins, peer: origin})
+        self.compared.set()
+        return True
+
+    def _set_origins(self, origins: dict[int, _Bounds]) -> None:
+        self._origins = origins
+        lows_ns, highs_ns = zip(_ANY, *origins.values(), strict=True)
+        self._agreed = _Bounds(
+            max(lows_ns) - MAX_DISORDER_NANOSECONDS, min(highs_ns) + MAX_DISORDER_NANOSECONDS
+        )
+
+    def _monotonic_ns(self) -> float:
+        return self._clock.monotonic() * NANOSECONDS_PER_SECOND
