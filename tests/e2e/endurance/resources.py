@@ -19,6 +19,8 @@ from tests.e2e.faults.checks import Verdict, expect_none
 
 ALLOWED_GROWTH: Final = {"memory": ALLOWED_BYTES, "disk": ALLOWED_BYTES, "files": 10}
 
+_ESTABLISHED: Final = "01"
+
 Series = Mapping[str, Sequence[int]]
 """Maps a name such as "n1 memory" to its samples."""
 
@@ -40,7 +42,7 @@ class Sampler:
             values[f"{name} memory"] = values[f"{name} files"] = 0
             with contextlib.suppress(OSError, StopIteration):  # The process has ended.
                 values[f"{name} memory"] = memory_bytes(server)
-                values[f"{name} files"] = _open_files(server.pid)
+                values[f"{name} files"] = _open_files(server.pid, server.client_port)
         backups = [*file_statuses(site.backups), *file_statuses(site.standby.folder / "backups")]
         values["backups bytes"] = sum(status.st_size for status in backups)
         now = time.time()
@@ -60,8 +62,22 @@ class Sampler:
         return ", ".join([*columns, f"backups {last['backups bytes'] >> 20} MiB"])
 
 
-def _open_files(pid: int) -> int:
-    return sum(1 for _ in Path(f"/proc/{pid}/fd").iterdir())
+def _open_files(pid: int, client_port: int = 0) -> int:
+    """Counts a process's descriptors, except for the established connections at `client_port`.
+
+    Clients move between members with each fault, and their connections count as their own files.
+    A connection that its client has closed is no longer established, so a leak of those shows.
+    """
+    targets = []
+    for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            targets.append(os.readlink(descriptor))
+    in_use = set()
+    for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
+        _, local_address, _, state, *_, inode = line.split()[:10]
+        if state == _ESTABLISHED and local_address.endswith(f":{client_port:04X}"):
+            in_use.add(f"socket:[{inode}]")
+    return sum(target not in in_use for target in targets)
 
 
 def check_level(series: Series, restarted: Collection[str], hour_seconds: int) -> list[Verdict]:

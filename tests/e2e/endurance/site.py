@@ -75,7 +75,8 @@ class SiteMember(Server):
         self.name = name
         self.folder = site / name
         self._ports = lease_consecutive_ports(3)
-        self.address = f"127.0.0.1:{self._ports[0].port}"
+        self.client_port = self._ports[0].port
+        self.address = f"127.0.0.1:{self.client_port}"
         self.url = f"https://{self.address}"
         (self.directory / "log").symlink_to(site.parent / f"{name}.log")
 
