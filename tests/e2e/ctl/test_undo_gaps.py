@@ -1,6 +1,7 @@
 """The cases in which v2's history lacks changes, with this version's members and with 0.11's."""
 
 import shlex
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -10,7 +11,9 @@ from tests.harness.clients.reports import v2_client, v3_client
 from tests.harness.clients.vardctl import run, run_with_environment
 from tests.harness.servers import processes
 from tests.harness.timeouts import TIMEOUT_SECONDS
+from vard_http._features.backup.places.times import format_time
 from vard_http._member.replica.disk import snapshotter
+from vard_http._member.statemachine.v2 import event_history
 from vard_http.client import ApiError, Client, history
 from vard_http.embed import Cluster, Server
 
@@ -100,6 +103,28 @@ def test_a_prefix_that_is_no_longer_excluded_is_reported(api, tmp_path):
         assert (result.status, "/app/changed" in result.err) == (4, True)
         assert vardctl(server, "history purge /app/ --yes").status == 0
         assert vardctl(server, f"restore {api} -y /app/deleted/@{then}").status == 4
+
+
+def test_a_time_before_the_history_was_enabled_is_not_taken_for_its_start(tmp_path, monkeypatch):
+    monkeypatch.setattr(event_history, "MAX_HISTORY_EVENTS", 5)
+    with (
+        Server(data_dir=tmp_path, history_bytes=0, snapshot_count=5) as server,
+        v2_client(server) as client,
+    ):
+        client.set("/app/flag", "good")
+        time.sleep(0.005)  # A query has milliseconds.
+        moment = format_time(time.time_ns())
+        client.set("/app/flag", "bad")
+        for _ in range(20):
+            client.set("/other", "v")
+    with Server(data_dir=tmp_path) as server, v2_client(server) as client:
+        for _ in range(10):
+            client.set("/other", "v")
+        vardctl(server, "history --v2 /other")
+        with v3_client(server) as other:  # The history learns the time in a sweep.
+            other.compact(other.put("clock", ""), physical=True)
+        result = vardctl(server, f"undo --v2 --yes /app/@{moment}")
+        assert (result.status, "does not go back that far" in result.err) == (4, True)
 
 
 @pytest.mark.ci

@@ -275,7 +275,8 @@ class SqliteKeyHistory:
         self._row_bytes = row_bytes
         self._now = now
         if self._began_empty and self._lost_until is None:
-            self._lost_until = now
+            # `now` is held back after a jump, and changes may have been missed since then.
+            self._lost_until = max(now, clocks.time_ns())
 
     @property
     def _table_limit_bytes(self) -> int:
@@ -306,6 +307,8 @@ class SqliteKeyHistory:
 
     def complete_after(self) -> float:
         """Returns a time after which no change is missing or too old, or infinity if unknown."""
+        if not self.is_enabled:
+            return math.inf
         if any(map(self.age_check(), self._oldest_span()[:1])):
             return self.expired_before
         return math.inf if self._lost_until is None else max(self._lost_until, self.expired_before)
