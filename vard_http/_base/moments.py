@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 
-from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._base.util.units import NANOSECONDS_PER_MILLISECOND, NANOSECONDS_PER_SECOND
 
 MAX_DISORDER_NANOSECONDS: Final = 2 * NANOSECONDS_PER_SECOND
 """Requests overtake each other by less than this, so a larger difference shows a wrong clock."""
@@ -29,13 +29,11 @@ _STANDBY_AUTHOR_WITH_LAG: Final = re.compile(rf"{STANDBY_AUTHOR}, lag (\d+\.\d\d
 _LAG_STEP_NANOSECONDS: Final = NANOSECONDS_PER_SECOND // 100
 """A lag is stored with two decimals."""
 
-_NANOSECONDS_PER_MILLISECOND: Final = NANOSECONDS_PER_SECOND // 1000
-
-_DOUBT_DIGITS: Final = range(700, 735)
+DOUBT_DIGITS: Final = range(700, 735)
 """The last six digits of a time from a clock that disagreed with a peer's. This is a format.
 
-700 + N says that the time may be off by 2**N seconds. A time that ends so by chance, as one in
-30,000 does, is only doubted without need. To a release before 0.13, it is an ordinary time.
+700 + N says that the time may be off by 2**N seconds. To a release before 0.13, it is an ordinary
+time. One in 30,000 of that release's own times ends so by chance, and is doubted without need.
 """
 
 _MAX_TIME_NANOSECONDS: Final = 2**63 - 1
@@ -136,14 +134,14 @@ def find_states(
 def with_doubt(time_ns: int, error_ns: float) -> int:
     """Returns a time, less than a millisecond later, that says that it may be off by `error_ns`."""
     seconds = max(1, error_ns / NANOSECONDS_PER_SECOND)
-    exponent = math.ceil(min(math.log2(seconds), len(_DOUBT_DIGITS) - 1))
-    return time_ns + (_DOUBT_DIGITS[exponent] - time_ns) % _NANOSECONDS_PER_MILLISECOND
+    exponent = math.ceil(min(math.log2(seconds), len(DOUBT_DIGITS) - 1))
+    return time_ns + (DOUBT_DIGITS[exponent] - time_ns) % NANOSECONDS_PER_MILLISECOND
 
 
 def doubt_of(time_ns: int) -> int:
     """Returns by how many nanoseconds a stored time may be off in either direction, or 0."""
-    digits = time_ns % _NANOSECONDS_PER_MILLISECOND
-    return NANOSECONDS_PER_SECOND << _DOUBT_DIGITS.index(digits) if digits in _DOUBT_DIGITS else 0
+    digits = time_ns % NANOSECONDS_PER_MILLISECOND
+    return NANOSECONDS_PER_SECOND << DOUBT_DIGITS.index(digits) if digits in DOUBT_DIGITS else 0
 
 
 def latest_time(time_ns: int) -> int:

@@ -38,6 +38,13 @@ async def test_clocks_within_two_seconds_leave_no_doubt():
     assert member.doubt() == 0
 
 
+async def test_no_time_gets_a_doubt_by_chance():
+    member = Member()
+    await member.compare(0, 0)
+    start_ns = (EPOCH_SECONDS + int(member.seconds)) * SECOND
+    assert not any(doubt_of(member.clocks.stamp(start_ns + offset)) for offset in range(2000))
+
+
 @pytest.mark.parametrize("error", [-600, -4, 4, 600])
 async def test_a_jump_of_the_own_clock_is_noticed_without_asking(error):
     member = Member()
