@@ -6,6 +6,7 @@ stopped member by member.
 After SIGTERM, etcd closes its client addresses one after another, and waits up to 7 s for the open
 streams of each. Meanwhile it accepts writes at the remaining ones. An open watch shows those until
 the next address closes, so the client port can show the stop of a member with up to two addresses.
+The watch shows only writes that raise the revision, and only if it was opened before the stop.
 """
 
 import asyncio
@@ -115,11 +116,16 @@ class _Sightings:
                 await first_of(self._judge_responses(watch), _ping(watch))
 
     async def _judge_responses(self, watch: Call[pb.WatchResponse]) -> None:
+        """Sights a member that has applied no write, even if no Status has shown its fence.
+
+        The drain and the start of a graceful stop can both fall between two requests for a Status.
+        """
         async for response in watch:
             header = header_of(response)
-            if header.revision > self._local.state.drained_revision:
+            drained_revision = self._local.state.drained_revision
+            if header.revision > drained_revision:
                 self._watch.record_breach(system.seconds_since_boot())
-            elif header.member_id in self._fenced:
+            elif header.revision == drained_revision:
                 self._record_sighting(header.member_id)
 
     async def _watch_port(self, url: str) -> None:

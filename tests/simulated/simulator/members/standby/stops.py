@@ -143,6 +143,16 @@ async def stop_before_showing_fence(drill):
         await _require_watched_stop(drill)
 
 
+async def serve_only_streams_before_showing_fence(drill):
+    """Behind a forwarder no port refuses meanwhile, so only the open stream shows the member."""
+    with link.altering(pb.StatusResponse, lambda status: replace(status, errors=())):
+        await drill.fence()
+        with link.refusing_calls():
+            await asyncio.sleep(2 * MAX_GAP_SECONDS)
+            drill.source.stop()
+        await _require_watched_stop(drill)
+
+
 async def write_at_other_address(drill):
     """A stopping etcd may accept writes at one address after it has closed another."""
     await drill.fence()
@@ -219,6 +229,7 @@ FUNCTIONS = (
     stop_when_drained,
     stop_without_responding,
     stop_before_showing_fence,
+    serve_only_streams_before_showing_fence,
     write_at_other_address,
     stop_with_three_addresses,
     stop_before_drain,
