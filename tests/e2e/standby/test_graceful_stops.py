@@ -80,6 +80,16 @@ def test_a_graceful_stop_behind_a_forwarder_is_watched(etcd):
 
 
 @pytest.mark.parametrize("count", [1, 2])
+def test_behind_a_forwarder_the_dry_run_warns_of_a_second_address(etcd, count):
+    with hidden_address() as flag, Link(etcd.port) as link:
+        etcd.extra_flags += (flag,)
+        with with_addresses(etcd, count), Server(standby_of=link.url) as standby:
+            await_status(standby, healthy=True)
+            result = vardctl(standby, "standby", "takeover", "--dry-run", "--source-direct")
+            assert (result.status, "with SIGKILL" in result.err) == (0, count == 2)
+
+
+@pytest.mark.parametrize("count", [1, 2])
 def test_a_graceful_stop_with_up_to_two_addresses_is_watched(etcd, count):
     with with_addresses(etcd, count), Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)

@@ -28,7 +28,7 @@ _COUNTED_KEYS_PER_SECOND: Final = 2_000_000
 """This is not measured on the source, whose writes would wait for its index meanwhile."""
 
 _NEEDS_SIGKILL: Final = (
-    "stop the source with SIGKILL: it has three or more client addresses, so the standby cannot"
+    "stop the source with SIGKILL: it has several client addresses, so the standby cannot"
     " watch all of a graceful stop, and may then refuse the promotion"
 )
 

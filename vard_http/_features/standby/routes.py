@@ -54,7 +54,16 @@ class Routes:
 
     @property
     def has_many_addresses(self) -> bool:
-        return any(count_addresses(each) > MAX_WATCHED_ADDRESSES for each in self.flags.values())
+        """Returns whether a member has too many client addresses for a watched graceful stop.
+
+        A forwarder hides the closing of the port, so only the stream at one address is left.
+        """
+        for member in self.members:
+            limit = MAX_WATCHED_ADDRESSES if self.direct_urls_of(member) else 1
+            counts = (count_addresses(self.flags[url]) for url in self.urls_of(member))
+            if any(count > limit for count in counts):
+                return True
+        return False
 
     def fence_urls(self, *, trusts_all: bool) -> list[str]:
         urls_of = self.urls_of if trusts_all else self.direct_urls_of
