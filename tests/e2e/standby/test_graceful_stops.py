@@ -80,20 +80,10 @@ def test_a_graceful_stop_behind_a_forwarder_is_watched(etcd):
 
 
 @pytest.mark.parametrize("count", [1, 2])
-def test_behind_a_forwarder_the_dry_run_warns_of_a_second_address(etcd, count):
-    with hidden_address() as flag, Link(etcd.port) as link:
-        etcd.extra_flags += (flag,)
-        with with_addresses(etcd, count), Server(standby_of=link.url) as standby:
-            await_status(standby, healthy=True)
-            result = vardctl(standby, "standby", "takeover", "--dry-run", "--source-direct")
-            assert (result.status, "with SIGKILL" in result.err) == (0, count == 2)
-
-
-@pytest.mark.parametrize("count", [1, 2])
 def test_a_graceful_stop_with_up_to_two_addresses_is_watched(etcd, count):
     with with_addresses(etcd, count), Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)
-        assert b"with SIGKILL" not in act(standby, "check")[1]
+        assert (b"with SIGKILL" in act(standby, "check")[1]) == (count == 2)
         succeeds(standby, *TAKEOVER, f"kill {etcd.pid}")
 
 
@@ -105,7 +95,6 @@ def test_only_a_write_at_the_last_address_prevents_the_promotion(etcd, count):
         ThreadPoolExecutor() as pool,
     ):
         await_status(standby, healthy=True)
-        assert (b"with SIGKILL" in act(standby, "check")[1]) == (count == 3)
         takeover = pool.submit(vardctl, standby, *TAKEOVER, f"kill {etcd.pid}")
         wait_until(lambda: len(listening(addresses)) <= 1, "the closing of the other addresses")
         has_written = False

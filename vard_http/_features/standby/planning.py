@@ -29,7 +29,7 @@ _COUNTED_KEYS_PER_SECOND: Final = 2_000_000
 
 _NEEDS_SIGKILL: Final = (
     "stop the source with SIGKILL: it has several client addresses, so the standby cannot"
-    " watch all of a graceful stop, and may then refuse the promotion"
+    " watch all of a graceful stop"
 )
 
 
@@ -65,7 +65,7 @@ async def assess(
         wait_ns=query.wait_ns,
     )
     warnings = compare_settings(await learn_settings(local, connection, settings), settings)
-    if routes.has_many_addresses:
+    if routes.has_several_addresses:
         warnings.append(_NEEDS_SIGKILL)
     return Assessment(plan, warnings, await _estimate_drain(local, connection))
 

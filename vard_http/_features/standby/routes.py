@@ -6,16 +6,12 @@ while its member runs, or stay open after it has ended. Only a member's own port
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
 
 from vard_http._features.standby.errors import Refused
 from vard_http._features.standby.probing import Port, Probe, peer_urls_of, probe_all, probe_port
 from vard_http._features.standby.source import Source, is_local
 from vard_http._features.standby.tasks import all_of
 from vard_http._member.statemachine.mvcc.standby.state import SourceMember
-
-MAX_WATCHED_ADDRESSES: Final = 2
-"""With more client addresses, a part of a member's graceful stop cannot be watched."""
 
 
 @dataclass(frozen=True)
@@ -53,17 +49,8 @@ class Routes:
         return all(map(self._open_peer_urls_of, running)) and not is_any_silent
 
     @property
-    def has_many_addresses(self) -> bool:
-        """Returns whether a member has too many client addresses for a watched graceful stop.
-
-        A forwarder hides the closing of the port, so only the stream at one address is left.
-        """
-        for member in self.members:
-            limit = MAX_WATCHED_ADDRESSES if self.direct_urls_of(member) else 1
-            counts = (count_addresses(self.flags[url]) for url in self.urls_of(member))
-            if any(count > limit for count in counts):
-                return True
-        return False
+    def has_several_addresses(self) -> bool:
+        return any(count_addresses(each) > 1 for each in self.flags.values())
 
     def fence_urls(self, *, trusts_all: bool) -> list[str]:
         urls_of = self.urls_of if trusts_all else self.direct_urls_of

@@ -4,9 +4,10 @@ A member's Status needs no quorum, so the sightings continue while the source el
 stopped member by member.
 
 After SIGTERM, etcd closes its client addresses one after another, and waits up to 7 s for the open
-streams of each. Meanwhile it accepts writes at the remaining ones. An open watch shows those until
-the next address closes, so the client port can show the stop of a member with up to two addresses.
-The watch shows only writes that raise the revision, and only if it was opened before the stop.
+streams of each. Meanwhile it accepts writes at the remaining ones. An open watch shows the writes
+of keys until the next address closes. So a closed client port counts as a stop only if the member
+has no other address, or has had such a watch and is not known to have a third. Otherwise its peer
+port must close too.
 """
 
 import asyncio
@@ -21,13 +22,16 @@ from vard_http._features.standby.fence import CHECK_INTERVAL_SECONDS, fence_id
 from vard_http._features.standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http._features.standby.phases import FENCED
 from vard_http._features.standby.probing import Port, peer_urls_of, probe_port
-from vard_http._features.standby.routes import MAX_WATCHED_ADDRESSES, count_addresses
+from vard_http._features.standby.routes import count_addresses
 from vard_http._features.standby.source import ALL_KEYS, Source, header_of
 from vard_http._features.standby.tasks import all_of, first_of, now
 from vard_http._member.statemachine.mvcc.standby.state import Phase
 
 _LATE_SECONDS: Final = 3 * CHECK_INTERVAL_SECONDS
 """A member's port is probed only after this long without a Status, because etcd logs each probe."""
+
+_MAX_WATCHED_ADDRESSES: Final = 2
+"""A stream at the first address of a stopping etcd ends when the second one closes."""
 
 _PING: Final = pb.WatchRequest(pb.WatchCreateRequest(ALL_KEYS + ALL_KEYS, ALL_KEYS))
 """Its range is empty, so the member rejects it, and tells its revision.
@@ -55,8 +59,8 @@ class _Sightings:
         """Includes a learner until it has said that it is one."""
         self._member_at: dict[str, int] = {}
         self._responded_at: dict[str, float] = {}
-        self._addresses: dict[str, int] = {}
-        """Has the number of client addresses of the member at each URL, or 0 if it is unknown."""
+        self._shows_stop: set[str] = set()
+        """Has the client URLs whose closing counts as the member's stop."""
         self._fenced: set[int] = set()
         """Has the members that have shown the fence."""
 
@@ -103,15 +107,18 @@ class _Sightings:
         That can prolong the stop, so a member that is known to have no other address gets none.
         """
         local = self._local
-        if url not in self._addresses:
-            self._addresses[url] = count_addresses(await self._source.flags(url))
-        if self._addresses[url] == 1 and self._is_direct(url):
+        addresses = count_addresses(await self._source.flags(url))
+        if addresses == 1 and self._is_direct(url):
+            self._shows_stop.add(url)
             await asyncio.Event().wait()
         async with self._source.connect(url) as connection:
             if header_of(await connection.status()).cluster_id != local.state.source_id:
                 return
             async with connection.stream("Watch/Watch", pb.WatchResponse) as watch:
                 await watch.send(pb.WatchRequest(pb.WatchCreateRequest(ALL_KEYS, ALL_KEYS)))
+                created = await watch.receive()
+                if created and not created.canceled and addresses <= _MAX_WATCHED_ADDRESSES:
+                    self._shows_stop.add(url)
                 await local.until(lambda: local.state.phase is Phase.DRAINED)
                 await first_of(self._judge_responses(watch), _ping(watch))
 
@@ -154,9 +161,7 @@ class _Sightings:
         peer_urls = peer_urls_of(self._source, members, local.peer_urls)
         if not self._is_direct(url):
             return [each for each in peer_urls if each in local.state.stop_urls]
-        if self._addresses.get(url, 0) > MAX_WATCHED_ADDRESSES and local.state.sees_peer_ports:
-            return peer_urls
-        return [url]
+        return [url] if url in self._shows_stop or not local.state.sees_peer_ports else peer_urls
 
     def _record_sighting(self, member_id: int) -> None:
         self._watch.record_sighting(member_id, self._voters, system.seconds_since_boot())

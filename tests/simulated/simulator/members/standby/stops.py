@@ -168,11 +168,8 @@ async def write_at_other_address(drill):
     await drill.until_aborted()
 
 
-async def stop_with_three_addresses(drill):
-    """The standby's stream ends when the second address closes, while the third still serves."""
-    with mock.patch.object(sightings, "count_addresses", return_value=3):
-        await drill.fence()
-        await asyncio.sleep(0.3)
+async def _require_refusal_after_unseen_write(drill):
+    """The client port closes, no stream shows anything, and another address accepts a write."""
     with (
         _firewall(drill, client=REFUSED),
         link.refusing_calls(),
@@ -185,6 +182,21 @@ async def stop_with_three_addresses(drill):
         await drill.require_no_promotion()
     await drill.start(drill.source)
     await drill.until_aborted()
+
+
+async def stop_with_three_addresses(drill):
+    """The standby's stream ends when the second address closes, while the third still serves."""
+    with mock.patch.object(sightings, "count_addresses", return_value=3):
+        await drill.fence()
+        await asyncio.sleep(0.3)
+    await _require_refusal_after_unseen_write(drill)
+
+
+async def stop_before_stream_opens(drill):
+    with link.delaying(pb.WatchRequest) as request:
+        await drill.fence()
+        await request.begun()
+        await _require_refusal_after_unseen_write(drill)
 
 
 async def stop_before_drain(drill):
@@ -232,6 +244,7 @@ FUNCTIONS = (
     serve_only_streams_before_showing_fence,
     write_at_other_address,
     stop_with_three_addresses,
+    stop_before_stream_opens,
     stop_before_drain,
     stop_after_write,
 )
