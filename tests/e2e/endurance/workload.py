@@ -28,7 +28,7 @@ DIRECTORY: Final = f"/{WATCHED}/"
 TTL_SECONDS: Final = 5
 
 LARGE_BYTES: Final = {"v2": 3_000, "v3": 48_000}
-"""One such value a second fills the Raft log and the key history in the first half hour."""
+"""One such value a second fills the Raft log and the key history in about 35 minutes."""
 
 
 class Workload:
