@@ -19,6 +19,7 @@ from vard_http._base.pb import messages as pb
 from vard_http._base.util.gateway_keys import IN_ORDER_NAME_KEY as IN_ORDER_NAME_KEY
 from vard_http._base.util.gateway_keys import LAST_ACTION_KEY as LAST_ACTION_KEY
 from vard_http._base.util.gateway_keys import SYNC_KEY as SYNC_KEY
+from vard_http._base.util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http._member.statemachine.v2 import StoreError, errors, event
 from vard_http.client.v3.messages import KeyValue
 
@@ -43,7 +44,6 @@ etcd's own IDs never match: their 16th bit is part of a timestamp and is 1 until
 """
 _EXPIRY_BITS: Final = 42
 _NUMBER_BITS: Final = 5
-_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 
 MAX_COMPARED_BYTES: Final = 1 << 20
 """Limits the keys in a transaction's compares. A new file needs one for each ancestor."""
@@ -112,7 +112,7 @@ def lease_id(expires: int, number: int) -> int:
 
     `number` distinguishes 32 IDs within one millisecond. Higher numbers use nearby milliseconds.
     """
-    milliseconds = min(max(expires // _NANOSECONDS_PER_MILLISECOND, 0), (1 << _EXPIRY_BITS) - 1)
+    milliseconds = min(max(expires // NANOSECONDS_PER_MILLISECOND, 0), (1 << _EXPIRY_BITS) - 1)
     offset, number = divmod(number, 1 << _NUMBER_BITS)
     return (_LEASE_ID_MARKER << _EXPIRY_BITS | abs(milliseconds - offset)) << _NUMBER_BITS | number
 
@@ -121,7 +121,7 @@ def lease_expiry(lease: int) -> int:
     """Returns the expiry in a lease ID, in nanoseconds since 1970, or 0 if it encodes none."""
     if lease >> (_EXPIRY_BITS + _NUMBER_BITS) != _LEASE_ID_MARKER:
         return 0
-    return (lease >> _NUMBER_BITS) % (1 << _EXPIRY_BITS) * _NANOSECONDS_PER_MILLISECOND
+    return (lease >> _NUMBER_BITS) % (1 << _EXPIRY_BITS) * NANOSECONDS_PER_MILLISECOND
 
 
 def subtree_end(path: bytes) -> bytes:

@@ -10,12 +10,12 @@ from vard_http._apis.httpapi.history_queries import (
     stored_changes,
 )
 from vard_http._apis.httpapi.history_request import (
-    NANOSECONDS_PER_MILLISECOND,
     UNLIMITED,
     HistoryQuery,
 )
 from vard_http._apis.httpapi.service import Service
 from vard_http._base.gocompat.encoding import KEYS_PREFIX
+from vard_http._base.util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.key_history import (
     V2,

@@ -5,6 +5,7 @@ from typing import Annotated, Final
 import msgspec
 
 from vard_http._base.undo import HIDDEN_NAME_START
+from vard_http._base.util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http._member.statemachine.mvcc.bulk_writes import BulkWrite
 from vard_http._member.statemachine.mvcc.keys.key_history import (
     V3,
@@ -19,8 +20,6 @@ MAX_POINT_IN_TIME_BYTES: Final = 32 << 20
 """Limits the total size of the past keys and values in one response."""
 
 TOO_MUCH: Final = "Too much has changed since"
-
-NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 
 
 class HistoryUnavailable(Exception):

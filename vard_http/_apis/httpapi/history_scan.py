@@ -8,11 +8,11 @@ from typing import Any, Final
 
 from vard_http._apis.httpapi.history_queries import prefixes_without_history, revision_of_query
 from vard_http._apis.httpapi.history_request import (
-    NANOSECONDS_PER_MILLISECOND,
     HistoryQuery,
     Scan,
     key_range,
 )
+from vard_http._base.util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.key_index import Item, bounds
 from vard_http._member.statemachine.mvcc.keys.keyvalue import fields_of

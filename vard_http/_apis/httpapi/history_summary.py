@@ -9,11 +9,11 @@ import msgspec
 
 from vard_http._apis.httpapi.history_queries import stored_changes
 from vard_http._apis.httpapi.history_request import (
-    NANOSECONDS_PER_MILLISECOND,
     HistoryQuery,
     Summary,
     key_range,
 )
+from vard_http._base.util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.key_history import V2
 from vard_http._member.statemachine.mvcc.keys.key_index import Item, bounds

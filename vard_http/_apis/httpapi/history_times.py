@@ -15,7 +15,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from vard_http._apis.httpapi.history_request import (
-    NANOSECONDS_PER_MILLISECOND,
     HistoryQuery,
     HistoryUnavailable,
     key_range,
@@ -30,6 +29,7 @@ from vard_http._base.moments import (
     describe_choices,
     outermost,
 )
+from vard_http._base.util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http._member.replica import ServerReplica
 from vard_http._member.statemachine.mvcc.keys.key_history import V2, V3
 from vard_http._member.statemachine.mvcc.keys.key_index import Item, bounds

@@ -11,7 +11,6 @@ import msgspec
 from vard_http._apis.httpapi.history_changes import list_changes
 from vard_http._apis.httpapi.history_queries import read_past
 from vard_http._apis.httpapi.history_request import (
-    NANOSECONDS_PER_MILLISECOND,
     HistoryQuery,
     HistoryUnavailable,
     key_range,
@@ -28,6 +27,7 @@ from vard_http._apis.web.request import CONTENT_JSON, Request, Response, message
 from vard_http._apis.web.scans import flush_history
 from vard_http._base.moments import States
 from vard_http._base.undo import OldKey
+from vard_http._base.util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http._member.replica import ReplicaError, await_callback
 from vard_http._member.statemachine.mvcc.keys.key_history import V2, V3
 from vard_http._member.statemachine.v2 import StoreError, errors

@@ -15,6 +15,7 @@ from vard_http._apis.web.request import Request, Response
 from vard_http._base.config.identity import format_id
 from vard_http._base.pb.messages import AlarmType
 from vard_http._base.util import clocks
+from vard_http._base.util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http._features.monitoring.reports.statistics import ApiStatistics
 from vard_http._features.ui.access import store_path, uncached_json
 from vard_http._member.replica import REQUEST_BUCKETS_SECONDS
@@ -24,8 +25,6 @@ from vard_http.raft import NOBODY
 
 SAMPLE_INTERVAL_SECONDS: Final = 10
 MAX_SAMPLES: Final = 3600 // SAMPLE_INTERVAL_SECONDS
-
-_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 
 
 class MetricsSampler:
@@ -65,8 +64,8 @@ def sample(service: Service, statistics: ApiStatistics) -> dict[str, object]:
     counts = (histogram.counts for histogram in service.v2_api.durations.values())
     v3 = statistics.v3()
     return {
-        "now": replica.clock.time_ns() // _NANOSECONDS_PER_MILLISECOND,
-        "started": replica.started // _NANOSECONDS_PER_MILLISECOND,
+        "now": replica.clock.time_ns() // NANOSECONDS_PER_MILLISECOND,
+        "started": replica.started // NANOSECONDS_PER_MILLISECOND,
         "commit": replica.commit_index,
         "received": {method.decode(): n for method, n in service.v2_api.received.items()},
         "seconds": [sum(bucket) for bucket in zip(*counts, strict=True)],
@@ -121,7 +120,7 @@ def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
             for id, member in replica.cluster.members.items()
         ],
         "leaders": [
-            (at // _NANOSECONDS_PER_MILLISECOND, term, _format_leader(leader))
+            (at // NANOSECONDS_PER_MILLISECOND, term, _format_leader(leader))
             for at, term, leader in metrics.leaders
         ],
         "seconds": {"bounds": REQUEST_BUCKETS_SECONDS, "counts": counts},

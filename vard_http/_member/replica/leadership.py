@@ -4,10 +4,10 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterator
 from math import inf
-from typing import Final
 
 from vard_http._base.config.identity import format_id
 from vard_http._base.util.logger import Logger
+from vard_http._base.util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http._member.peer import Transport
 from vard_http._member.replica.clock import Clock
 from vard_http._member.replica.errors import ReplicaError
@@ -15,8 +15,6 @@ from vard_http._member.replica.metrics import Metrics
 from vard_http.raft import NOBODY, Raft
 
 log = Logger("node")
-
-_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 
 
 class Leadership:
@@ -115,7 +113,7 @@ class Leadership:
         if self.leader == NOBODY and previous != raft.state.me:
             # The loss of a leader is dated to the last message from it.
             silent_ms = raft.state.now - raft.state.leader_contact
-            changed_at -= silent_ms * _NANOSECONDS_PER_MILLISECOND
+            changed_at -= silent_ms * NANOSECONDS_PER_MILLISECOND
         self._metrics.leaders.append((changed_at, raft.term, self.leader))
         if self.leader != NOBODY:
             self._metrics.leader_changes += 1

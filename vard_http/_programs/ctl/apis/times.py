@@ -19,6 +19,7 @@ from vard_http._base.moments import (
 )
 from vard_http._base.undo import Past
 from vard_http._base.util import clocks
+from vard_http._base.util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http._programs.ctl.apis.keyspace import Moment
 from vard_http._programs.ctl.apis.recent_writes import MAX_WRITES, history_query
 from vard_http._programs.ctl.apis.v3.history import lacks_history
@@ -27,8 +28,6 @@ from vard_http._programs.ctl.output.console import CommandError, ExitCode, comma
 from vard_http.client import ApiError, ClientError, Unauthorized
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.requests import Call
-
-_NANOSECONDS_PER_MILLISECOND: Final = 1_000_000
 
 _NO_END: Final = 1 << 62
 """Stands for the latest revision, which a list of writes does not show."""
@@ -97,7 +96,7 @@ def locate_time(send: Send, api: int, key: bytes, moment: Moment) -> Located | N
         return None
     if "first" in own[0]:
         return Located(States(own[0]["first"], own[0]["last"]))
-    return _locate_in_writes(own, others, at_ms * _NANOSECONDS_PER_MILLISECOND)
+    return _locate_in_writes(own, others, at_ms * NANOSECONDS_PER_MILLISECOND)
 
 
 def _ask(
@@ -105,7 +104,7 @@ def _ask(
 ) -> Iterator[dict[str, Any]]:
     """Yields the answers for the readable ranges. A member up to 0.12 sees only the `summary`."""
     for key, below in ranges:
-        now_ms = clocks.time_ns() // _NANOSECONDS_PER_MILLISECOND
+        now_ms = clocks.time_ns() // NANOSECONDS_PER_MILLISECOND
         fields = {"api": api, "below": below, "partial": True, "summary": {"count": MAX_WRITES}}
         try:
             yield send(
@@ -133,5 +132,5 @@ def _locate_in_writes(
 
 
 def _timed(write: dict[str, Any]) -> TimedChange:
-    at_ns = write["at"] * _NANOSECONDS_PER_MILLISECOND
+    at_ns = write["at"] * NANOSECONDS_PER_MILLISECOND
     return TimedChange(write["revision"], at_ns, lag_of(write["by"]))
