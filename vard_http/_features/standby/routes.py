@@ -19,8 +19,10 @@ class Routes:
     members: Sequence[SourceMember]
     probes: Sequence[Probe]
     peer_ports: Mapping[str, Port]
-    flags: Mapping[str, Mapping[str, str]]
-    """For a URL, this has the flags of the member behind it, if it shows them."""
+    listen_urls: Mapping[str, str]
+    """For a URL, this has the --listen-client-urls of the member behind it, if it shows them."""
+    has_several_addresses: bool = False
+    """A member shows that it serves clients at more than one address."""
 
     def urls_of(self, member: SourceMember) -> list[str]:
         return [probe.url for probe in self.probes if probe.member_id == member.id]
@@ -30,7 +32,7 @@ class Routes:
 
     def _is_direct(self, member: SourceMember, url: str) -> bool:
         is_own = [each for each in self.members if url in each.client_urls] == [member]
-        if not (listened := self.flags.get(url, {}).get("listen-client-urls")):
+        if not (listened := self.listen_urls.get(url)):
             return is_own
         has_port = any(_port_of(each) == _port_of(url) for each in listened.split(","))
         return url in listened.split(",") or (has_port and (is_own or is_local(url)))
@@ -47,10 +49,6 @@ class Routes:
         running = filter(self.urls_of, self.members)
         is_any_silent = Port.SILENT in self.peer_ports.values()
         return all(map(self._open_peer_urls_of, running)) and not is_any_silent
-
-    @property
-    def has_several_addresses(self) -> bool:
-        return any(count_addresses(each) > 1 for each in self.flags.values())
 
     def fence_urls(self, *, trusts_all: bool) -> list[str]:
         urls_of = self.urls_of if trusts_all else self.direct_urls_of
@@ -97,11 +95,13 @@ async def find_routes(
     ports = await all_of(map(probe_port, peer_urls))
     reached = [probe.url for probe in probes if probe.member_id]
     flags = await all_of(map(source.flags, reached))
+    listened = (each.get("listen-client-urls", "") for each in flags)
     return Routes(
         members,
         probes,
         dict(zip(peer_urls, ports, strict=True)),
-        dict(zip(reached, flags, strict=True)),
+        dict(zip(reached, listened, strict=True)),
+        any(count_addresses(each) > 1 for each in flags),
     )
 
 
