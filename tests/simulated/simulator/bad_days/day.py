@@ -106,6 +106,8 @@ class _Player:
         self._first_write = 0
         self._promised = []
         """The writes that a status of 0 has promised."""
+        self._discarded = []
+        """The writes of a target that had diverged, and that the operator has given up."""
         self._was_forced = False
         self._has_diverged = False
         """Somebody has disarmed an etcd that must not serve."""
@@ -277,7 +279,7 @@ class _Player:
             self._unread = run
         moves = {"takeover", "hand-back"} & {*run.arguments}
         if run.status == 0 and moves and not self._is_exempt():
-            self._promised = list(self._scene.writes)
+            self._promised = [each for each in self._scene.writes if each not in self._discarded]
 
     def _is_exempt(self):
         # A --force that was refused excuses nothing.
@@ -330,6 +332,7 @@ class _Player:
         if site is scene.target and site in sides:
             has_diverged = scene.source in sides[sides.index(site) :]
             require(has_diverged, "advice_ends_well", "the side with the later writes is given up")
+            self._discarded = [write for write in scene.writes if write.site is site]
 
     def _repeat(self, run):
         return self._terminal.start(*run.arguments)

@@ -283,7 +283,7 @@ class HandBack(Procedure):
             await self._bring_back("source", self.source)
         elif "keep it, leave the old cluster" in advice:
             self._journal.path.unlink(missing_ok=True)
-        elif "stop it, which loses" in advice:
+        elif "stop it, which loses" in advice or "stop it first" in advice:
             self._give_up(self.target)
             await self.finish(self.start())
         elif "To finish it, stop the old" in advice and self.rng.random() < 0.5:
