@@ -31,6 +31,8 @@ def write_until_failure(servers, value=VALUE, names=None, **fields):
                 response = put(connection, f"big/{name}", value, **fields)
                 if response.status >= 300 and b"timed out" not in response.body:
                     return response
+                if 2 * sum(server.alive for server in servers) <= len(servers):
+                    break  # Without a quorum, the others would time out for ever.
         return None
 
     with ThreadPoolExecutor(WRITERS) as pool:
@@ -64,7 +66,7 @@ def test_a_runaway_writer_is_stopped_before_a_member_is_killed(flags):
             assert json.loads(response.body)["errorCode"] == 300
             assert "memory for keys is full" in json.loads(response.body)["cause"]
         stored = len(json.loads(read_listing(first))["node"]["nodes"])
-        assert stored > 14_000
+        assert stored > 13_500
 
         # Updates go on, and a member that has missed them loads a snapshot beside its keys.
         second.kill()

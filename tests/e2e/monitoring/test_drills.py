@@ -347,15 +347,18 @@ def test_the_endpoints_are_wrong(cluster, server, tmp_path):
     drill.finds("health.ok")
 
 
-def test_an_advertised_url_is_wrong(server, tmp_path):
-    with Server(data_dir=tmp_path / "data", advertise_client_urls=server.endpoint) as wrong:
+def test_an_advertised_url_is_wrong(server, tmp_path, request):
+    endpoint = Endpoint()
+    request.addfinalizer(endpoint.release)
+    settings = {"data_dir": tmp_path / "data", "listen_peer_urls": endpoint.peer_url}
+    with Server(**settings, advertise_client_urls=server.endpoint) as wrong:
         for _ in range(3):
             assert write(wrong, "v2"), "the member list with the highest commit index counts"
         drill = Drill([wrong], tmp_path)
         drill.finds("urls.wrong-member")
         server.stop()
         drill.finds("urls.unreachable")
-    with Server(data_dir=tmp_path / "data") as corrected:
+    with Server(**settings) as corrected:
         Drill([corrected], tmp_path).finds("urls.ok")
 
 

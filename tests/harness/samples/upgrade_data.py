@@ -115,9 +115,19 @@ def observe(server: Server, times: Sequence[int], token: str = "") -> dict[objec
     return seen
 
 
-def differences(first: dict[object, Any], second: dict[object, Any]) -> list[object]:
-    """Returns the reads whose responses differ between two results of `observe`."""
-    return [name for name in first | second if first.get(name) != second.get(name)]
+def differences(first: dict[Any, Any], second: dict[object, Any]) -> list[object]:
+    """Returns the reads whose responses differ between two results of `observe`.
+
+    A time just after the oldest known state may become answerable, with that state.
+    """
+    known = (each for name, each in first.items() if name[0] == "then" and each[0] == 200)
+    oldest = next(known, None)
+
+    def is_newly_known(name: Any) -> bool:
+        return name[0] == "at" and first[name][0] == 404 and second[name] == oldest
+
+    different = (name for name in first | second if first.get(name) != second.get(name))
+    return [name for name in different if not is_newly_known(name)]
 
 
 def old_row_count(server: Server) -> int:
