@@ -34,8 +34,14 @@ _MIN_RECEIVED_HISTORY_BYTES: Final = 8 << 20
 
 # docs/internals/quota.md has the measurements behind these.
 _PROCESS_BYTES: Final = 112 << 20
-_KEYS_SHARE: Final = 0.85
 _MIN_INDEX_DIVISOR: Final = 3
+
+_RESERVED_BYTES: Final = 100 << 20
+_KEYS_SHARE: Final = 0.75
+"""Keys get this share of what the reserve leaves.
+
+If all of them are deleted and new ones are created, they take up to 1.3 times their share.
+"""
 
 _DELETED_DIVISOR: Final = 4
 _MIN_DELETED_DIVISOR: Final = 16
@@ -98,7 +104,7 @@ class MemoryLimit:
     def for_keys(self) -> int:
         """Returns how much the keys of both APIs, and v3's readable revisions, may take."""
         limit = self._available_bytes
-        return max(1, int((limit - _PROCESS_BYTES) * _KEYS_SHARE), limit // _MIN_INDEX_DIVISOR)
+        return max(1, int((limit - _RESERVED_BYTES) * _KEYS_SHARE), limit // _MIN_INDEX_DIVISOR)
 
     def for_new_log(self, key_bytes: int) -> int:
         """Returns how much the log since the last snapshot may take, beyond its usual size."""
