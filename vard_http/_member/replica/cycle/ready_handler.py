@@ -29,7 +29,7 @@ The leader retains all that is written during a transfer, and the receiver has t
 """
 
 _LIMIT_BYTES_PER_UNWRITTEN_ROW: Final = 16 << 10
-"""With this, the rows that a deletion is ahead of the disk take 2% of a limit that keys fill."""
+"""With this, the rows that are ahead of the disk take 2% of a limit that keys fill."""
 
 # The two parts of an entry's data.
 _REQUEST_NUMBER: Final = slice(REQUEST_NUMBER_BYTES)
@@ -109,21 +109,26 @@ class ReplicaReadyHandler:
     @property
     def is_blocked(self) -> bool:
         """Returns whether the first of the `unapplied` entries waits for the storage or a sweep."""
-        is_ahead = (
-            self.is_inside_command
-            and self._writer.busy
-            and self._storage.unwritten_rows > self._max_unwritten_rows + self._storage.spare_rows
-        )
-        # Running ahead of even a stalled disk would get the member killed for lack of memory.
-        if is_ahead or (self._pauses and not self._writer.is_stalled()):
+        is_ahead = self._writer.busy and self._is_ahead_of_disk
+        # A long command that ran ahead of even a stalled disk would get the member killed.
+        if is_ahead and self.is_inside_command:
             return True
         # The sweep cannot run inside a command.
-        may_sweep = self._limits_memory and not self.is_inside_command
-        if may_sweep and self._key_memory.awaits_sweep and not self._writer.is_stalled():
+        is_short = (
+            self._limits_memory
+            and not self.is_inside_command
+            and (is_ahead or self._key_memory.awaits_sweep)
+        )
+        if (self._pauses or is_short) and not self._writer.is_stalled():
             return True
         return self._needs_storage() and (
             self._writer.busy or self.applied >= self._raft.state.log.durable_index
         )
+
+    @property
+    def _is_ahead_of_disk(self) -> bool:
+        """Returns whether the memory has no room for more rows that are not written yet."""
+        return self._storage.unwritten_rows > self._max_unwritten_rows + self._storage.spare_rows
 
     @property
     def is_backlog_full(self) -> bool:
@@ -259,6 +264,8 @@ class ReplicaReadyHandler:
             if self.is_inside_command:
                 self.is_inside_command = False
                 break
+            if self._limits_memory and committed and self._is_ahead_of_disk:
+                break  # The storage gets its next job only between two calls.
         # The machine replaces its Cluster object whenever the members change.
         if machine.cluster is not self._presence.known_cluster:
             self._presence.update_peers()
