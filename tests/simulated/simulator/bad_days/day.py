@@ -307,7 +307,8 @@ class _Player:
         if not (self._is_exempt() or self._has_diverged):
             late = [write[:2] for write in scene.writes[position:] if write.site is scene.source]
             require(not late, "one_side_accepts_writes", late)
-        if self._promised and store_of(scene.target) and scene.target.leaders:
+        # A leader that does not serve yet may still be applying its log.
+        if self._promised and any(host.is_serving for host in scene.target.leaders):
             lost = missing_at(scene.target, self._promised)
             require(not lost, "success_loses_nothing", lost)
         if not self._has_diverged:
