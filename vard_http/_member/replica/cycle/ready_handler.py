@@ -264,7 +264,7 @@ class ReplicaReadyHandler:
             if self.is_inside_command:
                 self.is_inside_command = False
                 break
-            if self._limits_memory and committed and self._is_ahead_of_disk:
+            if self._limits_memory and not self._writer.busy and self._is_ahead_of_disk:
                 break  # The storage gets its next job only between two calls.
         # The machine replaces its Cluster object whenever the members change.
         if machine.cluster is not self._presence.known_cluster:
