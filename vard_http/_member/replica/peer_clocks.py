@@ -64,10 +64,10 @@ class PeerClocks:
     async def compare(self, peers: Collection[int], read: ReadClock, *, is_alone: bool) -> None:
         """Asks all `peers`. A member that `is_alone` is the only voter, and needs no answer."""
         answered = await asyncio.gather(*(self._ask(peer, read) for peer in peers))
-        # A silent peer stamps nothing. But while all are silent, their last answers are the best.
+        # A silent peer stamps nothing. But while all are silent, the last result is the best.
         if any(answered) or is_alone:
             self._set_origins({peer: self._origins[peer] for peer in compress(peers, answered)})
-        elif not self._origins:
+        elif not self.compared.is_set():
             self._agreed = _Bounds(math.inf, -math.inf)
         self.compared.set()
 

@@ -75,3 +75,12 @@ async def test_only_the_only_voter_trusts_its_clock_without_any_answer():
     assert member.doubt() > EPOCH_SECONDS
     await member.compare(None, is_alone=True)
     assert member.doubt(600) == 0
+
+
+async def test_the_only_voter_keeps_trusting_its_clock_until_an_added_one_answers():
+    member = Member()
+    await member.compare(is_alone=True)
+    await member.compare(None)
+    assert member.doubt() == 0
+    await member.compare(600)
+    assert member.doubt() == 1024
