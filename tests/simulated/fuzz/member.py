@@ -14,6 +14,7 @@ from vard_http._member.replica import ServerReplica
 from vard_http._member.replica.callbacks import Callback
 from vard_http._member.replica.disk.quota import Quota
 from vard_http._member.replica.key_memory import KeyMemory
+from vard_http._member.replica.peer_clocks import PeerClocks
 from vard_http._member.replica.requests.reads import ReadCallback
 from vard_http._member.replica.settings import ReplicaSettings
 from vard_http._member.statemachine import ServerMachine
@@ -58,6 +59,7 @@ class Member:
         self.store = self.machine.store
         self.quota = Quota(self.machine, 0, lambda: 1 << 40, lambda: FreeSpace(0, 0))
         self.key_memory = KeyMemory(self.machine, ReplicaSettings("fuzz", (), 1, 1.0))
+        self.peer_clocks = PeerClocks(StoppedTime)
         self.commands: list[Command] = []
         self._proposed: list[tuple[Command, Callback]] = []
         self._reads: list[ReadCallback] = []
