@@ -345,10 +345,13 @@ class _Player:
         self._terminal.is_holding = False
         if scene.faults and self._terminal.running:
             await asyncio.sleep(_FAULT_SECONDS)
+        had_faults = bool(scene.faults)
         for victim, (fault, _) in list(scene.faults.items()):
             if (victim, fault) != ("source", "killed"):
                 scene.end_fault(victim)
         await self._let_commands_end()
+        if had_faults:
+            await asyncio.sleep(_FAULT_SECONDS)  # A side that has returned needs an election.
         for _ in range(_ROUNDS_OF_ADVICE):
             if len(accepting := await self._write()) == 1:
                 await self._check_survivor(accepting[0])
