@@ -37,6 +37,8 @@ _PROCESS_BYTES: Final = 112 << 20
 _MIN_INDEX_DIVISOR: Final = 3
 
 _RESERVED_BYTES: Final = 100 << 20
+"""An idle member takes 40 MiB. The rest is for its log and caches while it catches up."""
+
 _KEYS_SHARE: Final = 0.75
 """Keys get this share of what the reserve leaves.
 

@@ -246,7 +246,7 @@ class KeyMemory:
         return not is_full
 
     def drop_credit(self) -> None:
-        """Makes the next write calculate the room anew. Keys that are loaded use up no credit."""
+        """Makes the next write recalculate the room. Keys that are loaded use up no credit."""
         self._credit_bytes = 0
 
     def rejects(self, command: Command) -> bool:
