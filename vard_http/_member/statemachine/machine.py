@@ -47,6 +47,7 @@ from vard_http._member.statemachine.purges import PurgeApplier
 from vard_http._member.statemachine.restoration import ServerRestoration
 from vard_http._member.statemachine.v2 import Command as StoreCommand
 from vard_http._member.statemachine.v2 import (
+    Directory,
     Set,
     Store,
     StoreError,
@@ -351,7 +352,9 @@ class ServerMachine:
             applier.restore(())
 
     def begin_restore(self, staging: Staging) -> Restoration:
-        return ServerRestoration(self.appliers, staging, self._adopt_v2, self.store.index)
+        root = self.store.peek(b"/")
+        assert isinstance(root, Directory)
+        return ServerRestoration(self.appliers, staging, self._adopt_v2, self.store.index, root)
 
     def _adopt_v2(self, content: DecodedStoreSnapshot) -> None:
         self.clients = ClientCache.restored(content.clients)

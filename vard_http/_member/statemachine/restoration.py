@@ -19,6 +19,7 @@ from vard_http._member.statemachine.mvcc.snapshot import (
 )
 from vard_http._member.statemachine.protocol import Restoration, Staging
 from vard_http._member.statemachine.v2.snapshot import DecodedStoreSnapshot, StoreSnapshotDecoder
+from vard_http._member.statemachine.v2.tree import Directory
 
 
 class ServerRestoration:
@@ -30,10 +31,11 @@ class ServerRestoration:
         staging: Staging,
         adopt_v2: Callable[[DecodedStoreSnapshot], None],
         v2_index: int = 0,
+        v2_root: Directory | None = None,
     ) -> None:
-        """Begins a restoration of a member whose v2 store is at `v2_index`."""
+        """Begins a restoration of a member whose v2 store is at `v2_index`, with `v2_root`."""
         self._v2_index = v2_index
-        self._v2 = StoreSnapshotDecoder()
+        self._v2 = StoreSnapshotDecoder(v2_root)
         self._v2_content: DecodedStoreSnapshot | None = None
         self._adopt_v2 = adopt_v2
         self._histories = [each for each in components if isinstance(each, KeyHistoryApplier)]

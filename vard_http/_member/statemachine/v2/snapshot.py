@@ -132,7 +132,13 @@ def decode_store_snapshot(chunks: Iterable[bytes]) -> DecodedStoreSnapshot:
 class StoreSnapshotDecoder:
     """Decodes a snapshot one chunk at a time. Its methods raise StoreSnapshotError."""
 
-    def __init__(self) -> None:
+    def __init__(self, old_root: Directory | None = None) -> None:
+        """Begins a tree that shares its unchanged files with the tree at `old_root`.
+
+        A follower holds both trees until the last chunk, and may lack the memory for a whole copy.
+        The old tree is only read, and may change meanwhile, because nodes are immutable.
+        """
+        self._old_root = old_root
         self._numbers = count()
         self._head: _Head | None = None
         self._history: list[Event] = []
@@ -142,6 +148,8 @@ class StoreSnapshotDecoder:
         self._tree_bytes = 0
         self._ancestors: list[Directory] = []
         self._names: list[bytes] = []
+        self._old_ancestors: list[Directory | None] = []
+        """Has the directory of the old tree, if any, for each of the `_ancestors`."""
 
     def add(self, chunk: bytes) -> None:
         body = _decode_chunk(chunk, next(self._numbers))
@@ -179,6 +187,7 @@ class StoreSnapshotDecoder:
     def _add_nodes(self, entries: Iterable[_TreeEntry]) -> None:
         ancestors = self._ancestors
         names = self._names
+        old_ancestors = self._old_ancestors
         for depth, name, value, modified, created, expires in entries:
             # Sharing one int object between both indexes saves 32 bytes per node.
             node = Node(value, modified, modified if created == modified else created, expires)
@@ -187,18 +196,24 @@ class StoreSnapshotDecoder:
             if depth == 0 and not ancestors and isinstance(entry, Directory):
                 ancestors.append(entry)
                 names.append(name)
+                old_ancestors.append(self._old_root)
                 continue
             if not 0 < depth <= len(ancestors):
                 raise StoreSnapshotError(f"node {name!r} is at depth {depth}, without a parent")
             if depth < len(ancestors):
-                del ancestors[depth:], names[depth:]
+                del ancestors[depth:], names[depth:], old_ancestors[depth:]
             siblings = ancestors[-1].children
             if name in siblings:
                 raise StoreSnapshotError(f"node {name!r} is a duplicate")
-            siblings[name] = entry
+            old_parent = old_ancestors[-1]
+            old = None if old_parent is None else old_parent.children.get(name)
             if isinstance(entry, Directory):
                 ancestors.append(entry)
                 names.append(name)
+                old_ancestors.append(old if isinstance(old, Directory) else None)
+            elif isinstance(old, Node) and old == entry:
+                entry = old
+            siblings[name] = entry
             if expires:
                 self._ttl.set(b"/".join([*names[:depth], name]), expires)
 

@@ -22,6 +22,7 @@ from tests.harness.in_process.v2_store import (
 )
 from vard_http._member.statemachine.v2 import (
     Command,
+    Node,
     Set,
     Store,
     StoreSnapshotError,
@@ -29,6 +30,7 @@ from vard_http._member.statemachine.v2 import (
     encode_store_snapshot,
 )
 from vard_http._member.statemachine.v2.event_history import MAX_HISTORY_EVENTS
+from vard_http._member.statemachine.v2.snapshot import StoreSnapshotDecoder
 from vard_http._member.statemachine.v2.store import NODES_PER_DIGEST_SLICE
 
 logs = st.lists(commands, max_size=40)
@@ -88,6 +90,24 @@ def test_a_snapshot_is_unaffected_by_later_writes(
     chunks = dump(store)
     run(store, later)
     assert digest(load(chunks)) == expected
+
+
+@settings(deadline=None)
+@given(logs, logs)
+def test_a_decoded_tree_shares_exactly_its_unchanged_files_with_the_old_one(log, later_log):
+    old, new = Store(), Store()
+    run(old, log)
+    run(new, log + later_log)
+    decoder = StoreSnapshotDecoder(old.peek(b"/"))
+    for chunk in dump(new):
+        decoder.add(chunk)
+    restored = Store()
+    restored.adopt(decoder.finish())
+    assert digest(restored) == digest(new)
+    for path in {command.path for command in log if hasattr(command, "path")}:
+        if (entry := restored.peek(path)) is not None:
+            is_unchanged_file = isinstance(entry, Node) and entry == old.peek(path)
+            assert (entry is old.peek(path)) == is_unchanged_file
 
 
 def test_writes_between_chunks_do_not_reach_the_snapshot() -> None:
