@@ -119,6 +119,22 @@ def test_members_that_were_killed_at_their_limit_start_under_it(size):
         assert len(cluster.alive()) == size
 
 
+@pytest.mark.parametrize("keys", [12_000, 20_000, 25_000])
+def test_a_member_that_stopped_earlier_catches_up_with_those_that_were_killed(keys):
+    """It needs the leader's snapshot, and two whole trees exceed the limit."""
+    with cluster_in_cgroups(3, []) as cluster:
+        first, second, third = cluster.servers
+        write_until_failure(cluster.servers, names=iter(range(keys)))
+        second.kill()
+        write_until_failure([first, third], names=count(keys))
+        for server in cluster.alive():
+            server.kill()
+        cluster.start()
+        assert value_of(second, "big/25000", quorum=True) == VALUE
+        delete_keys(second)
+        assert len(cluster.alive()) == 3
+
+
 @pytest.mark.ci
 @pytest.mark.parametrize("fields", [{}, {"ttl": 10_000}], ids=["permanent", "ttl"])
 def test_listings_beyond_the_client_buffers_are_whole_and_of_one_moment(fields):

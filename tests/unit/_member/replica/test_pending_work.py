@@ -8,16 +8,20 @@ from msgspec.structs import replace
 
 from tests.harness.in_process.replicas import (
     FAST_ELECTIONS,
+    SLOW_ELECTIONS,
+    Network,
     make_replica,
     make_snapshotter,
+    new_storage,
     propose,
     put,
+    start_with_first_as_leader,
     wait_until_ready,
 )
 from tests.harness.waiting import until
 from vard_http._base.util.memory_limit import catch_up_factor
 from vard_http._member.replica.cycle import periodic
-from vard_http._member.replica.disk.snapshotter import RETAINED_LOG_BYTES
+from vard_http._member.replica.disk.snapshotter import RETAINED_LOG_BYTES, Snapshotter
 from vard_http._member.statemachine.v2 import Update
 from vard_http._member.storage import open_storage
 
@@ -53,6 +57,40 @@ async def test_entries_and_snapshots_left_by_a_crash_are_deleted_after_a_restart
 def reopened(storage, tmp_path):
     storage.close()
     return open_storage(tmp_path / "data", None)
+
+
+async def test_a_member_without_spare_memory_takes_its_snapshot_before_it_catches_up(
+    tmp_path, monkeypatch
+):
+    network = Network()
+    storages = [new_storage(tmp_path / str(me), me, members=3) for me in (1, 2, 3)]
+    replicas = [make_replica(each, network, settings=SLOW_ELECTIONS) for each in storages]
+    leader, other, follower = replicas
+    await start_with_first_as_leader(replicas)
+    for number in range(20):
+        await propose(leader, put(bytes(1 << 20), b"/1/%d" % number))
+    await until(lambda: follower.applied == leader.applied)
+    await follower.stop()
+    await propose(leader)
+
+    follower = make_replica(open_storage(tmp_path / "3", None), network, settings=SLOW_ELECTIONS)
+    follower.key_memory.limit.limit_bytes = 128 << 20
+    loaded_log_end = follower.log_end
+    log_ends = []
+    finish_slice = Snapshotter.finish_slice
+
+    def record_log_end(snapshotter):
+        if not follower.raft.snapshot_index:
+            log_ends.append(follower.log_end)
+        finish_slice(snapshotter)
+
+    monkeypatch.setattr(Snapshotter, "finish_slice", record_log_end)
+    follower.start()
+    await wait_until_ready(follower)
+    await until(lambda: follower.raft.snapshot_index)
+    for replica in (leader, other, follower):
+        await replica.stop()
+    assert set(log_ends) == {loaded_log_end}
 
 
 async def test_no_snapshot_is_due_before_any_entry_is_applied(storage):

@@ -93,6 +93,7 @@ class RaftLoop:
         self._proposals = requests.proposals
         self._reads = requests.reads
         self._reconfiguration = membership.reconfiguration
+        self._published = membership.presence.published
         self._finished = context.finished
 
         self.stopped = False
@@ -218,6 +219,10 @@ class RaftLoop:
         self._inbox = []
         # A follower that catches up receives entries much faster than it applies them.
         wants_entries = not (self._handler.unapplied and self._handler.is_backlog_full)
+        # After a start, catching up during a snapshot could get a member killed again and again.
+        if not self._published.done() and self._snapshotter.is_overdue:
+            wants_entries = False
+            inbox = [each for each in inbox if type(each[1]) is not InstallSnapshot]
         for source, message in inbox:
             if type(message) is AppendEntries:
                 if not wants_entries and message.entries:
