@@ -70,6 +70,7 @@ class KeysService:
         self.durations = defaultdict[bytes, Histogram](partial(Histogram, REQUEST_BUCKETS_SECONDS))
         self.cluster_id = (b"X-Etcd-Cluster-Id", format_id(backend.cluster_id).encode())
         self._error_headers = header_block(((b"Content-Type", JSON), self.cluster_id))
+        self._success_template = self._error_headers + _POSITION_HEADERS
         self._files = RenderedFiles()
         self._headers_position: tuple[int, int, int] | None = None
         self._success_headers = b""
@@ -240,7 +241,7 @@ class KeysService:
         if isinstance(outcome, Event):
             body = listing or (outcome.to_brief_json() if brief else outcome.to_json())
             commit, term = self.backend.raft_position()
-            headers = self._error_headers + _POSITION_HEADERS % (outcome.index, commit, term)
+            headers = self._success_template % (outcome.index, commit, term)
             status = 201 if outcome.prev is None and outcome.is_new else 200
             request.respond(SuccessResponse(status, headers, body), self.durations[method_label])
         else:
@@ -254,7 +255,7 @@ class KeysService:
         position = (index, commit, term)
         if position != self._headers_position:
             self._headers_position = position
-            self._success_headers = self._error_headers + _POSITION_HEADERS % position
+            self._success_headers = self._success_template % position
         return self._success_headers
 
     def watch_error_response(self, error: StoreError) -> Response:

@@ -17,6 +17,9 @@ from vard_http._member.replica.clock import Clock
 INTERVAL_SECONDS: Final = 5.0
 """Peers are asked this often. A member notices a jump of its own clock at once."""
 
+_MIN_DOUBT: Final = min(DOUBT_DIGITS)
+_MAX_DOUBT: Final = max(DOUBT_DIGITS)
+
 ReadClock = Callable[[int], Awaitable[int | None]]
 """Returns a member's time in whole seconds since 1970, or None if it does not respond."""
 
@@ -40,19 +43,25 @@ class PeerClocks:
         """Is set once a peer has answered, or all have been asked."""
         self._clock = clock
         self._origins: dict[int, _Bounds] = {}
-        self._agreed = _ANY
+        self._agreed_low_ns, self._agreed_high_ns = _ANY
         """An origin within these bounds agrees with those of all peers."""
 
     def stamp(self, now_ns: int) -> int:
-        """Returns the time to store with a change, given the one that was just read."""
-        origin_ns = now_ns - self._clock.monotonic() * NANOSECONDS_PER_SECOND
-        low_ns, high_ns = self._agreed
-        if low_ns <= origin_ns <= high_ns:
-            if now_ns % NANOSECONDS_PER_MILLISECOND in DOUBT_DIGITS:
-                return now_ns + len(DOUBT_DIGITS)  # These digits would keep it from expiring.
-            return now_ns
+        """Returns the time to store with a change, given the one that was just read.
+
+        Every write calls this, so it uses only simple operations unless the clocks disagree.
+        """
+        if self._agreed_high_ns != math.inf:  # Otherwise there is no clock to compare with.
+            origin_ns = now_ns - self._clock.monotonic() * NANOSECONDS_PER_SECOND
+            if not self._agreed_low_ns <= origin_ns <= self._agreed_high_ns:
+                return with_doubt(now_ns, self._largest_error_ns(origin_ns))
+        if _MIN_DOUBT <= now_ns % NANOSECONDS_PER_MILLISECOND <= _MAX_DOUBT:
+            return now_ns + len(DOUBT_DIGITS)  # These digits would keep it from expiring.
+        return now_ns
+
+    def _largest_error_ns(self, origin_ns: float) -> float:
         errors_ns = (abs(bound - origin_ns) for each in self._origins.values() for bound in each)
-        return with_doubt(now_ns, max(errors_ns, default=math.inf))
+        return max(errors_ns, default=math.inf)
 
     def offsets(self, now_ns: int) -> list[tuple[int, int]]:
         """Returns for each peer the least and the most by which its clock is ahead of `now_ns`."""
@@ -68,7 +77,7 @@ class PeerClocks:
         if any(answered) or is_alone:
             self._set_origins({peer: self._origins[peer] for peer in compress(peers, answered)})
         elif not self.compared.is_set():
-            self._agreed = _Bounds(math.inf, -math.inf)
+            self._agreed_low_ns, self._agreed_high_ns = math.inf, -math.inf
         self.compared.set()
 
     async def _ask(self, peer: int, read: ReadClock) -> bool:
@@ -86,9 +95,8 @@ class PeerClocks:
     def _set_origins(self, origins: dict[int, _Bounds]) -> None:
         self._origins = origins
         lows_ns, highs_ns = zip(_ANY, *origins.values(), strict=True)
-        self._agreed = _Bounds(
-            max(lows_ns) - MAX_DISORDER_NANOSECONDS, min(highs_ns) + MAX_DISORDER_NANOSECONDS
-        )
+        self._agreed_low_ns = max(lows_ns) - MAX_DISORDER_NANOSECONDS
+        self._agreed_high_ns = min(highs_ns) + MAX_DISORDER_NANOSECONDS
 
     def _monotonic_ns(self) -> float:
         return self._clock.monotonic() * NANOSECONDS_PER_SECOND

@@ -96,8 +96,6 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _encode_into: Final = msgspec.msgpack.Encoder().encode_into
 _decode: Final = msgspec.msgpack.Decoder(list[Change]).decode
 
-_time_of: Final = attrgetter("at")
-
 _Column = str | bytes | None
 
 
@@ -127,7 +125,8 @@ class Batch(msgspec.Struct, gc=False):
         # The offset -1 appends.
         _encode_into(change, self.data, -1)
         self.last_at = change.at
-        self.at = max(self.at, change.at)
+        if change.at > self.at:  # This is several times faster than `max`.
+            self.at = change.at
         self.count += 1
         return self.count >= _BATCH_CHANGES or len(self.data) >= _BATCH_BYTES
 
@@ -136,7 +135,9 @@ class Batch(msgspec.Struct, gc=False):
         # The header of a MessagePack array has one byte for up to 15 items, and then three.
         self.data += _encode(changes)[1 if len(changes) <= 15 else 3 :]
         self.last_at = changes[-1].at
-        self.at = max(self.at, *map(_time_of, changes))
+        for change in changes:
+            if change.at > self.at:
+                self.at = change.at
         self.count += len(changes)
 
 

@@ -76,12 +76,20 @@ class Event(msgspec.Struct, gc=False):
         if (new := self.node) is not None:
             # Fast paths: an event of files without a TTL needs only one template.
             if new.value is not None and not new.expires:
-                first = (action, key, escape(new.value), new.modified, new.created)
                 if prev is None:
-                    return _FILE_EVENT % first
+                    return _FILE_EVENT % (action, key, escape(new.value), new.modified, new.created)
                 if prev.value is not None and not prev.expires:
-                    second = (key, escape(prev.value), prev.modified, prev.created)
-                    return _OVERWRITE_EVENT % (first + second)
+                    return _OVERWRITE_EVENT % (
+                        action,
+                        key,
+                        escape(new.value),
+                        new.modified,
+                        new.created,
+                        key,
+                        escape(prev.value),
+                        prev.modified,
+                        prev.created,
+                    )
             node = render_node(key, new, self.now)
         else:
             # A removed node is shown without its value and TTL.
