@@ -58,7 +58,8 @@ class V2Order(Order):
             if entry not in before.successors:
                 tree = before.state._replace(index=etcd_index)
                 if request:
-                    before.successors[entry] = self._execute(before, tree, request, command.now)
+                    now = _start_of_ttl(command, request)
+                    before.successors[entry] = self._execute(before, tree, request, now)
                 else:
                     before.successors[entry] = self._expire(before, tree, command.now)
             step = self._steps[store._tree] = before.successors[entry]
@@ -87,6 +88,13 @@ class V2Order(Order):
             step = Step(tree, step, request, response)
             world.count("key expired")
         return step
+
+
+def _start_of_ttl(command, request):
+    """A doubt about the clock raises `command.now` by less than a millisecond, but no expiry."""
+    start = command.expires - request.ttl * 10**9 if request.ttl else command.now
+    require(0 <= command.now - start < 10**6, "state_machine_safety", f"the TTL of {command}")
+    return start
 
 
 def _request_in(command):
