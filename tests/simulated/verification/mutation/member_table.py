@@ -203,7 +203,12 @@ NODE = (
     ),
     caught(
         node.expire_on_every_member,
-        members("wall_clock_jump,v2_keys", "output_correct", "state_machine_safety"),
+        members(
+            "wall_clock_jump,v2_keys",
+            "output_correct",
+            "state_machine_safety",
+            "writes_apply_at_most_once",  # The model applies a write to each diverged tree.
+        ),
     ),
 )
 

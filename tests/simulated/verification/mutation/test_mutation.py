@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.harness.paths import ROOT
+from tests.simulated.simulator.run import play
 from tests.simulated.verification.model.scopes import SCOPES
 from tests.simulated.verification.mutation import checks as checking
-from tests.simulated.verification.mutation.checks import ModelCheck
+from tests.simulated.verification.mutation.checks import ModelCheck, SimulationCheck
 from tests.simulated.verification.mutation.mutant import Mutant
 from tests.simulated.verification.mutation.table import MUTANTS
 
@@ -18,6 +19,16 @@ def test_a_fault_is_caught(mutant: Mutant) -> None:
     catch = mutant.caught_by(check)
     assert catch is not None, f"{mutant.name} is not caught by {check}: {mutant.fault}"
     assert catch.name in check.names, catch
+
+
+SIMULATED = [mutant for mutant in MUTANTS if isinstance(mutant.checks[0], SimulationCheck)]
+
+
+@pytest.mark.parametrize("mutant", SIMULATED, ids=lambda mutant: mutant.name)
+def test_a_profile_holds_without_its_fault(mutant: Mutant) -> None:
+    """Otherwise a fault would count as caught although something else had failed."""
+    check = mutant.checks[0]
+    assert play(check.profile, 0, check.steps).steps
 
 
 @pytest.mark.ci
