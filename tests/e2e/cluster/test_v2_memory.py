@@ -13,7 +13,7 @@ from tests.e2e.cluster.process_stats import memory_bytes
 from tests.harness.clients import v3
 from tests.harness.clients.v2 import get, put, value_of, write, write_with_retry
 from tests.harness.clients.vardctl import run
-from tests.harness.servers.processes import start_server
+from tests.harness.servers.processes import StartFailed, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 
@@ -121,7 +121,10 @@ def test_members_that_were_killed_at_their_limit_start_under_it(size):
 
 @pytest.mark.parametrize("keys", [12_000, 20_000, 25_000])
 def test_a_member_that_stopped_earlier_catches_up_with_those_that_were_killed(keys):
-    """It needs the leader's snapshot, and two whole trees exceed the limit."""
+    """It needs the leader's snapshot, and two whole trees exceed the limit.
+
+    The keys that it receives have filled the others' memory, so it may be killed on the way too.
+    """
     with cluster_in_cgroups(3, []) as cluster:
         first, second, third = cluster.servers
         write_until_failure(cluster.servers, names=iter(range(keys)))
@@ -129,10 +132,19 @@ def test_a_member_that_stopped_earlier_catches_up_with_those_that_were_killed(ke
         write_until_failure([first, third], names=count(keys))
         for server in cluster.alive():
             server.kill()
-        cluster.start()
-        assert value_of(second, "big/25000", quorum=True) == VALUE
+        for server in cluster.servers:
+            server.spawn()
+
+        def read_once_ready():
+            if not second.alive:
+                second.spawn()  # A supervisor does this.
+            second.wait_ready()
+            return value_of(second, "big/25000", quorum=True)
+
+        assert wait_until(read_once_ready, stops_raising=(StartFailed,)) == VALUE
+        assert first.alive
+        assert third.alive
         delete_keys(second)
-        assert len(cluster.alive()) == 3
 
 
 @pytest.mark.ci

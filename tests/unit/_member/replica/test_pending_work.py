@@ -77,17 +77,26 @@ async def test_a_member_without_spare_memory_takes_its_snapshot_before_it_catche
     follower.key_memory.limit.limit_bytes = 128 << 20
     loaded_log_end = follower.log_end
     log_ends = []
+    snapshotters = set()
     finish_slice = Snapshotter.finish_slice
 
     def record_log_end(snapshotter):
         if not follower.raft.snapshot_index:
             log_ends.append(follower.log_end)
+        if snapshotter._raft is follower.raft:
+            snapshotters.add(snapshotter)
         finish_slice(snapshotter)
 
     monkeypatch.setattr(Snapshotter, "finish_slice", record_log_end)
     follower.start()
     await wait_until_ready(follower)
     await until(lambda: follower.raft.snapshot_index)
+    # Waiting for further snapshots would keep a member from catching up with a busy cluster.
+    await until(lambda: follower.applied > follower.raft.snapshot_index)
+    (snapshotter,) = snapshotters
+    snapshotter.requested_index = follower.applied
+    follower.key_memory.limit.limit_bytes = 64 << 20
+    assert not snapshotter.is_overdue
     for replica in (leader, other, follower):
         await replica.stop()
     assert set(log_ends) == {loaded_log_end}
