@@ -29,6 +29,8 @@ class _Queue(Situation):
         self._name = b"lock-" + make_request.__name__.encode()
         self._calls = {}
         """By their leases, in the order of the queue."""
+        self._repeated = {}
+        """The earlier call of a waiter that has repeated it. It may still use the key."""
 
     def _key(self, lease):
         return b"%b/%x" % (self._name, lease)
@@ -82,6 +84,8 @@ class _Queue(Situation):
         await asyncio.sleep(_REACTION_SECONDS)
         lease, call = self._leave(self.rng.randint(1, 2))
         call.cancel()
+        if lease in self._repeated:
+            self._repeated[lease].cancel()
         await until(lambda: self._key(lease) not in self.state.latest.keys)
 
     async def _revoke_first_two(self):
@@ -94,6 +98,7 @@ class _Queue(Situation):
         """A client that retries keeps its place."""
         holder, waiter, *_ = self._calls
         require(await self._acquire(holder), "lock_held_once", "the holder has lost its place")
+        self._repeated[waiter] = self._calls[waiter]
         self._calls[waiter] = self.world.spawn(self._acquire(waiter))
 
 
