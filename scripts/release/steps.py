@@ -21,6 +21,7 @@ from tests.e2e.kubernetes import loopback, programs
 from tests.e2e.kubernetes.node import isolation
 from tests.e2e.kubernetes.soak import MINUTES_TO_JUDGE
 from tests.simulated.fuzz.targets import TARGETS
+from tests.simulated.simulator.bad_days.procedures import PROCEDURES
 from tests.simulated.simulator.profiles import PROFILES as CORE_PROFILES
 from vard_http import __version__
 
@@ -178,7 +179,10 @@ STEPS: Final = (
     ),
     Step(
         "bad-days",
-        [Part(_make("bad-days", "--samples 200"))],
+        [
+            *(Part(_make("bad-days", f"--procedure {name}")) for name in PROCEDURES),
+            Part(_make("bad-days", "--depth 0 --samples 200")),
+        ],
         (*MANUAL, CHART, *_tests_except("tests/simulated/simulator")),
         shares_machine=True,
     ),
