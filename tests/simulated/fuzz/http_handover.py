@@ -142,12 +142,24 @@ def _parse(data, methods):
     return [*responses, data]
 
 
+def _has_unknown_expectation(pieces):
+    """Returns whether a client that waits gets a 417, which closes the connection.
+
+    If the client has left first, a read is skipped and closes nothing. So it depends on the timing
+    whether the writes behind it are executed, and no response has told the client either way.
+    """
+    *responses, _ = _loop.run_until_complete(_drive(_builtin, pieces, "waits")).responses
+    return any(status == 417 for _, (_, status, _), *_ in responses)
+
+
 def check(case: tuple[Stream, str]) -> None:
     stream, ending = case
     pieces = in_pieces(stream.data, stream.cuts)
     with patch.object(execution, "clocks", StoppedTime):
         expected = _loop.run_until_complete(_drive(_builtin, pieces, ending))
         actual = _loop.run_until_complete(_drive(_with_aiohttp, pieces, ending))
+        if actual != expected and ending == "leaves" and _has_unknown_expectation(pieces):
+            return
     assert actual == expected, f"\n{actual}\nis not\n{expected}"
 
 
