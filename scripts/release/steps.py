@@ -183,7 +183,12 @@ STEPS: Final = (
             *(Part(_make("bad-days", f"--procedure {name}")) for name in PROCEDURES),
             Part(_make("bad-days", "--depth 0 --samples 200")),
         ],
-        (*MANUAL, CHART, *_tests_except("tests/simulated/simulator")),
+        (
+            *MANUAL,
+            CHART,
+            *_tests_except("tests/simulated/simulator"),
+            "tests/simulated/simulator/client",
+        ),
         shares_machine=True,
     ),
     Step(

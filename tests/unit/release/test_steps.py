@@ -14,6 +14,7 @@ from tests.harness.paths import ROOT
 COMMANDS = [part.command for step in STEPS for part in step.parts]
 PACKAGES = {
     "simulation": "tests.simulated.simulator",
+    "bad-days": "tests.simulated.simulator.bad_days",
     "faults": "tests.e2e.faults",
     "endurance": "tests.e2e.endurance",
     "upgrade": "tests.release.upgrade",
