@@ -18,6 +18,9 @@ FAULT_SECONDS = 25
 RECOVERY_SECONDS = 40
 """The manual states this time. A dead holder's key may block a lock for its TTL in addition."""
 
+BALANCER_SECONDS = 40
+"""A balancer may choose the failed member several times in a row, and each costs a timeout."""
+
 SAMPLE_SECONDS = 0.05
 MAX_EVENTS = 300_000
 """A run with more has a client that spins. Most need a sixth of that."""
@@ -113,6 +116,10 @@ async def _inject_faults(scene, rng):
         canceller.is_active = False
 
 
+def _time_limit(plan):
+    return RECOVERY_SECONDS + (BALANCER_SECONDS if plan.balancer else 0)
+
+
 async def _check_recovery(scene, applications):
     """Requires that every application sees a change that comes after the last fault began."""
     since = scene.seconds
@@ -126,7 +133,7 @@ async def _check_recovery(scene, applications):
     await until(
         have_recovered,
         "recovery",
-        seconds=RECOVERY_SECONDS + scene.plan.ttl * ("contender" in scene.plan.applications),
+        seconds=_time_limit(scene.plan) + scene.plan.ttl * ("contender" in scene.plan.applications),
         describe=lambda: [each.name for each in waiting],
         poll_seconds=0.5,
     )
@@ -158,7 +165,7 @@ async def _check_end(scene, tasks, clients):
     await until(
         lambda: not leftovers(),
         "nothing_stays",
-        seconds=RECOVERY_SECONDS + scene.plan.ttl,
+        seconds=_time_limit(scene.plan) + scene.plan.ttl,
         describe=leftovers,
         poll_seconds=0.5,
     )
