@@ -28,7 +28,7 @@ from vard_http import __version__
 SEEDS: Final = 200
 
 MAIN_ROWS: Final = "kubernetes,big,rows,apps,fan-out,flood-puts,large,v2-cluster,slow-v3-follower"
-"""These groups and rows get five rounds of ten seconds, because the manual shows them."""
+"""These groups and rows get five rounds of five seconds, because the manual shows them."""
 
 FAST_DISK_ROWS: Final = "kubernetes,rows,apps,v2-cluster"
 
