@@ -81,6 +81,7 @@ def test_no_interruption_leaves_a_lock_held(client, use):
     for point in each_point(lambda: use(lock)):
         assert not lock.busy, point
         assert not lock.held, point
+        assert lock.holder() is None, point
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from asyncio import CancelledError
 from dataclasses import replace
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from tests.e2e.client.queue_server import QueueServer
 from vard_http.client import ClusterUnavailable, NotHeld
 from vard_http.client.key_api import KeyApi
-from vard_http.client.recipes.queueing import Queue, QueueEntry
+from vard_http.client.recipes.queueing import RETRY_SECONDS, Queue, QueueEntry
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import Attempt
 
@@ -278,3 +279,50 @@ def test_an_interrupted_leave_is_retried_once(server: QueueServer) -> None:
     with pytest.raises(KeyboardInterrupt):
         leaving.send(server.respond(again))
     assert server.keys == {}
+
+
+def test_a_cancellation_is_raised_although_the_interrupted_deletion_has_worked(server):
+    ours = make_entry(server)
+    server.run(ours.enter())
+    leaving = ours.leave()
+    server.respond(next(leaving))
+    again = leaving.throw(CancelledError())
+    with pytest.raises(CancelledError):
+        leaving.send(server.respond(again))
+
+
+def cancel_first_write(entry):
+    """Cancels `enter` at its first request, and returns that."""
+    entering = entry.enter()
+    write = next(entering)
+    with pytest.raises(CancelledError):
+        entering.throw(CancelledError())
+    return write
+
+
+@pytest.mark.parametrize("delay", [0.01, 0.3, 0.99])
+def test_the_key_of_a_cancelled_write_is_deleted_when_it_appears(server, delay):
+    ours = make_entry(server)
+    write = cancel_first_write(ours)
+    arrival = server.now + delay
+    server.at(arrival, lambda: server.execute(write))
+    server.run(ours.leave())
+    assert (server.keys, len(server.deleted)) == ({}, 1)
+    assert server.now <= arrival + RETRY_SECONDS
+
+
+def test_a_cancelled_write_that_never_arrives_costs_about_a_second(server):
+    ours = make_entry(server)
+    cancel_first_write(ours)
+    start = server.now
+    server.run(ours.leave())
+    assert server.now - start == pytest.approx(1, abs=RETRY_SECONDS)
+
+
+def test_a_missing_key_does_not_delay_an_ordinary_release(server):
+    ours = make_entry(server)
+    server.run(ours.enter())
+    server.delete(ours.first.key)
+    start = server.now
+    server.run(ours.leave())
+    assert server.now == start

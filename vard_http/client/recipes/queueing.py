@@ -12,6 +12,7 @@ import contextlib
 import math
 import os
 import socket
+from asyncio import CancelledError
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeVar
@@ -45,6 +46,9 @@ _MAX_WATCHED_LOCKS = 100
 
 _MIN_CONFIRM_ATTEMPTS = 3
 """Behind a load balancer, an attempt can spend the whole timeout on a member that hangs."""
+
+_IN_FLIGHT_SECONDS = 1.0
+"""A member that works has put a write into its log this long after it was sent."""
 
 _CLOCK_CHECK_INTERVAL_SECONDS = 1.0
 """Timers stand still during a suspend, so a holder reads the clock at least this often."""
@@ -135,6 +139,8 @@ class QueueEntry:
         self._lease = Lease(self.ttl)
         self._key = f"{self.queue.entry_prefix or self.queue.prefix}{self._lease.id:x}"
         self._posted = False
+        self._in_flight_until = -math.inf
+        """Until then, a cancelled write may still create the key."""
         self._lost = False
         self._refreshed_at = 0.0
         self._created_index = 0
@@ -254,12 +260,28 @@ class QueueEntry:
             return
         with contextlib.suppress(errors.ClientError):
             try:
-                yield from self.queue.space.remove(self._key, self._lease)
+                yield from self._remove()
             except (GeneratorExit, errors.ClientError):
                 raise
             except BaseException:  # Ctrl-C or a cancellation
-                yield from self.queue.space.remove(self._key, self._lease)
+                with contextlib.suppress(errors.ClientError):
+                    yield from self._remove()
                 raise
+
+    def _remove(self) -> Operation[None]:
+        """Deletes the key, and tries again while a cancelled write may yet create it.
+
+        The deletion takes another connection, so it can arrive before that write. This concerns
+        only v2: in v3, a write fails once its lease is revoked.
+        """
+        while True:
+            is_last_attempt = self.clock() >= self._in_flight_until
+            try:
+                return (yield from self.queue.space.remove(self._key, self._lease))
+            except errors.KeyNotFound:
+                if is_last_attempt:
+                    return
+            yield Pause(RETRY_SECONDS)
 
     def _post(self) -> Operation[None]:
         """Creates the key. If the response is lost, the next listing shows whether it exists."""
@@ -268,6 +290,9 @@ class QueueEntry:
             yield from self.queue.space.post(self._key, self.text, self._lease)
         except errors.OutcomeUnknown:
             yield Pause(RETRY_SECONDS)
+        except CancelledError:
+            self._in_flight_until = self.clock() + _IN_FLIGHT_SECONDS
+            raise
 
     def _take_turn(
         self, entries: list[Node], position: int, deadline: float | None
