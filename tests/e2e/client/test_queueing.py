@@ -311,6 +311,18 @@ def test_the_key_of_a_cancelled_write_is_deleted_when_it_appears(server, delay):
     assert server.now <= arrival + RETRY_SECONDS
 
 
+def test_the_key_of_a_write_without_a_response_is_deleted_when_it_appears(server):
+    ours = make_entry(server)
+    server.delay.append("POST")
+    entering = ours.enter()
+    entering.send(server.respond(next(entering)))
+    with pytest.raises(CancelledError):
+        entering.throw(CancelledError())
+    server.at(server.now + 0.5, server.execute_delayed)
+    server.run(ours.leave())
+    assert (server.keys, len(server.deleted)) == ({}, 1)
+
+
 def test_a_cancelled_write_that_never_arrives_costs_about_a_second(server):
     ours = make_entry(server)
     cancel_first_write(ours)

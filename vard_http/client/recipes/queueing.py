@@ -140,7 +140,7 @@ class QueueEntry:
         self._key = f"{self.queue.entry_prefix or self.queue.prefix}{self._lease.id:x}"
         self._posted = False
         self._in_flight_until = -math.inf
-        """Until then, a cancelled write may still create the key."""
+        """Until then, a write that got no response may still create the key."""
         self._lost = False
         self._refreshed_at = 0.0
         self._created_index = 0
@@ -269,7 +269,7 @@ class QueueEntry:
                 raise
 
     def _remove(self) -> Operation[None]:
-        """Deletes the key, and tries again while a cancelled write may yet create it.
+        """Deletes the key, and tries again while a write that is in flight may yet create it.
 
         The deletion takes another connection, so it can arrive before that write. This concerns
         only v2: in v3, a write fails once its lease is revoked.
@@ -288,11 +288,11 @@ class QueueEntry:
         self._posted = True
         try:
             yield from self.queue.space.post(self._key, self.text, self._lease)
-        except errors.OutcomeUnknown:
-            yield Pause(RETRY_SECONDS)
-        except CancelledError:
+        except (errors.OutcomeUnknown, CancelledError) as error:
             self._in_flight_until = self.clock() + _IN_FLIGHT_SECONDS
-            raise
+            if isinstance(error, CancelledError):
+                raise
+            yield Pause(RETRY_SECONDS)
 
     def _take_turn(
         self, entries: list[Node], position: int, deadline: float | None
