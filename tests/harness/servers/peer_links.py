@@ -1,6 +1,6 @@
 """Proxies the peer ports of etcd or vard_http, so that a test can cut the link of two members.
 
-It identifies a connection's source by the process that owns the socket, which needs Linux's /proc.
+It identifies a connection's source by the process that owns the socket, which needs Linux.
 `vard_http.embed.links` reads the handshake instead, which etcd's connections do not have.
 """
 
@@ -10,6 +10,7 @@ from pathlib import Path
 from weakref import WeakKeyDictionary, WeakSet
 
 from tests.harness.proxy import Proxy
+from tests.harness.servers.socket_lookup import socket_inode
 
 
 class PeerLinks:
@@ -70,18 +71,9 @@ class _PeerPort(Proxy):
 
     def _source_of(self, writer):
         """Returns the member that has opened the connection, or None if it has closed it again."""
-        ports = (writer.get_extra_info(name)[1] for name in ("peername", "sockname"))
-        socket = _socket_name(*ports)
+        inode = socket_inode(writer.get_extra_info("peername"), writer.get_extra_info("sockname"))
+        socket = f"socket:[{inode}]"
         return next((each for each in self._members if socket in _open_files(each)), None)
-
-
-def _socket_name(local_port, remote_port):
-    """Returns the name that a connected socket has in /proc/PID/fd, or None."""
-    for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
-        _, local, remote, *_, inode = line.split()[:10]
-        if local.endswith(f":{local_port:04X}") and remote.endswith(f":{remote_port:04X}"):
-            return f"socket:[{inode}]"
-    return None
 
 
 def _open_files(member):
