@@ -121,7 +121,7 @@ async def observers(server, seed):
     proclaim = PATHS["election/proclaim"]
     requests = [
         {"method": proclaim, "message": {"leader": leader, "value": to_base64(str(number))}}
-        for number in range(WRITES)
+        for number in range(WRITES // 2)  # In etcd, both observers share the buffer of one stream.
     ]
     async with AsyncExitStack() as stack:
         streams = [
