@@ -18,7 +18,7 @@ def version_key(version: str) -> tuple[int, ...]:
     return tuple(map(int, version.split(".")))
 
 
-VERSIONS = sorted((path.parent.name for path in ARCHIVES.glob("*/source.tar.xz")), key=version_key)
+VERSIONS = sorted((path.parent.name for path in ARCHIVES.glob("*/expected.json")), key=version_key)
 
 
 def has_v3(version: str) -> bool:
@@ -26,7 +26,11 @@ def has_v3(version: str) -> bool:
 
 
 def unpack(version: str, directory: Path, part: str = "source") -> Path:
-    """Extracts `vard_http/`, or `data/` for the part "data", into `directory`, and returns that."""
+    """Extracts a part of a release into `directory`, and returns that.
+
+    The part "source" has `vard_http/`. "killed" and "stopped" have `data/`, the directory of a
+    member that has ended so. "copies" has `copies/`, with a backup and dumps of the same content.
+    """
     with tarfile.open(ARCHIVES / version / f"{part}.tar.xz") as archive:
         # Python 3.11.2 has no filters, and later versions warn without one.
         archive.extraction_filter = getattr(tarfile, "data_filter", None)

@@ -15,7 +15,7 @@ from vard_http._compat import moved as _moved
 
 _moved.install(_sys.modules[__name__])
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"
 
 ETCD_VERSION = "3.4.23"
 """The server implements the API of this etcd version and reports it in /version."""

@@ -4,7 +4,7 @@ import hashlib
 import json
 import random
 
-from loadtest.releases import has_v3
+from loadtest.releases import ARCHIVES, has_v3, version_key
 from tests.harness.clients import v3
 from tests.harness.clients.rpc import Rpc
 from tests.harness.clients.v2 import list_keys, write
@@ -34,6 +34,17 @@ def fill(server, version):
     with Rpc(server, v3.log_in(server, "root")) as rpc:
         for call in [rpc.start(*_random_write(rng)) for _ in range(30)]:
             call.result()
+
+
+def expected_content(version):
+    """Returns what `summarize` gave when the release itself served its data."""
+    return json.loads((ARCHIVES / version / "expected.json").read_text())["content"]
+
+
+def dump_names(version):
+    """Returns the names of the dumps that are archived with a release."""
+    apis = ("v2", "v3") if version_key(version) >= (0, 7) else ("v2",)
+    return [f"{api}.{suffix}" for api in apis for suffix in ("json", "yaml")]
 
 
 def _random_write(rng):

@@ -1,4 +1,4 @@
-"""Archives a release for the tests of later ones.
+"""Archives a release for the tests of later ones: its source, and the files that it writes.
 
 python -m tests.release.upgrade VERSION COMMIT
 """
@@ -7,16 +7,36 @@ import argparse
 import json
 import lzma
 import subprocess
+import sys
 import tarfile
 
 from loadtest.releases import ARCHIVES, unpack
 from tests.harness.paths import ROOT
-from tests.harness.samples.release_content import FLAGS, fill, summarize
+from tests.harness.samples.release_content import FLAGS, dump_names, fill, summarize
 from tests.harness.servers.processes import Server
+
+VARDCTL = "import sys; from vard_http.__main__ import ctl; sys.exit(ctl())"
 
 
 def git(*arguments):
     return subprocess.check_output(["git", *arguments], cwd=ROOT)
+
+
+def pack(directory, archive_path):
+    with tarfile.open(archive_path, "w:xz") as archive:
+        archive.add(directory, directory.name)
+
+
+def write_copies(server, version, copies):
+    """Writes a backup and each kind of dump, with the programs of the server's release."""
+    copies.mkdir()
+    access = [f"--endpoint={server.endpoint.client_url}", "--user=root:root"]
+    backup = [sys.executable, "-m", "vard_http", "backup", *access, copies / "backup"]
+    subprocess.run(backup, cwd=server.source, check=True)
+    for name in dump_names(version):
+        api = ["--v3"] if name.startswith("v3") else []
+        dump = [sys.executable, "-c", VARDCTL, *access, "dump", *api, "--output", copies / name]
+        subprocess.run(dump, cwd=server.source, check=True)
 
 
 def main():
@@ -39,10 +59,13 @@ def main():
         fill(server, version)
         # A kill leaves entries that the next start has to apply from the log.
         server.kill()
-        with tarfile.open(folder / "data.tar.xz", "w:xz") as archive:
-            archive.add(server.directory / "data", "data")
+        pack(server.directory / "data", folder / "killed.tar.xz")
         server.start()
         expected = {"commit": commit, "content": summarize(server, version)}
+        write_copies(server, version, server.directory / "copies")
+        pack(server.directory / "copies", folder / "copies.tar.xz")
+        server.terminate()
+        pack(server.directory / "data", folder / "stopped.tar.xz")
     (folder / "expected.json").write_text(json.dumps(expected, indent=2) + "\n")
 
 

@@ -1,58 +1,72 @@
-"""Opens the data directory that each release wrote, and restores its backup."""
+"""Opens the data directories that each release wrote, restores its backup and loads its dumps."""
 
-import json
 import re
-import subprocess
-import sys
 
 import pytest
 
-from loadtest.releases import ARCHIVES, VERSIONS, source_of, unpack
+from loadtest.releases import VERSIONS, unpack
+from tests.harness.clients import v3
 from tests.harness.clients.v2 import write
+from tests.harness.clients.vardctl import run as vardctl
 from tests.harness.paths import ROOT
-from tests.harness.samples.release_content import FLAGS, summarize
-from tests.harness.servers.processes import Server
-from tests.harness.servers.transfers import run
+from tests.harness.samples.release_content import (
+    FLAGS,
+    PREFIX,
+    dump_names,
+    expected_content,
+    summarize,
+)
+from tests.harness.servers.processes import Server, start_server
+from tests.harness.servers.transfers import cluster_created_by, only, tree
 from tests.harness.tiers import first_in_smoke
 from vard_http import __version__
 
 pytestmark = pytest.mark.ci
 
-NOT_ARCHIVED = {"0.3.0", "0.4.0"}
-
 
 @pytest.mark.smoke
 def test_every_earlier_release_is_archived():
     listed = re.findall(r"(?m)^## \[([\d.]+)\]", (ROOT / "CHANGELOG.md").read_text())
-    assert set(listed) - {*VERSIONS, __version__} == NOT_ARCHIVED
+    assert set(listed) - {__version__} == set(VERSIONS)
 
 
+@pytest.mark.parametrize("ending", ["killed", "stopped"])
 @pytest.mark.parametrize("version", first_in_smoke(reversed(VERSIONS)))
-def test_a_directory_has_the_content_and_hash_that_its_release_reported(version):
-    expected = json.loads((ARCHIVES / version / "expected.json").read_text())["content"]
+def test_a_directory_has_the_content_and_hash_that_its_release_reported(version, ending):
     with Server("vard", extra_flags=FLAGS) as server:
-        unpack(version, server.directory, "data")
+        unpack(version, server.directory, ending)
         server.start()
-        assert summarize(server, version) == expected
+        assert summarize(server, version) == expected_content(version)
         server.restart()
-        assert summarize(server, version) == expected
+        assert summarize(server, version) == expected_content(version)
         write(server, "new", "value")
 
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_backup_by_a_release_restores_the_content_and_hash_that_it_reported(version, tmp_path):
-    expected = json.loads((ARCHIVES / version / "expected.json").read_text())["content"]
-    backup = tmp_path / "old.backup"
-    with Server("vard", extra_flags=FLAGS) as old:
-        old.source = source_of(version)
-        unpack(version, old.directory, "data")
-        old.start()
-        flags = [f"--endpoint={old.endpoint.client_url}", "--user=root:root"]
-        command = [sys.executable, "-m", "vard_http", "backup", *flags, backup]
-        subprocess.run(command, cwd=old.source, check=True)
-    with Server("vard", extra_flags=FLAGS) as new:
-        members = f"--initial-cluster=default={new.endpoint.peer_url}"
-        run("restore", backup, "--data-dir", new.directory / "data", members)
-        new.start()
-        assert summarize(new, version) == expected
-        write(new, "new", "value")
+    backup = unpack(version, tmp_path, "copies") / "copies" / "backup"
+    with cluster_created_by(1, "restore", backup) as restored:
+        assert summarize(only(restored), version) == expected_content(version)
+        write(only(restored), "new", "value")
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_the_dumps_by_a_release_load_the_keys_of_its_directory(version, tmp_path):
+    copies = unpack(version, tmp_path, "copies") / "copies"
+    with Server("vard", extra_flags=FLAGS) as original:
+        unpack(version, original.directory, "killed")
+        original.start()
+        for name in dump_names(version):
+            with start_server("vard") as target:
+                loaded = vardctl(target, "load", str(copies / name))
+                assert loaded.status == 0, loaded.err
+                if name.startswith("v2"):
+                    assert tree(target) == tree(original)
+                else:
+                    assert v3_values(target) == v3_values(original, v3.log_in(original, "root"))
+
+
+def v3_values(server, token=""):
+    """Returns each key's value, and whether it has a lease."""
+    found = v3.post_v3(server, "kv/range", token=token, **PREFIX)["kvs"]
+    return {each["key"]: (each.get("value"), "lease" in each) for each in found}

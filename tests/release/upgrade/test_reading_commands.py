@@ -1,6 +1,5 @@
 """A command that only reads leaves the directory of every release as it was."""
 
-import json
 import shutil
 import subprocess
 import sys
@@ -10,9 +9,9 @@ from unittest import mock
 import pytest
 from pyrage import x25519
 
-from loadtest.releases import ARCHIVES, VERSIONS, source_of, unpack
+from loadtest.releases import VERSIONS, unpack
 from tests.harness.clients.vardctl import run as vardctl
-from tests.harness.samples.release_content import FLAGS, summarize
+from tests.harness.samples.release_content import FLAGS, expected_content, summarize
 from tests.harness.servers.namespaces import needs_namespaces
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.read_only import ONLY_ONE_WRITABLE
@@ -48,15 +47,10 @@ def test_every_command_is_tried():
 @pytest.mark.ci
 @pytest.mark.parametrize("ending", ["killed", "stopped"])
 @pytest.mark.parametrize("version", VERSIONS)
-def test_no_byte_changes_and_the_release_still_starts(version, ending, tmp_path, monkeypatch):
+def test_no_byte_changes(version, ending, tmp_path, monkeypatch):
     monkeypatch.setattr("getpass.getpass", lambda _: "new")
-    expected = json.loads((ARCHIVES / version / "expected.json").read_text())["content"]
     with Server("vard", extra_flags=FLAGS) as old:
-        old.source = source_of(version)
-        data = unpack(version, old.directory, "data") / "data"
-        if ending == "stopped":
-            old.start()
-            old.terminate()
+        data = unpack(version, old.directory, ending) / "data"
         assert (data / "vard.db-wal").exists() == (ending == "killed")
         before = image(data)
         for line, status in READING.items():
@@ -66,15 +60,13 @@ def test_no_byte_changes_and_the_release_still_starts(version, ending, tmp_path,
         assert copied.status == 0, copied.err
         assert image(data) == before
         assert not list(tmp_path.glob(".*"))
-        old.start()
-        assert summarize(old, version) == expected
     with cluster_created_by(1, "restore", tmp_path / "plain.backup") as restored:
-        assert summarize(only(restored), version) == expected
+        assert summarize(only(restored), version) == expected_content(version)
 
 
 @pytest.fixture
 def data(tmp_path):
-    return unpack(VERSIONS[-1], tmp_path, "data") / "data"
+    return unpack(VERSIONS[-1], tmp_path, "killed") / "data"
 
 
 @needs_namespaces

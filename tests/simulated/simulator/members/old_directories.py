@@ -10,8 +10,8 @@ import tempfile
 from base64 import b64encode
 from pathlib import Path
 
-from loadtest.releases import ARCHIVES, VERSIONS, has_v3, unpack
-from tests.harness.samples.release_content import LEASE, digest
+from loadtest.releases import VERSIONS, has_v3, unpack
+from tests.harness.samples.release_content import LEASE, digest, expected_content
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.commands import new_path, run_command
@@ -25,7 +25,7 @@ from vard_http._base.pb.messages import RangeRequest
 @functools.cache
 def _image(version):
     with tempfile.TemporaryDirectory() as directory:
-        return read_image(unpack(version, Path(directory), "data") / "data")
+        return read_image(unpack(version, Path(directory), "killed") / "data")
 
 
 async def open_old_directories(world, rng):
@@ -48,7 +48,7 @@ async def open_old_directories(world, rng):
             await asyncio.sleep(rng.choice((0.003, 0.02, 1)) * rng.random())
             host.kill(loses_power=world.choices.has_power_cuts)
         await site.until_serving()
-        expected = json.loads((ARCHIVES / version / "expected.json").read_text())["content"]
+        expected = expected_content(version)
         found = await _summarize_v2(world, host)
         if has_v3(version):
             found |= await _summarize_v3(world, host)

@@ -20,7 +20,7 @@ _INCREMENTAL = 2
 async def _enables_auto_vacuum(script):
     """The archived directories are too small for a page to be in the way of a pointer map."""
     with tempfile.TemporaryDirectory(dir=script.world.root) as directory:
-        path = unpack(VERSIONS[0], Path(directory), "data") / "data" / "vard.db"
+        path = unpack(VERSIONS[0], Path(directory), "killed") / "data" / "vard.db"
         with closing(sqlite3.connect(path, isolation_level=None)) as connection:
             _grow(connection, script.rng)
             before = _rows(connection)
