@@ -9,12 +9,6 @@ specify the behaviour of etcd that this server reproduces.
 "vard" is the key-value store of the Verdi project, whose wire protocol is served too.
 """
 
-import sys as _sys
-
-from vard_http._compat import moved as _moved
-
-_moved.install(_sys.modules[__name__])
-
 __version__ = "0.14.0"
 
 ETCD_VERSION = "3.4.23"

@@ -12,8 +12,6 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from vard_http._compat.moved import MovedModules
-
 if TYPE_CHECKING:
     from vard_http.embed import Cluster, Server
 
@@ -37,8 +35,7 @@ class _PlainImporter:
     def find_spec(name: str, path: Sequence[str] | None, _: object = None, /) -> ModuleSpec | None:
         if not name.startswith("vard_http."):
             return None
-        # PathFinder would load a module of a moved package again, under its old name.
-        return MovedModules().find_spec(name, path) or PathFinder.find_spec(name, path)
+        return PathFinder.find_spec(name, path)
 
 
 @pytest.hookimpl(tryfirst=True)

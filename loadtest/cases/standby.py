@@ -125,7 +125,12 @@ def _pause(size: int, bench: Bench, leases: int = 0) -> float:
 
 
 def _vardctl(standby: Member, *arguments: str) -> None:
-    vardctl = [sys.executable, "-m", "vard_http.ctl", f"--endpoints=127.0.0.1:{standby.port}"]
+    vardctl = [
+        sys.executable,
+        "-m",
+        "vard_http._programs.ctl",
+        f"--endpoints=127.0.0.1:{standby.port}",
+    ]
     command = [*vardctl, "standby", *arguments]
     environment = {**clean_environment(), **VARD.environment}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)

@@ -380,7 +380,6 @@ class Member:
         self.v3 = V3Api(
             replica,
             config,
-            self.peer_tls.client_context,
             passwords,
             self.service.client_cert_auth,
             self.memory,
@@ -395,7 +394,7 @@ class Member:
         config = self.config
         replica = self.replica
         self.eraser = HistoryEraser(replica)
-        self._standby = StandbyService(replica, config, None, self.v3.quota_bytes)
+        self._standby = StandbyService(replica, config, self.v3.quota_bytes)
         self._loss_detector = LossDetector(
             replica,
             replica.raft,

@@ -43,10 +43,6 @@ from vard_http.raft.messages import (
 )
 from vard_http.raft.state import RandomSource, Recovered, Role, Settings
 
-# These are the earlier public names of the two classes.
-Chance = RandomSource
-ChangeRefused = ChangeRejected
-
 __all__ = [
     "CONFIGURATION",
     "NOBODY",
@@ -55,9 +51,7 @@ __all__ = [
     "AnyMessage",
     "AppendEntries",
     "AppendEntriesReply",
-    "Chance",
     "Change",
-    "ChangeRefused",
     "ChangeRejected",
     "Chunk",
     "Configuration",

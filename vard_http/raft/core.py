@@ -90,8 +90,6 @@ class Raft:
         """
         return self.state.last_delivered
 
-    last_applied = last_delivered  # This is the earlier public name.
-
     @property
     def snapshot_index(self) -> int:
         """Returns the last index that the latest durable snapshot covers."""
@@ -106,15 +104,6 @@ class Raft:
     def accepts_proposals(self) -> bool:
         """Returns whether `propose` would append entries or forward them to the leader."""
         return self.state.leader_id != NOBODY and self.state.transferee == NOBODY
-
-    @property
-    def change_pending(self) -> bool:
-        """Returns whether `configuration` is newer than the last delivered entry.
-
-        This is the earlier form of `has_change_after`, for a caller that applies each entry at
-        once.
-        """
-        return self.has_change_after(self.state.last_delivered)
 
     def has_change_after(self, applied: int) -> bool:
         """Returns whether `configuration` is newer than the state at the index `applied`."""
@@ -262,10 +251,6 @@ class Raft:
         if (progress := self.state.progress.get(to)) is not None:
             record_chunk_size(progress, len(data), last)
         return msg.InstallSnapshot(m.term, m.meta, m.chunk, data, last, transfer)
-
-    # These are the earlier public names of the two methods above.
-    send_anew = restart_snapshot_transfer
-    filled = fill_chunk
 
     def step(self, source: int, message: AnyMessage) -> None:
         """Handles a message from the server `source` (Raft.v `handleMessage`)."""

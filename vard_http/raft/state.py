@@ -218,15 +218,6 @@ class State:
         self.advance_first_election()
 
     @property
-    def last_applied(self) -> int:
-        """Returns `last_delivered`, of which this is the earlier public name."""
-        return self.last_delivered
-
-    @last_applied.setter
-    def last_applied(self, index: int) -> None:
-        self.last_delivered = index
-
-    @property
     def configuration(self) -> Configuration:
         """Returns the latest configuration in the log.
 

@@ -28,7 +28,7 @@ mine = {name.partition(".")[0] for name in sys.modules}
 print(*sorted(mine - sys.stdlib_module_names - set(sys.argv[1].split())))
 print(*sorted(name for name in sys.modules if name.startswith("vard_http.")
     and name != "vard_http._base"
-    and not {"client", "dial", "_compat", "util"} & set(name.split(".")[1:3])))
+    and not {"client", "dial", "util"} & set(name.split(".")[1:3])))
 """
 
 

@@ -45,7 +45,13 @@ def force(server):
 
 
 def vardctl(server, *arguments):
-    command = [sys.executable, "-m", "vard_http.ctl", "--endpoints", server.endpoint.client_url]
+    command = [
+        sys.executable,
+        "-m",
+        "vard_http._programs.ctl",
+        "--endpoints",
+        server.endpoint.client_url,
+    ]
     return subprocess.Popen([*command, "--no-sync", *arguments], stdout=subprocess.PIPE, text=True)
 
 

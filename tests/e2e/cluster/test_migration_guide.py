@@ -34,7 +34,7 @@ def run_command(command: str, substitutions: dict[str, str]) -> None:
     if program == "vard-http":
         run(*shlex.split(arguments))
     elif program == "vardctl":
-        vardctl = [sys.executable, "-m", "vard_http.ctl", *shlex.split(arguments)]
+        vardctl = [sys.executable, "-m", "vard_http._programs.ctl", *shlex.split(arguments)]
         subprocess.run(vardctl, check=True)
     else:
         environment = {**os.environ, **dict([variables.strip().split("=")])}

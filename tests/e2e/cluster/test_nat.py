@@ -60,7 +60,13 @@ def test_without_verified_certificates_both_logs_and_the_check_name_the_url():
             return any("cannot reach" in line and url in line for line in lines)
 
         wait_until(lambda: reports(first) and reports(hidden), "both report it")
-        command = [sys.executable, "-m", "vard_http.ctl", "--endpoints", first.endpoint.client_url]
+        command = [
+            sys.executable,
+            "-m",
+            "vard_http._programs.ctl",
+            "--endpoints",
+            first.endpoint.client_url,
+        ]
         check = subprocess.run([*command, "check"], capture_output=True, text=True)
         assert f"at {url}, although" in " ".join(check.stdout.split())
         assert "ready to serve" not in hidden.log()

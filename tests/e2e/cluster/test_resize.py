@@ -127,7 +127,7 @@ def test_a_takeover_from_a_source_without_auth_enables_it(tmp_path):
         server.extra_flags += (f"--standby-of={source.endpoint.client_url}",)
         server.spawn()
         access = (f"--endpoints={server.endpoint.client_url}", "--user=root:root")
-        standby = (sys.executable, "-m", "vard_http.ctl", *access, "standby")
+        standby = (sys.executable, "-m", "vard_http._programs.ctl", *access, "standby")
         wait_until(lambda: subprocess.run([*standby, "status"]).returncode == 0, "it is verified")
         stop = f"--stop-source=kill -9 {source.pid}"
         subprocess.run([*standby, "takeover", "--yes", "--source-isolated", stop], check=True)

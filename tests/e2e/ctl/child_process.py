@@ -28,7 +28,13 @@ class Process:
             for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
                 signal.signal(number, signal.SIG_IGN if number in ignored else signal.SIG_DFL)
 
-        command = [sys.executable, "-m", "vard_http.ctl", "--endpoints", server.endpoint.client_url]
+        command = [
+            sys.executable,
+            "-m",
+            "vard_http._programs.ctl",
+            "--endpoints",
+            server.endpoint.client_url,
+        ]
         self._process = subprocess.Popen(
             [*command, *arguments],
             stdin=subprocess.DEVNULL,
@@ -114,7 +120,7 @@ class PtyProcess:
         self._master, slave = pty.openpty()
         url = server.endpoint.client_url
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "vard_http.ctl", "--endpoints", url, *arguments],
+            [sys.executable, "-m", "vard_http._programs.ctl", "--endpoints", url, *arguments],
             stdin=slave,
             stdout=slave,
             stderr=slave,

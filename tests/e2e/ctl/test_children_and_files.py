@@ -212,7 +212,15 @@ class Site:
     def run(self, line, stdin=b""):
         return run_with_environment(self.arguments(line), self.environment, stdin)
 
-    def start(self, line, *, stream="", file_bytes=None, program=("-m", "vard_http.ctl"), **pipes):
+    def start(
+        self,
+        line,
+        *,
+        stream="",
+        file_bytes=None,
+        program=("-m", "vard_http._programs.ctl"),
+        **pipes,
+    ):
         """Starts vardctl. Both its outputs are a `stream`, and files can have `file_bytes`."""
 
         def prepare():
@@ -381,7 +389,7 @@ def test_a_logger_that_the_shell_has_started_gets_the_message_of_a_loss(site):
 import os, subprocess, sys
 logger = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
 os.dup2(logger.stdin.fileno(), 2)
-os.execv(sys.executable, [sys.executable, "-m", "vard_http.ctl", *sys.argv[1:]])
+os.execv(sys.executable, [sys.executable, "-m", "vard_http._programs.ctl", *sys.argv[1:]])
 """
     process = site.start(TABLE["lock"].locks[0], program=("-c", program))
     site.wait_for_script()

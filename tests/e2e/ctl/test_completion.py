@@ -61,7 +61,7 @@ def test_commands_flags_and_keys_are_completed(
 
 def test_bash_completion_script_works(member: Server, tmp_path: Path) -> None:
     program = tmp_path / "vardctl"
-    program.write_text(f'#!/bin/sh\nexec {sys.executable} -m vard_http.ctl "$@"\n')
+    program.write_text(f'#!/bin/sh\nexec {sys.executable} -m vard_http._programs.ctl "$@"\n')
     program.chmod(0o755)
     result = subprocess.run(
         [

@@ -125,7 +125,15 @@ def test_watch_in_a_pipe_prints_one_document_per_poll(cluster: Cluster) -> None:
 
 
 def start_watch(cluster: Cluster, output_format: str, **streams: int) -> subprocess.Popen[bytes]:
-    command = [sys.executable, "-m", "vard_http.ctl", "-o", output_format, "status", "--watch"]
+    command = [
+        sys.executable,
+        "-m",
+        "vard_http._programs.ctl",
+        "-o",
+        output_format,
+        "status",
+        "--watch",
+    ]
     leader = cluster.leader().endpoint.client_url
     environment = {**os.environ, "VARDCTL_ENDPOINTS": leader, "TERM": "xterm"}
     return subprocess.Popen(

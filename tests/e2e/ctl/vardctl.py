@@ -24,7 +24,7 @@ class VardctlProcess(Etcdctl):
     """Starts a vardctl process for every command."""
 
     def _program(self) -> Sequence[str]:
-        return [sys.executable, "-m", "vard_http.ctl"]
+        return [sys.executable, "-m", "vard_http._programs.ctl"]
 
 
 class Vardctl(VardctlProcess):

@@ -62,7 +62,6 @@ import sys
 
 def test_imports_nothing():
     ours = {name for name in sys.modules if name.startswith("vard_http")}
-    ours = {name for name in ours if not name.startswith("vard_http._compat")}
     assert ours == {"vard_http", "vard_http.pytest_plugin"}
 """
 

@@ -49,7 +49,13 @@ TAKEOVER = ("standby", "takeover", "--yes", "--stop-source")
 
 @contextmanager
 def running_vardctl(standby, *arguments):
-    command = [sys.executable, "-m", "vard_http.ctl", f"--endpoints={url_of(standby)}", *arguments]
+    command = [
+        sys.executable,
+        "-m",
+        "vard_http._programs.ctl",
+        f"--endpoints={url_of(standby)}",
+        *arguments,
+    ]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             yield process

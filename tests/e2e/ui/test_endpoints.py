@@ -7,7 +7,6 @@ import base64
 import contextlib
 import json
 import re
-import ssl
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -69,9 +68,7 @@ class Member:
 
 
 def mount_ui(service: Service) -> None:
-    ui = WebUi(
-        service, None, ApiStatistics(service, {}, 0), PeerRelay(service, ssl.create_default_context)
-    )
+    ui = WebUi(service, None, ApiStatistics(service, {}, 0), PeerRelay(service))
     ui.sampler.start(service)
     service.mount(*ui_routes(ui))
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import ssl
 import time
 
 from tests.harness.in_process.v3_rows import MemoryRows
@@ -140,7 +139,7 @@ async def server_of(replica):
     """Yields a gRPC server for a real replica."""
     member = V3Backend(replica, 1 << 20, 1 << 30, MemoryBudget())
     lessor = Lessor(replica, None)
-    peers = PeerClient(replica, ssl.create_default_context)
+    peers = PeerClient(replica)
     forwarder = LeaseForwarder(replica, lessor, peers.send_queries)
     methods = methods_of(member, lessor, forwarder)
     server = GrpcServer(methods, GrpcLimits())

@@ -1,4 +1,5 @@
-"""Checks that no release removes a public name, import path, flag, route, RPC or metric.
+"""Checks that no documented Python name, command, flag, route, RPC or metric disappears unnoticed.
 
-Together these are the public surface. surface.txt records it for all releases, and may only grow.
+Together these are the public surface, and surface.txt records it. A name leaves that record only
+together with its row in the changelog's table of removed names.
 """

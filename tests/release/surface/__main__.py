@@ -1,13 +1,12 @@
-"""`python -m tests.release.surface` adds new public names to surface.txt. It never removes a line.
+"""`python -m tests.release.surface` brings surface.txt up to date.
 
-With the version of an archived release, it adds the names and import paths of that release.
+It adds the new public names, and drops those that the changelog lists as removed.
 """
 
-import sys
-
-from tests.release.surface.surface import RECORD, current, recorded, released
+from tests.release.surface.surface import RECORD, current, is_announced, recorded
 
 before = recorded()
-added = sorted((released(sys.argv[1]) if sys.argv[1:] else current()) - before)
-RECORD.write_text("".join(f"{line}\n" for line in sorted({*before, *added})), "utf-8")
-print(*added, f"{len(added)} lines added to {RECORD.name}", sep="\n")
+today = current()
+after = today | {line for line in before - today if not is_announced(line)}
+RECORD.write_text("".join(f"{line}\n" for line in sorted(after)), "utf-8")
+print(f"{RECORD.name}: {len(after - before)} lines added, {len(before - after)} dropped")

@@ -1,7 +1,4 @@
-"""Prints the public Python names, commands, flags and variables of `vard_http`.
-
-It imports nothing from tests/, so that it works on the source of any release.
-"""
+"""Lists the documented Python names, commands, flags and variables of `vard_http`."""
 
 from __future__ import annotations
 
@@ -9,50 +6,44 @@ import argparse
 import contextlib
 import enum
 import importlib
-import importlib.util
 import inspect
 import io
+import pkgutil
 import re
 from collections.abc import Iterator
 from unittest import mock
 
 import click
 
-import vard_http
+from vard_http._base.config.table import FLAG_SETTINGS, VARIABLE_SETTINGS
+from vard_http._programs import cli
+from vard_http._programs.ctl.main import vardctl
 
 PACKAGES = (
     "vard_http",
     "vard_http.client",
     "vard_http.client.v3",
     "vard_http.embed",
+    "vard_http.httpapi",
+    "vard_http.pytest_plugin",
     "vard_http.raft",
 )
 """All names that they export are public."""
 
-CALL_MODULES = ("keys", "cluster", "accounts", "history")
-"""The functions of these client modules build the argument of `Client.call`."""
-
-OTHER_NAMES = (
-    "vard_http.client.requests.Call",
-    "vard_http.client.requests.Request",
-    "vard_http.client.living.Kept",
-    "vard_http.client.living.Mirror",
-    "vard_http.client.living.AsyncKept",
-    "vard_http.client.living.AsyncMirror",
-    "vard_http.client.v3.clients.Txn",
-    "vard_http.httpapi.create_app",
-    "vard_http.pytest_plugin.etcd",
-    "vard_http.pytest_plugin.etcd_cluster",
-    "vard_http.pytest_plugin.etcd_server",
+RETURNED_CLASSES = (
+    "vard_http.client.recipes.keepalive.AsyncKeepAlive",
+    "vard_http.client.recipes.keepalive.KeepAlive",
+    "vard_http.client.recipes.mirror.AsyncMirror",
+    "vard_http.client.recipes.mirror.Mirror",
 )
-"""Programs use these although none of PACKAGES exports them."""
+"""The clients return instances of these, although none of PACKAGES exports them."""
 
 SUBCOMMANDS = (
     *("backup", "salvage", "restore", "inspect", "import", "move", "resize", "gateway", "dev"),
     *("init", "issue", "add-member", "renew", "install"),
 )
 
-MADE_BY_CLIENT = re.compile(r".*\.(Async)?(Lock|Election|Watch|Kept|Mirror|Txn|ClusterMember)")
+MADE_BY_CLIENT = re.compile(r".*\.(Async)?(Lock|Election|Watch|KeepAlive|Mirror|Txn|ClusterMember)")
 """Only a client or a cluster constructs these, so their constructors are not public."""
 
 PROTOCOLS = {
@@ -61,35 +52,14 @@ PROTOCOLS = {
 }
 
 
-def module_named(name: str):
-    """Imports a module, or returns None if this release does not have it."""
-    try:
-        # An editable installation would supply today's version of a missing subpackage.
-        spec = importlib.util.find_spec(".".join(name.split(".")[:2]))
-        if spec is None or not spec.origin.startswith(vard_http.__path__[0]):
-            return None
-        return importlib.import_module(name)
-    except ModuleNotFoundError:
-        return None
-
-
 def python_names() -> Iterator[str]:
-    for package in filter(None, map(module_named, PACKAGES)):
+    for package in map(importlib.import_module, PACKAGES):
         for name in getattr(package, "__all__", None) or list(vars(package)):
             value = getattr(package, name)
-            if not name.startswith("_") and name != "annotations" and not inspect.ismodule(value):
+            if not name.startswith("_") and not inspect.ismodule(value):
                 yield from described(f"{package.__name__}.{name}", value)
-    for module in filter(
-        None, (module_named(f"vard_http.client.{short_name}") for short_name in CALL_MODULES)
-    ):
-        for name, value in vars(module).items():
-            own = inspect.isfunction(value) and value.__module__ == module.__name__
-            if own and name[0] != "_" and "Call[" in str(value.__annotations__.get("return")):
-                yield from described(f"{module.__name__}.{name}", value)
-    for path in OTHER_NAMES:
-        module, _, name = path.rpartition(".")
-        if value := getattr(module_named(module), name, None):
-            yield from described(path, value)
+    for path in RETURNED_CLASSES:
+        yield from described(path, pkgutil.resolve_name(path))
 
 
 def described(path: str, value: object) -> Iterator[str]:
@@ -157,8 +127,6 @@ def click_command(path: str, command: click.Command) -> Iterator[str]:
 
 def subcommand(name: str) -> Iterator[str]:
     """Yields the options of `vard-http NAME`, taken from the parser that would print its help."""
-    from vard_http import cli
-
     parsers = []
 
     def stop(parser, *_arguments, **_named):
@@ -187,9 +155,6 @@ def subcommand(name: str) -> Iterator[str]:
 
 
 def commands() -> Iterator[str]:
-    from vard_http.config.table import FLAG_SETTINGS, VARIABLE_SETTINGS
-    from vard_http.ctl.main import vardctl
-
     yield from (f"vard-http --{name}" for name in FLAG_SETTINGS)
     yield from (
         f"vard-http $ETCD_{setting.variable_suffix}" for setting in VARIABLE_SETTINGS.values()
@@ -203,8 +168,3 @@ def commands() -> Iterator[str]:
             purge = history.make_context("history", ["purge"], resilient_parsing=True).command
             if purge is not history:
                 yield from click_command("vardctl history purge", purge)
-
-
-if __name__ == "__main__":
-    print(*(f"python {line}" for line in python_names()), sep="\n")
-    print(*(f"command {line}" for line in commands()), sep="\n")

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack
 from itertools import chain
@@ -13,7 +11,6 @@ from tempfile import TemporaryDirectory
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from loadtest.releases import source_of
 from tests.harness.clients.v2 import get
 from tests.harness.clients.v3 import put
 from tests.harness.paths import ROOT
@@ -21,7 +18,7 @@ from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.processes import start_server
 from tests.harness.servers.standby import await_status, url_of
 from tests.harness.tables import tables
-from tests.release.surface.import_paths import can_import, import_lines
+from tests.release.surface.extract import commands, python_names
 
 RECORD = Path(__file__).with_name("surface.txt")
 
@@ -31,21 +28,21 @@ def recorded() -> set[str]:
 
 
 def current() -> set[str]:
-    """Of the import paths, it has those that are recorded and still work."""
-    imports = (line for line in recorded() if line.startswith("import ") and can_import(line))
-    return {*extracted(ROOT), *imports, *routes_and_rpcs(), *metrics()}
+    return {
+        *(f"python {line}" for line in python_names()),
+        *(f"command {line}" for line in commands()),
+        *routes_and_rpcs(),
+        *metrics(),
+    }
 
 
-def released(version: str) -> set[str]:
-    """Returns the Python names, import paths and commands of an archived release."""
-    root = source_of(version)
-    return {*extracted(root), *import_lines(root, version)}
-
-
-def extracted(root: Path) -> list[str]:
-    command = [sys.executable, "-P", str(Path(__file__).with_name("extract.py"))]
-    environment = {**os.environ, "PYTHONPATH": str(root)}
-    return subprocess.check_output(command, env=environment, text=True).splitlines()
+def is_announced(line: str) -> bool:
+    """Returns whether the next release's table of removed names covers a line of the record."""
+    next_release = (ROOT / "CHANGELOG.md").read_text("utf-8").split("\n## ")[1]
+    table = next_release.partition("### Removed")[2].partition("\n### ")[0]
+    first_cells = " ".join(re.findall(r"(?m)^\|([^|]+)", table))
+    names = (name.removesuffix("()") for name in re.findall(r"`([^`]+)`", first_cells))
+    return any(re.search(rf"(?<![\w-]){re.escape(name)}(?![\w-])", line) for name in names)
 
 
 def routes_and_rpcs() -> Iterator[str]:
@@ -55,9 +52,6 @@ def routes_and_rpcs() -> Iterator[str]:
             yield f"route {path}"
             yield from (f"route {path} {method}" for method in methods)
     yield from (f"route /v3/{path}" for path in json_paths)
-    if any(path.startswith("kv/") for path in json_paths):
-        # Releases recorded the prefixes of the KV methods as routes of their own.
-        yield from ("route /v3/kv", "route /v3beta/kv")
     yield from (f"peer route {path} {method}" for path, method in peer_routes.items())
     yield from (f"rpc {name}" for name in rpcs)
 

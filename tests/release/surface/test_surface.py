@@ -6,9 +6,8 @@ import re
 
 import pytest
 
-from loadtest.releases import VERSIONS
 from tests.harness.paths import ROOT
-from tests.release.surface.surface import current, recorded, released
+from tests.release.surface.surface import current, recorded
 
 pytestmark = pytest.mark.smoke
 
@@ -29,7 +28,8 @@ def labelled_family(line: str) -> str:
 def test_nothing_that_a_release_had_is_missing(today: set[str]) -> None:
     comparable = {"", *map(labelled_family, today)}
     missing = sorted(line for line in recorded() - today if labelled_family(line) in comparable)
-    assert not missing, "restore these, an import in vard_http/moved.py:\n" + "\n".join(missing)
+    advice = "restore these, or list them as removed in the changelog and run `make generate`:\n"
+    assert not missing, advice + "\n".join(missing)
 
 
 def test_additions_are_recorded(today: set[str]) -> None:
@@ -43,10 +43,3 @@ def test_every_documented_metric_of_our_own_is_recorded() -> None:
     documented = set(re.findall(r"(?m)^\| `(vard_\w+)", page))
     assert documented
     assert documented <= {*names, *(f"{counter}_total" for counter in names)}
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("version", VERSIONS)
-def test_the_record_has_all_of_a_release(version: str) -> None:
-    missing = sorted(released(version) - recorded())
-    assert not missing, f"run `python -m tests.release.surface {version}`:\n" + "\n".join(missing)

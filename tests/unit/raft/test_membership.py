@@ -140,14 +140,14 @@ def test_a_removed_leader_sends_timeout_now_to_the_most_up_to_date_voter() -> No
 
 def test_a_change_is_pending_until_it_is_applied() -> None:
     raft = ready_to_change()
-    assert not raft.change_pending
+    assert not raft.has_change_after(raft.last_delivered)
     raft.propose_change(Change("learn", 4))
     drain_ready(raft)
-    assert raft.change_pending
+    assert raft.has_change_after(raft.last_delivered)
     raft.step(2, AppendEntriesReply(1, True, 2))
-    assert raft.change_pending
+    assert raft.has_change_after(raft.last_delivered)
     drain_ready(raft)
-    assert not raft.change_pending
+    assert not raft.has_change_after(raft.last_delivered)
 
 
 # Check-quorum

@@ -133,37 +133,3 @@ def on_v2(
 
 serve_keys: Final = on_v2(keys)
 """The servers recognize the route of /v2/keys by this handler."""
-
-
-def _forward_to_v2(*names: str) -> None:
-    """Keeps the attributes that `Service` inherited until 0.8. mypy rejects new uses of them.
-
-    A `__getattr__` would slow down the access to all other attributes.
-    """
-
-    def forwarded(name: str) -> property:
-        return property(
-            lambda service: getattr(service.v2_api, name),
-            lambda service, value: setattr(service.v2_api, name, value),
-        )
-
-    for name in names:
-        setattr(Service, name, forwarded(name))
-
-
-_forward_to_v2(
-    "administration",
-    "authorizer",
-    "caller_of_token",
-    "cluster_id",
-    "durations",
-    "error_response",
-    "failed",
-    "handle_keys",
-    "handle_keys_async",
-    "meter",
-    "received",
-    "store",
-    "success_headers",
-    "watch_error_response",
-)

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import math
 import sys
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Iterable, Sequence
 from functools import partial
-from ssl import SSLContext
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -102,7 +101,6 @@ class V3Api:
         self,
         replica: ServerReplica,
         config: Config,
-        make_context: Callable[[], SSLContext],
         passwords: PasswordChecker,
         by_certificate: bool,
         memory: MemoryBudget,
@@ -111,8 +109,7 @@ class V3Api:
     ) -> None:
         """Builds the v3 services of `replica`.
 
-        `make_context` is unused, and stays for earlier callers. `by_certificate` is true if client
-        certificates authenticate users.
+        `by_certificate` is true if client certificates authenticate users.
         """
         self._config = config
         self._memory = memory

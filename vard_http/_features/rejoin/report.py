@@ -1,8 +1,9 @@
 """What members tell each other about their data. These messages are a format between versions."""
 
 from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Annotated, Final, Self
+from typing import Annotated, Final
 
 import msgspec
 
@@ -113,18 +114,15 @@ class Silence(Enum):
     OTHER = auto()
 
 
-class NoReport(str):
-    """Says why a peer has sent no report.
+@dataclass(frozen=True)
+class NoReport:
+    """Says why a peer has sent no report."""
 
-    It is a string, because earlier releases returned only the text.
-    """
+    text: str
+    cause: Silence = Silence.OTHER
 
-    cause: Silence
-
-    def __new__(cls, text: str, cause: Silence = Silence.OTHER) -> Self:
-        self = super().__new__(cls, text)
-        self.cause = cause
-        return self
+    def __str__(self) -> str:
+        return self.text
 
 
 Reports = Mapping[str, Report | NoReport]

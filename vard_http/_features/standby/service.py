@@ -40,7 +40,6 @@ from vard_http._features.standby.status import (
     with_old_source,
 )
 from vard_http._features.standby.tasks import first_of
-from vard_http._member.peer.http_client import PeerHttpClient
 from vard_http._member.replica import ReplicaError, ServerReplica
 from vard_http._member.replica.peer_calls import (
     CallFailed,
@@ -96,10 +95,7 @@ async def authorize(service: Service, request: Request) -> Response | None:
 
 
 class StandbyService:
-    def __init__(
-        self, replica: ServerReplica, config: Config, peers: PeerHttpClient | None, quota_bytes: int
-    ) -> None:
-        """Sets up the service for one member. `peers` is unused, and stays for earlier callers."""
+    def __init__(self, replica: ServerReplica, config: Config, quota_bytes: int) -> None:
         self.own_problem = ""
         """Why this member does not serve its --takeover-client-urls."""
         self._replica = replica

@@ -57,8 +57,7 @@ RELAY: Final = PeerMethod(PATH, PeerQuery, bytes, _MAX_RESPONSE_BYTES, is_confir
 
 
 class PeerRelay:
-    def __init__(self, service: Service, make_context: object = None) -> None:
-        """Takes `make_context` only for the callers of earlier releases, and does not use it."""
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._forwarded: list[int | None] = []
         """Holds the new leader of each transfer that this member is waiting for."""

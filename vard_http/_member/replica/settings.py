@@ -39,8 +39,6 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     recovers_from_quota: bool = False
     memory_limit_bytes: int = 0
     """The limit at the start, or 0 if the process has none."""
-    has_local_backups: bool = False
-    """Is ignored. Only programs written for 0.10 pass it."""
     leader_priority: int = DEFAULT_LEADER_PRIORITY
     replaces_slow_leader: bool = True
     follows_cgroup: bool = False

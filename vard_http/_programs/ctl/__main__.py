@@ -1,4 +1,4 @@
-"""Runs vardctl as `python -m vard_http.ctl`."""
+"""Runs vardctl as `python -m vard_http._programs.ctl`."""
 
 import sys
 

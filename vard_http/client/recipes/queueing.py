@@ -20,7 +20,6 @@ from typing import TypeVar
 from vard_http._base.util import system
 from vard_http.client import errors
 from vard_http.client._error_texts import ErrorText
-from vard_http.client.compat import renamed_keywords
 from vard_http.client.key_api import KeyApi, Lease
 from vard_http.client.model import Node
 from vard_http.client.transport.exchange import Operation, Pause
@@ -91,7 +90,6 @@ class Queue:
         return sorted(entries, key=lambda entry: entry.created_index), index
 
 
-@renamed_keywords(ask="attempt")
 def retry_while_unavailable(
     attempt: Callable[[], Operation[T]],
     deadline: float | None = None,

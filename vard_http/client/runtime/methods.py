@@ -13,7 +13,6 @@ from collections.abc import Callable, Coroutine
 from types import MethodType
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
-from vard_http.client.compat import renamed_keywords
 from vard_http.client.requests import Call
 from vard_http.client.runtime.sync import Asynchronous, Blocking
 from vard_http.client.transport.exchange import Operation
@@ -26,7 +25,6 @@ A = TypeVar("A")
 class DualMethod(Generic[P, T, A]):
     """Returns T when it is called on a blocking object, and A on an async one."""
 
-    @renamed_keywords(stated="wrapped")
     def __init__(self, method: Callable[..., Any], wrapped: Any, result: str = "") -> None:
         """Gives `method` the name, docstring and signature of `wrapped`.
 
@@ -63,7 +61,6 @@ class DualMethod(Generic[P, T, A]):
 AwaitableMethod = DualMethod[P, T, Coroutine[Any, Any, T]]
 
 
-@renamed_keywords(stated="function")
 def coroutine_method(
     function: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
 ) -> AwaitableMethod[P, T]:
@@ -75,7 +72,6 @@ def coroutine_method(
     return DualMethod(method, function)
 
 
-@renamed_keywords(stated="function")
 def call_method(function: Callable[P, Call[T]]) -> AwaitableMethod[P, T]:
     """Returns a client method that builds a `Call` with `function` and sends it."""
 
@@ -85,7 +81,6 @@ def call_method(function: Callable[P, Call[T]]) -> AwaitableMethod[P, T]:
     return DualMethod(method, function)
 
 
-@renamed_keywords(stated="function")
 def operation_method(
     function: Callable[Concatenate[Any, P], Operation[T]],
 ) -> AwaitableMethod[P, T]:
@@ -108,7 +103,6 @@ def acquiring_method(
     return DualMethod(method, function)
 
 
-@renamed_keywords(other="asynchronous")
 def factory_method(
     blocking: Callable[Concatenate[Any, P], T], asynchronous: type[A]
 ) -> DualMethod[P, T, A]:

@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast
 
-from vard_http.client.compat import renamed_keywords
 from vard_http.client.runtime.methods import DualMethod, coroutine_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource, wait_for
 from vard_http.client.transport.connections import Connections, Executor, run_operation
@@ -142,7 +141,6 @@ class Stream(ClientResource, Generic[Item]):
     neither the item nor the connection, and a failover goes on without it.
     """
 
-    @renamed_keywords(told="source")
     def __init__(self, source: EventSource[Item], connections: Connections) -> None:
         self._connections = connections
         self._reader = _Reader(source, connections)
@@ -182,7 +180,6 @@ class Stream(ClientResource, Generic[Item]):
 class Watch(Blocking, Stream[Item], Iterator[Item]):
     """An iterator that blocks until the next item. Any thread may `close` it."""
 
-    @renamed_keywords(told="source")
     def __init__(self, source: EventSource[Item], connections: Connections) -> None:
         super().__init__(source, connections)
         wait_for(self._begin())
@@ -201,7 +198,6 @@ class AsyncWatch(Asynchronous, Stream[Item], AsyncIterator[Item]):
         return await self._next()
 
 
-@renamed_keywords(stated="function")
 def stream_method(
     function: Callable[Concatenate[Any, P], EventSource[Item]],
 ) -> DualMethod[P, Watch[Item], AsyncWatch[Item]]:

@@ -12,7 +12,6 @@ from urllib.parse import urlsplit
 
 from vard_http._base.dial import http
 from vard_http._base.dial.errors import describe_error
-from vard_http._base.dial.http.connection import Connection
 from vard_http._base.dial.reloading_context import ReloadingContext
 from vard_http._base.dial.tls import SYSTEM_TLS
 from vard_http.client.model import Response, error_from_response
@@ -206,19 +205,6 @@ class Connections:
         self._reachable[endpoint] = reachable
         if self.on_connection is not None and reachable != was_reachable:
             self.on_connection(endpoint, reachable)
-
-    # Earlier releases had the methods below, and programs may still call them.
-
-    patience = timeout_for
-
-    def release(self, connection: Connection, *, reusable: bool) -> None:
-        if reusable:
-            self._http.release(connection)
-        else:
-            connection.abort()
-
-    def give_back(self, connection: Connection, *, kept: bool) -> None:
-        self.release(connection, reusable=kept)
 
 
 class Executor:

@@ -15,7 +15,6 @@ from typing import TypeAlias, TypeVar
 from urllib.parse import urljoin, urlsplit
 
 from vard_http.client._error_texts import REJECTED_BEFORE_PROPOSAL, ErrorText
-from vard_http.client.compat import renamed_keywords
 from vard_http.client.errors import ClusterUnavailable, EtcdError, InvalidAnswer, OutcomeUnknown
 from vard_http.client.model import Response, error_from_response
 from vard_http.client.requests import Call, Request
@@ -221,7 +220,6 @@ class BodyReader:
     response is missing or incomplete.
     """
 
-    @renamed_keywords(patience="timeout")
     def __init__(
         self, endpoints: Endpoints, endpoint: str, request: Request, timeout: float
     ) -> None:

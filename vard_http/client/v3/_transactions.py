@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import logging
-import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import TypeVar
 
 from vard_http.client._error_texts import ErrorText
@@ -18,11 +16,6 @@ from vard_http.client.v3 import keys
 from vard_http.client.v3._paging import read_range
 from vard_http.client.v3.messages import Api, KeyValue, Refused, to_base64
 
-_ABANDONED_ATTEMPTS = (
-    "nothing was written: the transaction had a conflict, and the loop over attempts() was left"
-    " before it could repeat the block; use client.transact(function)"
-)
-
 
 class BaseTxn(ClientResource):
     """Reads and writes several keys atomically: `with client.txn() as txn:`, or `async with`.
@@ -32,10 +25,9 @@ class BaseTxn(ClientResource):
     read. If the block raises an exception, nothing is written.
     """
 
-    def __init__(self, client: ClientResource, api: Api, *, again: bool = False) -> None:
+    def __init__(self, client: ClientResource, api: Api) -> None:
         super().__init__(client)
         self._api = api
-        self._will_retry = again
         self._is_open = False
         self._read_revision = 0
         self._read_keys: dict[bytes, int] = {}
@@ -94,8 +86,7 @@ class BaseTxn(ClientResource):
             self.revision = await self._execute(commit) if operations else self._read_revision
         except keys.Conflict as error:
             self._conflict = error
-            if not self._will_retry:
-                raise
+            raise
 
 
 class Txn(Blocking, BaseTxn):
@@ -117,18 +108,3 @@ def suppress_conflict(txn: BaseTxn) -> Iterator[None]:
     except ClientError as error:
         if error is not txn._conflict:
             raise
-
-
-def until_committed(make_txn: Callable[[], TxnT]) -> Iterator[TxnT]:
-    """Yields new transactions until one has committed, and warns if it is left after a conflict."""
-    while True:
-        txn = make_txn()
-        try:
-            yield txn
-        except GeneratorExit:
-            if isinstance(txn._conflict, keys.Conflict):
-                logging.getLogger("vard_http.client").error(_ABANDONED_ATTEMPTS)
-                warnings.warn(_ABANDONED_ATTEMPTS, RuntimeWarning, stacklevel=2)
-            raise
-        if txn.revision is not None:
-            return

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar
 
 from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClient
@@ -18,7 +18,7 @@ from vard_http.client.v3._paging import read_range
 from vard_http.client.v3._transactions import AsyncTxn as AsyncTxn
 from vard_http.client.v3._transactions import BaseTxn as BaseTxn
 from vard_http.client.v3._transactions import Txn as Txn
-from vard_http.client.v3._transactions import TxnT, suppress_conflict, until_committed
+from vard_http.client.v3._transactions import TxnT, suppress_conflict
 from vard_http.client.v3.keys import Range
 from vard_http.client.v3.messages import Api, AuthenticatedBodyReader
 from vard_http.client.v3.watching import Watcher
@@ -70,15 +70,6 @@ class Operations(BaseClient, Generic[TxnT]):
     def txn(self) -> TxnT:
         """Returns a transaction for `with`, which raises Conflict on a concurrent change."""
         return self._txn(self, self.api)
-
-    def attempts(self) -> Iterator[TxnT]:
-        """Yields transactions until one commits without a conflict.
-
-        Write `for txn in client.attempts():` and inside it `with txn:`, or `async with txn:`.
-        Prefer `transact`, because this loop cannot repeat a block that was left by `return` or
-        `break`. If that loses a write, it logs an error and gives a RuntimeWarning.
-        """
-        return until_committed(lambda: self._txn(self, self.api, again=True))
 
     def _set_up_api(self, login: tuple[str, str] | None) -> None:
         self.api = Api(self._endpoints, login)

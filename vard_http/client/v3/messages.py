@@ -268,12 +268,6 @@ class Api:
                 raise
             self.token = ""
 
-    ask = rpc  # the name in earlier releases
-
-    def forgives(self, refusal: Refused) -> bool:
-        """Calls `is_stale_token`, which had this name in earlier releases."""
-        return self.is_stale_token(refusal)
-
 
 class AuthenticatedBodyReader:
     """A `BodyReader` that logs in if its token is rejected."""

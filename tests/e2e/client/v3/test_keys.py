@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable
 
 import pytest
@@ -93,36 +92,6 @@ def test_a_transaction_that_fails_writes_nothing(
     with pytest.raises(error):
         write()
     assert client.get("/apples") is None
-
-
-def test_attempts_retries_until_there_is_no_conflict(client: Client) -> None:
-    others = ["5", "7"]
-    client.put("/n", "1")
-    for txn in client.attempts():
-        with txn:
-            number = txn.get("/n")
-            assert number is not None
-            if others:
-                client.put("/n", others.pop(0))
-            txn.put("/n", str(int(number.value) + 1))
-    assert [kv.text for kv in client.range("/n")] == ["8"]
-
-
-@pytest.mark.parametrize("has_conflict", [False, True])
-def test_leaving_attempts_after_a_conflict_warns_and_logs(client, caplog, has_conflict):
-    def draw():
-        for txn in client.attempts():
-            with txn:
-                txn.get("/n")
-                if has_conflict:
-                    client.put("/n", "other")
-                txn.put("/n", "mine")
-                return
-
-    with warnings.catch_warnings(record=True, action="always") as shown:
-        draw()
-    assert [each.category for each in shown] == [RuntimeWarning] * has_conflict
-    assert [each.levelname for each in caplog.records] == ["ERROR"] * has_conflict
 
 
 def test_revoking_a_lease_deletes_its_keys(client: Client) -> None:

@@ -93,7 +93,13 @@ def test_the_release_before_and_this_one_load_each_others_dumps(
     vardctl, server, client, file_format
 ):
     def old_vardctl(*arguments, stdin=b""):
-        command = [sys.executable, "-m", "vard_http.ctl", "-C", server.endpoint.client_url]
+        command = [
+            sys.executable,
+            "-m",
+            "vard_http._programs.ctl",
+            "-C",
+            server.endpoint.client_url,
+        ]
         options = {"cwd": source_of("0.12.0"), "input": stdin, "timeout": TIMEOUT_SECONDS}
         return subprocess.check_output([*command, *arguments], **options)
 

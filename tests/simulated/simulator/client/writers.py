@@ -107,15 +107,7 @@ class Writer(Application):
             txn.put(f"{DATA}drawn", token)
             return number
 
-        await self._send(token, self._transact(draw))
-
-    async def _transact(self, function):
-        if hasattr(self.client, "transact"):
-            return await self.client.transact(function)
-        for txn in self.client.attempts():  # The manual of 0.12 taught this.
-            async with txn:
-                return await function(txn)
-        raise AssertionError
+        await self._send(token, self.client.transact(draw))
 
 
 class Keeper(Application):

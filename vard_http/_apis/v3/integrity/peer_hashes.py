@@ -72,8 +72,7 @@ class Unsupported(NoReply):
 class PeerHashes:
     """Serves hash queries for this member, and sends them to other members."""
 
-    def __init__(self, replica: ServerReplica, make_context: object = None) -> None:
-        """Takes `make_context` only for the callers of earlier releases, and does not use it."""
+    def __init__(self, replica: ServerReplica) -> None:
         self._replica = replica
         self._hashing = asyncio.Lock()
 

@@ -269,8 +269,7 @@ class LeaseForwarder:
 class PeerClient:
     """Posts lease queries to other members."""
 
-    def __init__(self, replica: ServerReplica, make_context: object = None) -> None:
-        """Takes `make_context` only for the callers of earlier releases, and does not use it."""
+    def __init__(self, replica: ServerReplica) -> None:
         self._replica = replica
 
     async def send_queries(self, member_id: int, queries: Sequence[LeaseQuery]) -> list[int] | None:

@@ -32,11 +32,6 @@ class MigratedDirectory(NamedTuple):
     ttl: int | None
 
 
-def read_migration(file: Path, hidden: Sequence[str], now: int) -> list[MigratedKey]:
-    """Returns only the keys of `read_nodes`."""
-    return [node for node in read_nodes(file, hidden, now) if isinstance(node, MigratedKey)]
-
-
 def read_nodes(
     file: Path, hidden: Sequence[str], now: int
 ) -> list[MigratedKey | MigratedDirectory]:

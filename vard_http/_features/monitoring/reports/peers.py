@@ -76,8 +76,7 @@ PARTS: Final = PeerMethod(
 class PartCollector:
     """Serves this member's parts, and requests those of the other members."""
 
-    def __init__(self, service: Service, make_context: object = None) -> None:
-        """Takes `make_context` only for the callers of earlier releases, and does not use it."""
+    def __init__(self, service: Service) -> None:
         self._service = service
         self._listing_watchers = ScanLock(service.memory.shares)
 

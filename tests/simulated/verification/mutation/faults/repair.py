@@ -47,7 +47,9 @@ def count_delivered_entries_as_applied(patch: pytest.MonkeyPatch) -> None:
         unknown = [each for each in configuration.learners if each not in cluster.members]
         return Change("add", unknown[0]) if unknown else original(cluster, configuration)
 
-    is_pending = property(lambda admission: admission._raft.change_pending)
+    is_pending = property(
+        lambda admission: admission._raft.has_change_after(admission._raft.last_delivered)
+    )
     patch.setattr(Admission, "has_unapplied_change", is_pending)
     patch.setattr(reconfiguration, "missing_promotion", missing_promotion)
 

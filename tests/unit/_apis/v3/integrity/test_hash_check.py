@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
@@ -67,9 +66,7 @@ class Cluster:
         storages = [new_storage(directory / f"{me}", me, 3) for me in (1, 2, 3)]
         self.replicas = [stored_replica(storage, self.network) for storage in storages]
         self.leader = self.replicas[0]
-        self.hashes = {
-            replica.me: PeerHashes(replica, ssl.create_default_context) for replica in self.replicas
-        }
+        self.hashes = {replica.me: PeerHashes(replica) for replica in self.replicas}
         self.before_query: Callable[[HashQuery], Awaitable[None]] | None = None
         self.checker = HashCheck(self.leader, self.query, Triggers())
 

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import nullcontext
 
 import pytest
 
-from vard_http._compat.legacy.membership import check_add, check_remove
 from vard_http._member.replica.cluster.membership import (
     filter_admissible,
     validate,
@@ -33,76 +31,6 @@ def cluster(started: int, waiting: int = 0, removed: frozenset[int] = frozenset(
 
 def change(operation: Operation, member: int, *peer_urls: str) -> Change:
     return Change(operation, member, encode_change_context(ChangeContext(peer_urls)))
-
-
-@pytest.mark.parametrize(
-    ("started", "waiting", "allowed"),
-    [
-        (1, 0, True),  # Allowed, although the quorum is lost until the second one starts.
-        (1, 1, False),
-        (2, 0, True),
-        (2, 1, False),
-        (3, 0, True),
-        (3, 1, True),
-        (3, 2, False),
-    ],
-)
-def test_enough_members_must_have_started_to_add_one(
-    started: int, waiting: int, allowed: bool
-) -> None:
-    members = cluster(started, waiting)
-    if allowed:
-        check_add(members, lambda member: True)
-    else:
-        with pytest.raises(MembershipError, match="not enough started members"):
-            check_add(members, lambda member: True)
-
-
-@pytest.mark.parametrize(
-    ("voters", "connected", "learner", "allowed"),
-    [
-        (3, 2, False, False),
-        (3, 2, True, True),
-        (3, 1, True, False),
-        (5, 4, False, True),
-        (5, 3, False, False),
-        (5, 3, True, True),
-    ],
-)
-def test_the_quorum_after_an_addition_must_be_connected(voters, connected, learner, allowed):
-    with nullcontext() if allowed else pytest.raises(MembershipError, match="unhealthy"):
-        check_add(cluster(voters), lambda member: member <= connected, learner=learner)
-
-
-@pytest.mark.parametrize(
-    ("started", "waiting", "target", "allowed"),
-    [
-        (1, 0, 1, False),
-        (2, 0, 2, True),
-        (1, 1, 2, True),
-        (1, 1, 1, False),
-        (2, 1, 1, False),
-        (2, 1, 3, True),
-    ],
-)
-def test_enough_members_must_have_started_to_remove_one(
-    started: int, waiting: int, target: int, allowed: bool
-) -> None:
-    members = cluster(started, waiting)
-    if allowed:
-        check_remove(members, target, lambda member: True, reachable=True)
-    else:
-        with pytest.raises(MembershipError, match="not enough started members"):
-            check_remove(members, target, lambda member: True, reachable=True)
-
-
-def test_a_healthy_member_cannot_be_removed_while_another_is_disconnected() -> None:
-    def connected(member: int) -> bool:
-        return member != 3
-
-    with pytest.raises(MembershipError, match="unhealthy"):
-        check_remove(cluster(3), 2, connected, reachable=True)
-    check_remove(cluster(3), 3, connected, reachable=False)
 
 
 @pytest.mark.parametrize(
