@@ -18,7 +18,6 @@ from vard_http._base.config import Config
 from vard_http._base.config.identity import format_id
 from vard_http._features.backup import TransferError
 from vard_http._features.backup.archive import SUFFIX, ArchiveReader
-from vard_http._features.backup.command import restore
 from vard_http._features.backup.continuous.pieces import FULL, parse_piece
 from vard_http._features.backup.places import encryption
 from vard_http._features.backup.places.address import locate, open_place
@@ -26,6 +25,7 @@ from vard_http._features.backup.places.place import StoredFile
 from vard_http._features.backup.places.times import STAMP_PATTERN, format_time
 from vard_http._features.backup.places.transfer import Source
 from vard_http._features.backup.recovery.catalog import Timeline, file_time, read_single
+from vard_http._features.backup.restore_options import parse_restore_arguments
 from vard_http._features.rejoin.start.facts import (
     Backups,
     BackupsUnknown,
@@ -114,7 +114,7 @@ def _may_be_own(source: Source, series: _Series, config: Config, cluster_id: str
 def _restore_reaches(config: Config, newest: _Series, path: str) -> bool:
     """Returns whether --initial-restore gives that state or a later one, or else fails."""
     try:
-        options = restore.make_context("restore", shlex.split(config.initial_restore)).params
+        options = parse_restore_arguments(shlex.split(config.initial_restore))
     except (click.ClickException, click.exceptions.Exit):
         return True
     address = normpath(options["file"])

@@ -10,7 +10,8 @@ from typing import Any, Final, Self, Unpack
 
 import msgspec
 
-from vard_http._base.config.urls import address_of, split_host_port
+from vard_http._base.config.urls import address_of
+from vard_http._base.gocompat.host_port import split_host_port
 from vard_http._base.util import clocks
 from vard_http._base.util.files import atomic_write, create_directory
 from vard_http._member.replica import ServerReplica

@@ -10,7 +10,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from vard_http._base.config.log.rotation import parse_log_rotation
 from vard_http._base.config.near_misses import check_bare_duration, check_meaning
-from vard_http._base.config.urls import MAX_PORT, parse_client_urls, parse_urls, split_host_port
+from vard_http._base.config.urls import MAX_PORT, parse_client_urls, parse_urls
 from vard_http._base.gocompat.govalues import (
     duration_hint,
     parse_bool,
@@ -19,6 +19,7 @@ from vard_http._base.gocompat.govalues import (
     parse_unsigned,
     quote,
 )
+from vard_http._base.gocompat.host_port import split_host_port
 from vard_http._base.util.invisible import describe_invisible
 from vard_http._base.util.mistyped import is_quoted
 from vard_http._base.util.units import NANOSECONDS_PER_SECOND

@@ -10,6 +10,7 @@ from urllib.parse import quote as percent_encode
 from urllib.parse import unquote_to_bytes
 
 from vard_http._base.gocompat.govalues import quote
+from vard_http._base.gocompat.host_port import split_host_port
 from vard_http._base.util.sizes import MAX_PEER_URLS_BYTES
 
 MAX_PORT = 65535
@@ -97,19 +98,6 @@ def address_of(url: str) -> str:
 def resolve_urls(urls: Iterable[str], resolve: Callable[[str], str]) -> list[str]:
     """Returns the URLs sorted, with each `host:port` replaced by the result of `resolve`."""
     return sorted(url.replace(address_of(url), resolve(address_of(url))) for url in urls)
-
-
-def split_host_port(address: str) -> tuple[str, str]:
-    """Splits `host:port` and removes the brackets of an IPv6 host. Raises ValueError."""
-    host, colon, port = address.rpartition(":")
-    if host.startswith("["):
-        well_formed = host.endswith("]") and not set("[]") & set(host[1:-1] + port)
-        host = host[1:-1]
-    else:
-        well_formed = not set("[]:") & set(host + port)
-    if not colon or not well_formed:
-        raise ValueError("not host:port")
-    return host, port
 
 
 def is_ip(host: str) -> bool:

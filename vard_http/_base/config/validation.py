@@ -18,9 +18,9 @@ from vard_http._base.config.urls import (
     resolve_urls,
     scheme_of,
     split_endpoint,
-    split_host_port,
 )
 from vard_http._base.gocompat.govalues import quote
+from vard_http._base.gocompat.host_port import split_host_port
 from vard_http._base.util.sizes import MAX_REQUEST_BYTES_CEILING
 
 MAX_ELECTION_TIMEOUT_MS = 50_000

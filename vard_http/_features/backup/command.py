@@ -13,7 +13,6 @@ import msgspec
 from vard_http._base.command_line.json_output import json_option
 from vard_http._base.command_line.spellings import connection_option, option_with_kept
 from vard_http._base.config.identity import format_id
-from vard_http._base.gocompat.govalues import parse_duration, parse_unsigned
 from vard_http._base.util import terminal
 from vard_http._base.util.output import is_closed_output
 from vard_http._features.backup import archive, options
@@ -35,12 +34,12 @@ from vard_http._features.backup.places.address import is_url, locate, require_no
 from vard_http._features.backup.places.encryption import Identities, Recipients
 from vard_http._features.backup.places.place import Place, StoredFile
 from vard_http._features.backup.places.saving import file_address, save_backup
-from vard_http._features.backup.places.times import parse_time
 from vard_http._features.backup.places.transfer import Source
 from vard_http._features.backup.recovery.inspection import inspect_file, inspect_place
 from vard_http._features.backup.recovery.report_text import render_report
 from vard_http._features.backup.recovery.restore import read_file, read_place
 from vard_http._features.backup.recovery.target import Target, describe_state
+from vard_http._features.backup.restore_options import restore_options
 from vard_http._features.backup.salvage import salvage_member
 from vard_http._features.backup.status import print_status
 from vard_http._features.backup.stopped_member import read_member
@@ -199,61 +198,7 @@ def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> dict[str, object]:
 
 
 @click.command("restore", cls=options.GoFlagsCommand, context_settings=options.HELP_LAYOUT)
-@click.argument("file")
-@click.option(
-    "--to-revision",
-    type=click.IntRange(min=1),
-    metavar="N",
-    help="Restore the last state with v3 revision N.",
-)
-@click.option(
-    "--to-time",
-    type=parse_time,
-    metavar="TIME",
-    help="Restore the state at TIME, such as 2026-03-01T14:30:00Z, 9:30 or 10m (ago)."
-    " Without a zone, it is local.",
-)
-@options.identity_option
-@options.cluster_option
-@click.option(
-    "--data-dir",
-    type=options.parse_path,
-    metavar="DIR",
-    help="Data directory to create. It may exist if it is empty (default: NAME.vard).",
-)
-@options.name_option
-@options.initial_cluster_option
-@options.initial_cluster_token_option
-@click.option(
-    "--initial-advertise-peer-urls",
-    "peer_urls",
-    default="",
-    metavar="URL,...",
-    help="Peer URLs of this member (default: those in --initial-cluster).",
-)
-@click.option(
-    "--bump-revision",
-    "bump",
-    type=parse_unsigned,
-    default="0",
-    metavar="N",
-    help="Add N to the v3 revision, so that it does not go back, and add it again until the result"
-    " is well above every revision in the backup location. Needs --mark-compacted.",
-)
-@click.option(
-    "--mark-compacted",
-    is_flag=True,
-    help="Compact at the raised revision, so that watchers read their keys again.",
-)
-@click.option(
-    "--skip-hash-check", is_flag=True, help="Accept a snapshot of etcd whose checksum is wrong."
-)
-@click.option("--wal-dir", metavar="DIR", help="No effect: the log is in the data directory.")
-@options.ignored_option("--initial-memory-map-size", type=parse_unsigned, metavar="BYTES")
-@options.ignored_option("--timeout", type=parse_duration, metavar="DURATION")
-@options.ignored_option("-w", "--write-out", metavar="FORMAT")
-@options.help_option
-@json_option
+@restore_options
 def restore(
     *,
     file: str,

@@ -7,8 +7,9 @@ from typing import Final
 
 from vard_http._base.config import Config
 from vard_http._base.config.setting import verification_error
-from vard_http._base.config.urls import UNIX_SCHEMES, address_of, scheme_of, split_host_port
+from vard_http._base.config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http._base.dial.tls import Tls
+from vard_http._base.gocompat.host_port import split_host_port
 from vard_http._base.util.logger import Logger
 from vard_http._features.standby.service import StandbyService, has_own_data
 from vard_http._member.net import bind

@@ -31,11 +31,6 @@ def unmapped(host: str) -> str:
     return host.removeprefix(_IPV4_MAPPED_PREFIX) if "." in host else host
 
 
-def join_host_port(host: str, port: int) -> str:
-    """Returns `host:port`, with an IPv6 address in brackets."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
 def host_of(peer: str) -> str:
     """Returns an address without its port, which only gRPC's addresses have."""
     if peer.startswith("["):

@@ -15,9 +15,10 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final, Protocol, cast
 
+from vard_http._base.gocompat.host_port import join_host_port
 from vard_http._base.util import clocks
 from vard_http._base.util.logger import Logger
-from vard_http._member.net.addresses import join_host_port, remote_address
+from vard_http._member.net.addresses import remote_address
 from vard_http._member.net.fairness.queues import Flow
 from vard_http._member.net.handler import LARGE_WRITE_BYTES, RequestHandler
 from vard_http._member.net.http2 import (

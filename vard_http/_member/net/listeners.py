@@ -9,8 +9,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
-from vard_http._base.config.urls import UNIX_SCHEMES, address_of, scheme_of, split_host_port
+from vard_http._base.config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http._base.dial import dialing
+from vard_http._base.gocompat.host_port import split_host_port
 from vard_http._base.util import system
 from vard_http._member.net.acceptor import PlainServer
 from vard_http._member.net.gate import Gate

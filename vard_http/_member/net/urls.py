@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from typing import Final
 from urllib.parse import quote_from_bytes
 
-from vard_http._base.config.urls import split_host_port
 from vard_http._base.gocompat.govalues import quote
+from vard_http._base.gocompat.host_port import split_host_port
 
 MAX_PARAMETERS: Final = 10_000
 """Limits the parameters of a query or form, as newer Go versions do. etcd has no such limit."""

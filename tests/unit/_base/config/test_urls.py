@@ -4,13 +4,8 @@ import re
 
 import pytest
 
-from vard_http._base.config.urls import (
-    address_of,
-    bind_error,
-    parse_urls,
-    scheme_of,
-    split_host_port,
-)
+from vard_http._base.config.urls import address_of, bind_error, parse_urls, scheme_of
+from vard_http._base.gocompat.host_port import split_host_port
 
 
 def test_urls_are_trimmed_and_sorted() -> None:

@@ -8,7 +8,8 @@ import ssl
 from collections.abc import Iterable
 from typing import Final
 
-from vard_http._base.config.urls import address_of, scheme_of, split_host_port
+from vard_http._base.config.urls import address_of, scheme_of
+from vard_http._base.gocompat.host_port import split_host_port
 from vard_http._member.net.tls.security import TlsContexts
 
 _ROUND_TRIPS: Final = 3

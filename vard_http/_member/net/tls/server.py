@@ -10,10 +10,11 @@ from weakref import WeakKeyDictionary
 
 from vard_http._base.dial.hostnames import describe_certificate
 from vard_http._base.gocompat.govalues import quote
+from vard_http._base.gocompat.host_port import join_host_port
 from vard_http._base.util import system
 from vard_http._base.util.logger import Logger
 from vard_http._member.net.acceptor import Acceptor, PlainConnections
-from vard_http._member.net.addresses import ip_and_port, join_host_port
+from vard_http._member.net.addresses import ip_and_port
 from vard_http._member.net.tls.contexts import HandshakeFailed
 from vard_http._member.net.tls.names import certificate_matches_address
 from vard_http._member.net.tls.security import TlsContexts
