@@ -166,8 +166,8 @@ END_TO_END = $(PYTEST) -n $$((2 * $(CORES))) --dist loadfile --no-loadscope-reor
 IF_ETCD = $$(command -v etcd >/dev/null || echo and not etcd)
 
 # These tests run a second time, one tier later, on members with --http-server=aiohttp.
-HTTP_TESTS := $(addprefix tests/e2e/,conformance client compat ui cluster/test_limits.py \
-    cluster/test_hostile_clients.py cluster/test_listeners.py monitoring/test_shares.py \
+HTTP_TESTS := $(addprefix tests/e2e/,conformance client compat ui listener/test_limits.py \
+    listener/test_hostile_clients.py listener/test_listeners.py monitoring/test_shares.py \
     monitoring/test_drills.py)
 ON_AIOHTTP = $(END_TO_END) --http-server=aiohttp $(HTTP_TESTS) -m "e2e $(IF_ETCD)"
 
@@ -230,7 +230,7 @@ test-verification: $(VENV)/.dev
 	@$(IN_PROCESS) tests/simulated/verification
 
 test-clusters: etcd system-deps
-	@$(END_TO_END) tests/e2e/cluster tests/e2e/faults tests/simulated/known_bugs
+	@$(END_TO_END) tests/e2e/replica tests/e2e/faults tests/simulated/known_bugs
 
 test-conformance: etcd
 	@$(END_TO_END) tests/e2e/conformance

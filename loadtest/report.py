@@ -19,7 +19,7 @@ from loadtest.case import MAIN_SYNC_MS, NODES, RATE, Row, Suite
 from loadtest.cases import rows_of
 from loadtest.results import Failure, Measurement, Results
 from loadtest.servers import VARD
-from vard_http._base.util.formatting import pluralize
+from vard_http._util.formatting import pluralize
 
 RESULTS_FILE = "results.json"
 

@@ -10,9 +10,9 @@ from itertools import groupby
 from pathlib import Path
 from typing import Final
 
-from vard_http._base.config.config_file import SECTIONS, Layout
-from vard_http._base.config.setting import Setting
-from vard_http._base.config.table import (
+from vard_http._config.config_file import SECTIONS, Layout
+from vard_http._config.setting import Setting
+from vard_http._config.table import (
     ETCD_SETTINGS,
     FEATURE_GATES,
     IGNORED_SETTINGS,

@@ -5,7 +5,7 @@ Run `make generate` after adding a setting. A test checks that it was run.
 
 from pathlib import Path
 
-from vard_http._base.config.table import ETCD_SETTINGS
+from vard_http._config.table import ETCD_SETTINGS
 from vard_http.embed.keywords import annotation_of
 
 PATH = Path(__file__).parents[1] / "vard_http" / "embed" / "settings.py"

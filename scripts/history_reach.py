@@ -7,13 +7,13 @@ does it. The result is the reach right after a compaction, when it is shortest.
 from itertools import count
 
 from tests.harness.in_process.v3_rows import MemoryRows
-from vard_http._base.util.units import NANOSECONDS_PER_SECOND
-from vard_http._member.statemachine.mvcc.keys.key_history import (
+from vard_http._statemachine.key_history import (
     DEFAULT_EXCLUDED_PREFIXES,
     HistoryRules,
 )
-from vard_http._member.statemachine.mvcc.keys.revisions import Revisions
-from vard_http._member.storage.key_history import HISTORY_AGE_NANOSECONDS, HISTORY_BYTES
+from vard_http._statemachine.mvcc.keys.revisions import Revisions
+from vard_http._storage.key_history import HISTORY_AGE_NANOSECONDS, HISTORY_BYTES
+from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 COMPACTION_INTERVAL_SECONDS = 300
 

@@ -1,4 +1,4 @@
-"""Derives vard_http/_base/kube/schema.txt, and compares the decoder with Kubernetes' own samples.
+"""Derives vard_http/_kubernetes/schema.txt, and compares the decoder with Kubernetes' own samples.
 
     python -m scripts.kubernetes_schema /usr/share/gocode/src/k8s.io 1.36
 
@@ -12,8 +12,8 @@ import sys
 from collections import Counter
 from pathlib import Path
 
-from vard_http._base.kube import schema
-from vard_http._base.kube.decoding import JSON_FORMS, decode
+from vard_http._kubernetes import schema
+from vard_http._kubernetes.decoding import JSON_FORMS, decode
 
 HEADER = """\
 # The names and numbers of the fields of Kubernetes {version}. schema.py explains the notation.

@@ -1,6 +1,6 @@
 """Writes docs/reference/metrics.md from the definitions of the metrics.
 
-Run `make generate` after changing vard_http/_apis/httpapi/metrics.txt. A test checks that it was
+Run `make generate` after changing vard_http/_api/http/metrics.txt. A test checks that it was
 run.
 """
 
@@ -75,7 +75,7 @@ def _strings(argument: ast.expr, module: ast.Module) -> list[str]:
 def _lines() -> Iterator[str]:
     yield _HEAD
     labels = _labels()
-    definitions = (ROOT / "vard_http/_apis/httpapi/metrics.txt").read_text("utf-8")
+    definitions = (ROOT / "vard_http/_api/http/metrics.txt").read_text("utf-8")
     remaining = []
     yield "## vard_http's own\n\n| Metric | Type | Meaning |\n| --- | --- | --- |"
     for line in sorted(definitions.splitlines()):

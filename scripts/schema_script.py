@@ -1,4 +1,4 @@
-"""Writes vard_http/_member/storage/schema.sql, the result of the migrations in schema.py.
+"""Writes vard_http/_storage/schema.sql, the result of the migrations in schema.py.
 
 Run `make generate` after changing schema.py. A test checks that it was run.
 """
@@ -6,7 +6,7 @@ Run `make generate` after changing schema.py. A test checks that it was run.
 import sqlite3
 from contextlib import closing
 
-from vard_http._member.storage import schema, schema_script
+from vard_http._storage import schema, schema_script
 
 
 def generate() -> str:

@@ -1,7 +1,7 @@
 """Writes docs/images/terminal-*.svg, the pictures of vardctl in a terminal.
 
-Run it as `python -m scripts.terminal_images`. It types the scenarios of tests/e2e/ctl/scenarios.py
-into tmux and renders the screen.
+Run it as `python -m scripts.terminal_images`. It types the scenarios of
+tests/e2e/vardctl/scenarios.py into tmux and renders the screen.
 """
 
 import io
@@ -13,7 +13,7 @@ from rich.console import Console
 from rich.terminal_theme import MONOKAI
 from rich.text import Text
 
-from tests.e2e.ctl.scenarios import SCENARIOS, TERMINAL_COLUMNS, run_scenario
+from tests.e2e.vardctl.scenarios import SCENARIOS, TERMINAL_COLUMNS, run_scenario
 
 IMAGES: Final = Path(__file__).parents[1] / "docs" / "images"
 

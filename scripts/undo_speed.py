@@ -29,7 +29,7 @@ def main() -> None:
             client.delete("", prefix=True)
             client.compact(revision + 1, physical=True)
 
-            vardctl = [sys.executable, "-m", "vard_http._programs.ctl", "--endpoints", url]
+            vardctl = [sys.executable, "-m", "vard_http._vardctl", "--endpoints", url]
             command = [*vardctl, "undo", "--v3", "--yes", f"@{revision}"]
             started = time.monotonic()
             subprocess.run(command, stdout=subprocess.DEVNULL, check=True)

@@ -34,12 +34,12 @@ def main() -> int:
     for unused in ("numpy", "pandas"):
         sys.modules.setdefault(unused, None)  # type: ignore[arg-type]  # None blocks it
     # structlog imports rich for tracebacks in colour, which takes 60 ms. The log has no colours.
-    return _run("vard_http._programs.cli", without="rich", is_server=_is_server(sys.argv[1:]))
+    return _run("vard_http._cli.main", without="rich", is_server=_is_server(sys.argv[1:]))
 
 
 def ctl() -> int:
     """Runs `vardctl` and returns its exit status."""
-    return _run("vard_http._programs.ctl.main")
+    return _run("vard_http._vardctl.main")
 
 
 def _is_server(arguments: list[str]) -> bool:

@@ -128,7 +128,7 @@ def _vardctl(standby: Member, *arguments: str) -> None:
     vardctl = [
         sys.executable,
         "-m",
-        "vard_http._programs.ctl",
+        "vard_http._vardctl",
         f"--endpoints=127.0.0.1:{standby.port}",
     ]
     command = [*vardctl, "standby", *arguments]

@@ -19,7 +19,7 @@ from loadtest.locust_bench.plan import (
 from loadtest.pairs import LEGEND, LOWER_BOUND, Comparison, Series, Side, compare
 from loadtest.results import Metric, Results
 from loadtest.stats import median_and_range
-from vard_http._base.util.formatting import pluralize
+from vard_http._util.formatting import pluralize
 
 SATURATED_PERCENT = 90
 """If Locust runs or waits for a core for this share of the time, it may limit the rate."""

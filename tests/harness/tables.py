@@ -9,8 +9,8 @@ import asyncio
 import functools
 from typing import NamedTuple
 
-from vard_http._apis.v3.services.catalog import PATHS
-from vard_http._member.peer import handshake
+from vard_http._api.v3.services.catalog import PATHS
+from vard_http._peer import handshake
 from vard_http.embed import Server
 
 

@@ -12,13 +12,13 @@ PACKAGE = Path(vard_http.__file__).parent
 TESTS = ROOT / "tests"
 
 MEMBER_PACKAGES = (
-    "_member/peer",
-    "_features/rejoin",
-    "_member/replica",
+    "_peer",
+    "_rejoin",
+    "_replica",
     "_server",
-    "_features/standby",
-    "_member/storage",
-    "_apis/v3",
+    "_standby",
+    "_storage",
+    "_api/v3",
 )
 
 RECOVERY = re.compile(
@@ -98,7 +98,7 @@ def messages(node):
 
 
 def recoveries():
-    findings = tomllib.loads((PACKAGE / "_features/monitoring/diagnosis/findings.toml").read_text())
+    findings = tomllib.loads((PACKAGE / "_monitoring/diagnosis/findings.toml").read_text())
     texts = [each.get("advice", "") for check in findings.values() for each in check.values()]
     for package in MEMBER_PACKAGES:
         for path in (PACKAGE / package).rglob("*.py"):

@@ -14,27 +14,27 @@ from typing import Final
 
 import pytest
 
-from vard_http._apis.httpapi.diagnostics import read_level
-from vard_http._apis.httpapi.routing import redirect
-from vard_http._apis.v2.form import Form
-from vard_http._apis.v2.keys import parse_keys_head, parse_operation
-from vard_http._apis.vard.codec import FrameError, parse_request
-from vard_http._apis.web.basic_auth import parse_basic_auth
-from vard_http._apis.web.route_table import RouteTable
-from vard_http._base.gocompat.gojson import GoJsonError, read_peer_urls
-from vard_http._base.pb.administration import AuthRoleGrantPermissionRequest
-from vard_http._base.pb.jsonpb import read_value
-from vard_http._base.pb.messages import PutResponse
-from vard_http._base.pb.protobuf import decode
-from vard_http._member.net.body import BodyReader
-from vard_http._member.net.http1 import BadRequest, find_head_end, parse_head
-from vard_http._member.net.media_types import check_media_type
-from vard_http._member.net.urls import UrlError, clean_path, split_target, without_port
-from vard_http._member.peer.handshake import HandshakeRejected
-from vard_http._member.peer.handshake import parse_request as parse_handshake
-from vard_http._member.statemachine.v2 import Event, Store, StoreError
-from vard_http._member.statemachine.v2.auth_json import parse_role, parse_user_change
+from vard_http._api.common.basic_auth import parse_basic_auth
+from vard_http._api.common.route_table import RouteTable
+from vard_http._api.http.diagnostics import read_level
+from vard_http._api.http.routing import redirect
+from vard_http._api.v2.form import Form
+from vard_http._api.v2.keys import parse_keys_head, parse_operation
+from vard_http._api.vard.codec import FrameError, parse_request
+from vard_http._gocompat.gojson import GoJsonError, read_peer_urls
+from vard_http._gocompat.media_types import check_media_type
+from vard_http._gocompat.urls import UrlError, clean_path, split_target, without_port
+from vard_http._listener.body import BodyReader
+from vard_http._listener.http1 import BadRequest, find_head_end, parse_head
+from vard_http._peer.handshake import HandshakeRejected
+from vard_http._peer.handshake import parse_request as parse_handshake
+from vard_http._protobuf.administration import AuthRoleGrantPermissionRequest
+from vard_http._protobuf.jsonpb import read_value
+from vard_http._protobuf.messages import PutResponse
+from vard_http._protobuf.protobuf import decode
 from vard_http._server.routes import REPLICA_ROUTES, V2_ROUTES
+from vard_http._statemachine.v2 import Event, Store, StoreError
+from vard_http._statemachine.v2.auth_json import parse_role, parse_user_change
 
 SMALL_INPUT_BYTES: Final = 1 << 14
 GROWTH: Final = 8

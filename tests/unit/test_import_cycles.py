@@ -32,4 +32,4 @@ def test_the_import_graph_has_no_cycle():
     }
     # On a cycle this raises CycleError, which lists the modules.
     order = list(graphlib.TopologicalSorter(graph).static_order())
-    assert order.index("vard_http.raft.core") < order.index("vard_http._member.replica.replica")
+    assert order.index("vard_http.raft.core") < order.index("vard_http._replica.replica")

@@ -31,7 +31,7 @@ sys.exit({command}())
     ("command", "argument", "module"),
     [
         ("main", "--version", "vard_http._server"),
-        ("main", "dev", "vard_http._programs.dev.cli"),
+        ("main", "dev", "vard_http._cli.dev.cli"),
         ("ctl", "--version", "vard_http.client.errors"),
     ],
 )
@@ -46,11 +46,11 @@ def test_ctrl_c_during_import_leaves_no_traceback(command: str, argument: str, m
 @pytest.mark.parametrize(
     ("command", "argument", "module", "is_server"),
     [
-        ("main", "--version", "vard_http._programs.cli", True),
+        ("main", "--version", "vard_http._cli.main", True),
         ("main", "gateway", "vard_http._server.gateway", True),
-        ("main", "backup", "vard_http._programs.cli", False),
-        ("main", "restore", "vard_http._features.backup.command", False),
-        ("ctl", "--version", "vard_http._programs.ctl.main", False),
+        ("main", "backup", "vard_http._cli.main", False),
+        ("main", "restore", "vard_http._cli.backup", False),
+        ("ctl", "--version", "vard_http._vardctl.main", False),
     ],
 )
 def test_pid_1_does_not_lose_an_early_signal(command, argument, module, is_server, number):

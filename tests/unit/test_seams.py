@@ -8,8 +8,8 @@ import pytest
 import vard_http
 
 PACKAGE = Path(vard_http.__file__).parent
-TOOLS = ("_programs/ctl", "_programs/deploy", "_programs/dev", "embed")
-CONNECTION_SEAMS = {"_base/dial/dialing.py", "_member/net/listeners.py"}
+TOOLS = ("_vardctl", "_cli/deploy", "_cli/dev", "embed")
+CONNECTION_SEAMS = {"_dial/dialing.py", "_listener/listeners.py"}
 
 
 @pytest.fixture(scope="module")

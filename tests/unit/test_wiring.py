@@ -8,7 +8,7 @@ import vard_http
 
 PACKAGE = Path(vard_http.__file__).parent
 
-APIS = ("gateway", "v2", "v3", "vard", "web")
+APIS = ("common", "v2", "v2_gateway", "v3", "vard")
 
 MAX_CONSTRUCTOR_ARGUMENTS = 7
 
@@ -18,7 +18,7 @@ def test_the_apis_do_not_reach_the_components_of_the_replica():
     found = [
         f"{path}: {match[0]}"
         for api in APIS
-        for path in (PACKAGE / "_apis" / api).rglob("*.py")
+        for path in (PACKAGE / "_api" / api).rglob("*.py")
         for match in component.finditer(path.read_text())
     ]
     assert found == []
@@ -27,7 +27,7 @@ def test_the_apis_do_not_reach_the_components_of_the_replica():
 def test_the_components_of_the_replica_have_few_constructor_arguments():
     found = [
         f"{path}:{node.lineno}"
-        for path in (PACKAGE / "_member/replica").rglob("*.py")
+        for path in (PACKAGE / "_replica").rglob("*.py")
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.FunctionDef) and node.name == "__init__"
         if len(node.args.args[1:] + node.args.kwonlyargs) > MAX_CONSTRUCTOR_ARGUMENTS

@@ -2,7 +2,7 @@
 
 A backup is due one interval after the newest intact file, so a restart neither skips nor repeats
 one. The event loop reads the member's state in slices, and threads do all work on the files
-(_features/backup/background/directory.py). No failure here stops the member.
+(_backup/scheduled/directory.py). No failure here stops the member.
 """
 
 from __future__ import annotations
@@ -14,30 +14,30 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from vard_http._base.config import Config
-from vard_http._base.config.setting import verification_error
-from vard_http._base.util import threads
-from vard_http._base.util.logger import Logger
-from vard_http._base.util.units import NANOSECONDS_PER_SECOND
-from vard_http._features.backup import TransferError
-from vard_http._features.backup.background.directory import BackupDirectory, BackupFile
-from vard_http._features.backup.background.own_files import OwnFiles
-from vard_http._features.backup.background.preconditions import (
+from vard_http._backup import TransferError
+from vard_http._backup.continuous.service import ContinuousBackup
+from vard_http._backup.continuous.shipper import Schedule
+from vard_http._backup.endpoint import backup_parts
+from vard_http._backup.locations.address import is_url, open_place
+from vard_http._backup.locations.encryption import Recipients
+from vard_http._backup.locations.transfer import Destination
+from vard_http._backup.scheduled.directory import BackupDirectory, BackupFile
+from vard_http._backup.scheduled.own_files import OwnFiles
+from vard_http._backup.scheduled.preconditions import (
     history_tag,
     require_current_data,
     require_space,
 )
-from vard_http._features.backup.background.room import Room
-from vard_http._features.backup.background.status import BackupStatus
-from vard_http._features.backup.background.threads import stream_to_thread
-from vard_http._features.backup.background.unverified import NOT_LISTED, Backoff, listing_pauses
-from vard_http._features.backup.continuous.service import ContinuousBackup
-from vard_http._features.backup.continuous.shipper import Schedule
-from vard_http._features.backup.endpoint import backup_parts
-from vard_http._features.backup.places.address import is_url, open_place
-from vard_http._features.backup.places.encryption import Recipients
-from vard_http._features.backup.places.transfer import Destination
-from vard_http._member.replica import ServerReplica
+from vard_http._backup.scheduled.room import Room
+from vard_http._backup.scheduled.status import BackupStatus
+from vard_http._backup.scheduled.threads import stream_to_thread
+from vard_http._backup.scheduled.unverified import NOT_LISTED, Backoff, listing_pauses
+from vard_http._config import Config
+from vard_http._config.setting import verification_error
+from vard_http._replica import ServerReplica
+from vard_http._util import threads
+from vard_http._util.logger import Logger
+from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

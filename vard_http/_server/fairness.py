@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
-from vard_http._apis.httpapi.metrics import family
-from vard_http._apis.web.request import CONTENT_JSON, Response
-from vard_http._base.util import clocks
-from vard_http._member.net.fairness.scheduler import PERIOD_SECONDS, FairScheduler
-from vard_http._member.net.fairness.shares import SharePolicy
-from vard_http._member.replica import ServerReplica
-from vard_http._member.replica.metrics import Append
-from vard_http._member.replica.peer_calls import CallFailed, PeerMethod, Unsupported
+from vard_http._api.common.request import CONTENT_JSON, Response
+from vard_http._api.http.metrics import family
+from vard_http._listener.fairness.scheduler import PERIOD_SECONDS, FairScheduler
+from vard_http._listener.fairness.shares import SharePolicy
+from vard_http._replica import ServerReplica
+from vard_http._replica.metrics import Append
+from vard_http._replica.peer_calls import CallFailed, PeerMethod, Unsupported
+from vard_http._util import clocks
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

@@ -5,58 +5,58 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from vard_http._apis.httpapi.metrics import (
+from vard_http._api.common.route_table import Route
+from vard_http._api.http.metrics import (
     certificate_metrics,
     peer_certificate_metrics,
     server_certificate_metrics,
 )
-from vard_http._apis.httpapi.peers import PostHandler
-from vard_http._apis.httpapi.service import Service
-from vard_http._apis.v3.assembly import V3Api
-from vard_http._apis.v3.integrity.hash_check import HashCheck, Triggers
-from vard_http._apis.v3.integrity.peer_hashes import PATH as HASH_PATH
-from vard_http._apis.v3.integrity.peer_hashes import PeerHashes
-from vard_http._apis.v3.leases.lease_forwarding import PATH as LEASES_PATH
-from vard_http._apis.web.route_table import Route
-from vard_http._base.config import Config
-from vard_http._base.util.units import NANOSECONDS_PER_SECOND
-from vard_http._features.backup.continuous.service import ContinuousBackup
-from vard_http._features.monitoring.reports.endpoints import ReportEndpoints
-from vard_http._features.monitoring.reports.membership import MembershipReport
-from vard_http._features.monitoring.reports.peers import PATH as REPORTS_PATH
-from vard_http._features.monitoring.reports.peers import PartCollector
-from vard_http._features.monitoring.reports.settings import settings_metrics
-from vard_http._features.monitoring.reports.statistics import ApiStatistics
-from vard_http._features.rejoin.detection import LossDetector
-from vard_http._features.rejoin.report import PATH as REJOIN_PATH
-from vard_http._features.rejoin.supervisor import Supervisor
-from vard_http._features.resize.messages import RESIZE
-from vard_http._features.resize.service import ResizeService
-from vard_http._features.standby.member_settings import SETTINGS as STANDBY_SETTINGS
-from vard_http._features.standby.messages import PATH as STANDBY_PATH
-from vard_http._features.standby.service import StandbyService
-from vard_http._features.standby.startup import (
-    once_seeded,
-)
-from vard_http._features.ui import WebUi
-from vard_http._features.ui.peer_relay import PATH as UI_RELAY_PATH
-from vard_http._features.ui.peer_relay import PeerRelay
-from vard_http._member.net.fairness.scheduler import FairScheduler
-from vard_http._member.net.fairness.shares import SharePolicy
-from vard_http._member.net.tls import TlsContexts
-from vard_http._member.net.tls.self_test import SelfTest
-from vard_http._member.replica import ServerReplica
-from vard_http._member.replica.cluster.introduction import introduce_members
-from vard_http._member.replica.maintenance.commit_recording import keep_commit_recorded
-from vard_http._member.replica.maintenance.free_space import keep_file_small
-from vard_http._member.replica.maintenance.history_erasure import HistoryEraser
-from vard_http._member.replica.maintenance.indexing import keep_index_stored
-from vard_http._member.replica.maintenance.log_gap import close_log_gap
-from vard_http._member.replica.maintenance.scrub import scrub
+from vard_http._api.http.peers import PostHandler
+from vard_http._api.http.service import Service
+from vard_http._api.v3.assembly import V3Api
+from vard_http._api.v3.integrity.hash_check import HashCheck, Triggers
+from vard_http._api.v3.integrity.peer_hashes import PATH as HASH_PATH
+from vard_http._api.v3.integrity.peer_hashes import PeerHashes
+from vard_http._api.v3.leases.lease_forwarding import PATH as LEASES_PATH
+from vard_http._backup.continuous.service import ContinuousBackup
+from vard_http._config import Config
+from vard_http._history.erasure import HistoryEraser
+from vard_http._listener.fairness.scheduler import FairScheduler
+from vard_http._listener.fairness.shares import SharePolicy
+from vard_http._listener.tls import TlsContexts
+from vard_http._listener.tls.self_test import SelfTest
+from vard_http._monitoring.reports.endpoints import ReportEndpoints
+from vard_http._monitoring.reports.membership import MembershipReport
+from vard_http._monitoring.reports.peers import PATH as REPORTS_PATH
+from vard_http._monitoring.reports.peers import PartCollector
+from vard_http._monitoring.reports.settings import settings_metrics
+from vard_http._monitoring.reports.statistics import ApiStatistics
+from vard_http._rejoin.detection import LossDetector
+from vard_http._rejoin.report import PATH as REJOIN_PATH
+from vard_http._rejoin.supervisor import Supervisor
+from vard_http._replica import ServerReplica
+from vard_http._replica.cluster.introduction import introduce_members
+from vard_http._replica.maintenance.commit_recording import keep_commit_recorded
+from vard_http._replica.maintenance.free_space import keep_file_small
+from vard_http._replica.maintenance.indexing import keep_index_stored
+from vard_http._replica.maintenance.log_gap import close_log_gap
+from vard_http._replica.maintenance.scrub import scrub
+from vard_http._resize.messages import RESIZE
+from vard_http._resize.service import ResizeService
 from vard_http._server.backups import make_backups
 from vard_http._server.fairness import DEMAND_PATH, SYNC_TIME, ClusterFairness, share_metrics
 from vard_http._server.routes import member_routes, standby_route
 from vard_http._server.stalls import StallMonitor
+from vard_http._standby.member_settings import SETTINGS as STANDBY_SETTINGS
+from vard_http._standby.messages import PATH as STANDBY_PATH
+from vard_http._standby.service import StandbyService
+from vard_http._standby.startup import (
+    once_seeded,
+)
+from vard_http._ui import WebUi
+from vard_http._ui.peer_relay import PATH as UI_RELAY_PATH
+from vard_http._ui.peer_relay import PeerRelay
+from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

@@ -13,16 +13,16 @@ from typing import Final
 
 import orjson
 
-from vard_http._apis.v3.assembly import V3Api
-from vard_http._base.config import Config
-from vard_http._base.config.setting import verification_error
-from vard_http._base.util.files import to_utf8
-from vard_http._base.util.logger import Logger
-from vard_http._features.rejoin.reading import read_flags
-from vard_http._features.rejoin.start.facts import Backups
-from vard_http._member.replica import ServerReplica, StartError
-from vard_http._member.statemachine.mvcc.auth.auth_store import ROOT
-from vard_http._member.storage import exists
+from vard_http._api.v3.assembly import V3Api
+from vard_http._config import Config
+from vard_http._config.setting import verification_error
+from vard_http._rejoin.reading import read_flags
+from vard_http._rejoin.start.facts import Backups
+from vard_http._replica import ServerReplica, StartError
+from vard_http._statemachine.mvcc.auth.auth_store import ROOT
+from vard_http._storage import exists
+from vard_http._util.files import to_utf8
+from vard_http._util.logger import Logger
 
 log = Logger("start")
 

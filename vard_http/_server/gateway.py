@@ -8,24 +8,21 @@ from contextlib import AsyncExitStack
 import msgspec
 import orjson
 
-from vard_http._apis.gateway.backend import GatewayBackend
-from vard_http._apis.gateway.remote import RemoteUpstream
-from vard_http._apis.gateway.upstream import UpstreamWatcher
-from vard_http._apis.gateway.users import GatewayService
-from vard_http._apis.httpapi.handler import serve_clients
-from vard_http._apis.httpapi.service import Service
-from vard_http._apis.v2.execution import ClientLimits
-from vard_http._apis.web.request import CONTENT_JSON, Request, Response, not_found
-from vard_http._apis.web.route_table import Route
-from vard_http._base.config import Config
-from vard_http._base.config.identity import format_id, member_id
-from vard_http._base.util.logger import Logger
-from vard_http._base.util.system import raise_open_file_limit
-from vard_http._member.net import BoundSocket, ConnectionLimiter, bind
-from vard_http._member.net.limits import memory_budget, stream_limit
-from vard_http._member.net.listeners import bound_urls
-from vard_http._member.net.tls import ReloadingContext, TlsContexts, client_settings, peer_settings
-from vard_http._member.statemachine import Cluster, Member
+from vard_http._api.common.request import CONTENT_JSON, Request, Response, not_found
+from vard_http._api.common.route_table import Route
+from vard_http._api.http.handler import serve_clients
+from vard_http._api.http.service import Service
+from vard_http._api.v2.execution import ClientLimits
+from vard_http._api.v2_gateway.backend import GatewayBackend
+from vard_http._api.v2_gateway.remote import RemoteUpstream
+from vard_http._api.v2_gateway.upstream import UpstreamWatcher
+from vard_http._api.v2_gateway.users import GatewayService
+from vard_http._config import Config
+from vard_http._config.identity import format_id, member_id
+from vard_http._listener import BoundSocket, ConnectionLimiter, bind
+from vard_http._listener.limits import memory_budget, stream_limit
+from vard_http._listener.listeners import bound_urls
+from vard_http._listener.tls import ReloadingContext, TlsContexts, client_settings, peer_settings
 from vard_http._server.process import (
     max_connections,
     notify,
@@ -34,6 +31,9 @@ from vard_http._server.process import (
     unless_stopped,
 )
 from vard_http._server.routes import PROCESS_ROUTES, V2_ROUTES
+from vard_http._statemachine import Cluster, Member
+from vard_http._util.logger import Logger
+from vard_http._util.system import raise_open_file_limit
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.v3 import AsyncClient
 

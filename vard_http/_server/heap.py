@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from vard_http._member.statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.mvcc.log.apply import V3Applier
 
 NEW_CHUNKS_PER_FREEZE: Final = 32
 """The heap is frozen again each time the index has grown by this many chunks of keys."""

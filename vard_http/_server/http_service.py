@@ -3,19 +3,19 @@
 from functools import partial
 from typing import TYPE_CHECKING
 
-from vard_http._apis.httpapi.service import Service
-from vard_http._apis.v2.backend import MemberBackend
-from vard_http._apis.v2.execution import ClientLimits
-from vard_http._apis.v2.keys import MAX_FORM_BYTES
-from vard_http._apis.v3.backend.tokens import JwtTokens, SimpleTokens
-from vard_http._apis.web.accounting.recorder import Accounting
-from vard_http._apis.web.accounting.slow import SlowLog, Thresholds
-from vard_http._base.config import Config
-from vard_http._base.config.model import MAX_REQUEST_BYTES
-from vard_http._base.util.units import NANOSECONDS_PER_SECOND
-from vard_http._member.net import MemoryBudget
-from vard_http._member.net.tls import TlsContexts
-from vard_http._member.replica import ServerReplica
+from vard_http._api.common.accounting.recorder import Accounting
+from vard_http._api.common.accounting.slow import SlowLog, Thresholds
+from vard_http._api.http.service import Service
+from vard_http._api.v2.backend import MemberBackend
+from vard_http._api.v2.execution import ClientLimits
+from vard_http._api.v2.keys import MAX_FORM_BYTES
+from vard_http._api.v3.backend.tokens import JwtTokens, SimpleTokens
+from vard_http._config import Config
+from vard_http._config.model import MAX_REQUEST_BYTES
+from vard_http._listener import MemoryBudget
+from vard_http._listener.tls import TlsContexts
+from vard_http._replica import ServerReplica
+from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 if TYPE_CHECKING:
     from vard_http._server.v2_on_v3 import V2OnV3

@@ -5,13 +5,13 @@ from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import closing
 from typing import Final, TypeVar
 
-from vard_http._apis.gateway.layout import subtree_end
-from vard_http._apis.gateway.mirror import KeyChange
-from vard_http._apis.gateway.protocol import Changes, WatchUpdate, watch_error
-from vard_http._apis.v3.assembly import V3Api
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import decode
-from vard_http._member.statemachine.mvcc.errors import StatusError
+from vard_http._api.v2_gateway.layout import subtree_end
+from vard_http._api.v2_gateway.mirror import KeyChange
+from vard_http._api.v2_gateway.protocol import Changes, WatchUpdate, watch_error
+from vard_http._api.v3.assembly import V3Api
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import decode
+from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http.client.model import Response
 from vard_http.client.requests import Call
 from vard_http.client.v3.messages import KeyValue, Refused

@@ -14,41 +14,29 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from vard_http._apis.httpapi.handler import serve_clients
-from vard_http._apis.httpapi.peers import PeerHandler
-from vard_http._apis.httpapi.service import Service
-from vard_http._apis.v3.assembly import V3Api
-from vard_http._apis.v3.backend.tokens import make_tokens
-from vard_http._apis.v3.rpc.grpc_only import GrpcOnlyHandler
-from vard_http._apis.vard import VardServer
-from vard_http._base.config import Config
-from vard_http._base.util import threads
-from vard_http._base.util.logger import Logger
-from vard_http._features.rejoin.detection import LossDetector
-from vard_http._features.rejoin.forcing import may_force
-from vard_http._features.rejoin.reading import read_flags
-from vard_http._features.rejoin.repair import Repair, wait_until_rejoined
-from vard_http._features.resize.joining import become_voter, request_addition
-from vard_http._features.standby.service import StandbyService
-from vard_http._features.standby.startup import (
-    check_may_follow,
-    check_standby_settings,
-    serve_once_promoted,
-)
-from vard_http._member.net import BoundSocket, ConnectionLimiter, Http1Connection, bind, serve
-from vard_http._member.net.limits import memory_budget, stream_limit
-from vard_http._member.net.listeners import bound_urls
-from vard_http._member.net.tls import TlsContexts, TlsSettings, client_settings, peer_settings
-from vard_http._member.peer import HandshakeGuard, PeerListener
-from vard_http._member.peer.reverse import ReverseConnections
-from vard_http._member.replica import ServerReplica, StartError
-from vard_http._member.replica.errors import DataLost
-from vard_http._member.replica.maintenance.history_erasure import HistoryEraser
-from vard_http._member.replica.start import load_replica
-from vard_http._member.storage import Identity, exists
-from vard_http._member.storage.errors import StorageInDoubt, is_damage
-from vard_http._member.storage.notes import Notes
-from vard_http._member.storage.sql import require_sqlite
+from vard_http._api.http.handler import serve_clients
+from vard_http._api.http.peers import PeerHandler
+from vard_http._api.http.service import Service
+from vard_http._api.v3.assembly import V3Api
+from vard_http._api.v3.backend.tokens import make_tokens
+from vard_http._api.v3.rpc.grpc_only import GrpcOnlyHandler
+from vard_http._api.vard import VardServer
+from vard_http._config import Config
+from vard_http._history.erasure import HistoryEraser
+from vard_http._listener import BoundSocket, ConnectionLimiter, Http1Connection, bind, serve
+from vard_http._listener.limits import memory_budget, stream_limit
+from vard_http._listener.listeners import bound_urls
+from vard_http._listener.tls import TlsContexts, TlsSettings, client_settings, peer_settings
+from vard_http._peer import HandshakeGuard, PeerListener
+from vard_http._peer.reverse import ReverseConnections
+from vard_http._rejoin.detection import LossDetector
+from vard_http._rejoin.forcing import may_force
+from vard_http._rejoin.reading import read_flags
+from vard_http._rejoin.repair import Repair, wait_until_rejoined
+from vard_http._replica import ServerReplica, StartError
+from vard_http._replica.errors import DataLost
+from vard_http._replica.start import load_replica
+from vard_http._resize.joining import become_voter, request_addition
 from vard_http._server import features
 from vard_http._server.backups import check_backup_settings, expect_old_backups
 from vard_http._server.discovery import discover_cluster
@@ -74,6 +62,18 @@ from vard_http._server.ports import (
 from vard_http._server.process import max_connections
 from vard_http._server.starting import add_gates
 from vard_http._server.v2_data import agree_on_v2_data
+from vard_http._standby.service import StandbyService
+from vard_http._standby.startup import (
+    check_may_follow,
+    check_standby_settings,
+    serve_once_promoted,
+)
+from vard_http._storage import Identity, exists
+from vard_http._storage.errors import StorageInDoubt, is_damage
+from vard_http._storage.notes import Notes
+from vard_http._storage.sql import require_sqlite
+from vard_http._util import threads
+from vard_http._util.logger import Logger
 
 if TYPE_CHECKING:
     from vard_http._server.v2_on_v3 import V2OnV3
@@ -184,7 +184,7 @@ class Member:
         self._tokens = make_tokens(config)
         if config.http_server == "aiohttp":
             # The import takes long enough to delay heartbeats, so it precedes the start of Raft.
-            importlib.import_module("vard_http._apis.httpapi.aiohttp_server")
+            importlib.import_module("vard_http._api.aiohttp_app.server")
         self._bind("peer", config.listen_peer_urls)
         self._bind("client", config.listen_client_urls)
         self._bind("client-http", config.listen_client_http_urls)
@@ -509,7 +509,7 @@ class Member:
         http2_factory = self.v3.make_connection if with_grpc else None
         if self.config.http_server == "aiohttp":
             # The default server starts faster because it does not import aiohttp.
-            from vard_http._apis.httpapi.aiohttp_server import serve_with_aiohttp
+            from vard_http._api.aiohttp_app.server import serve_with_aiohttp
 
             frontend = await serve_with_aiohttp(
                 self, sockets, self.client_tls, limiter, http2_factory=http2_factory

@@ -14,26 +14,26 @@ from typing import NamedTuple
 
 import click
 
-from vard_http._base.config import Config
-from vard_http._base.config.identity import format_id
-from vard_http._features.backup import TransferError
-from vard_http._features.backup.archive import SUFFIX, ArchiveReader
-from vard_http._features.backup.continuous.pieces import FULL, parse_piece
-from vard_http._features.backup.places import encryption
-from vard_http._features.backup.places.address import locate, open_place
-from vard_http._features.backup.places.place import StoredFile
-from vard_http._features.backup.places.times import STAMP_PATTERN, format_time
-from vard_http._features.backup.places.transfer import Source
-from vard_http._features.backup.recovery.catalog import Timeline, file_time, read_single
-from vard_http._features.backup.restore_options import parse_restore_arguments
-from vard_http._features.rejoin.start.facts import (
+from vard_http._backup import TransferError
+from vard_http._backup.archive import SUFFIX, ArchiveReader
+from vard_http._backup.continuous.pieces import FULL, parse_piece
+from vard_http._backup.locations import encryption
+from vard_http._backup.locations.address import locate, open_place
+from vard_http._backup.locations.location import StoredFile
+from vard_http._backup.locations.times import STAMP_PATTERN, format_time
+from vard_http._backup.locations.transfer import Source
+from vard_http._backup.recovery.catalog import Timeline, file_time, read_single
+from vard_http._backup.restore_options import parse_restore_arguments
+from vard_http._config import Config
+from vard_http._config.identity import format_id
+from vard_http._rejoin.start.facts import (
     Backups,
     BackupsUnknown,
     NewerBackup,
     NoNewerBackup,
 )
-from vard_http._member.statemachine import ServerMachine
-from vard_http._member.statemachine.appliers import chunk_kind
+from vard_http._statemachine import ServerMachine
+from vard_http._statemachine.appliers import chunk_kind
 
 
 class _Series(NamedTuple):

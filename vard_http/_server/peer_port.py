@@ -3,10 +3,10 @@
 from collections.abc import Callable
 from typing import Final, cast
 
-from vard_http._member.net import BrokenBody, RequestHandler
-from vard_http._member.net.connection import Http1Connection
-from vard_http._member.net.limits import ConnectionLimiter, UpgradedProtocol
-from vard_http._member.peer import PeerListener, handshake
+from vard_http._listener import BrokenBody, RequestHandler
+from vard_http._listener.connection import Http1Connection
+from vard_http._listener.limits import ConnectionLimiter, UpgradedProtocol
+from vard_http._peer import PeerListener, handshake
 
 _RAFT_PATH: Final = handshake.PATH.encode()
 

@@ -6,14 +6,14 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from vard_http import __version__
-from vard_http._base.config import Config
-from vard_http._base.config.urls import address_of, scheme_of
-from vard_http._base.util import manual
-from vard_http._base.util.logger import Logger
-from vard_http._member.net import BoundSocket
-from vard_http._member.net.listeners import bound_urls
-from vard_http._member.net.tls import TlsContexts
-from vard_http._member.net.tls.server import max_handshakes
+from vard_http._config import Config
+from vard_http._config.urls import address_of, scheme_of
+from vard_http._listener import BoundSocket
+from vard_http._listener.listeners import bound_urls
+from vard_http._listener.tls import TlsContexts
+from vard_http._listener.tls.server import max_handshakes
+from vard_http._util import manual
+from vard_http._util.logger import Logger
 
 log = Logger("server")
 

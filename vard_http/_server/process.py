@@ -9,8 +9,8 @@ import socket
 from collections.abc import Awaitable, Mapping
 from typing import Final, TypeVar
 
-from vard_http._base.util.logger import Logger
-from vard_http._member.replica import StartError
+from vard_http._replica import StartError
+from vard_http._util.logger import Logger
 
 log = Logger("notify")
 

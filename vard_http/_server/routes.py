@@ -1,7 +1,7 @@
 """Lists the whole HTTP API: every path with its methods, its handler and its guard.
 
-`_apis.httpapi.app.create_app` turns these routes into an aiohttp application, and the built-in
-listener (`_apis.httpapi.handler`) serves the same ones. A guard authorizes the client before the
+`_api.aiohttp_app.app.create_app` turns these routes into an aiohttp application, and the built-in
+listener (`_api.http.handler`) serves the same ones. A guard authorizes the client before the
 handler runs. Keys have no guard, because their permissions depend on the operation that the handler
 parses.
 """
@@ -9,30 +9,31 @@ parses.
 from functools import partial
 from typing import Final
 
-from vard_http._apis.httpapi import diagnostics, probes, purge
-from vard_http._apis.httpapi.key_history import history
-from vard_http._apis.httpapi.metrics import metrics
-from vard_http._apis.httpapi.service import Service, on_v2, serve_keys
-from vard_http._apis.v2 import auth, members
-from vard_http._apis.v2.keys import MAX_FORM_BYTES
-from vard_http._apis.v3.assembly import PREFIXES as V3_PREFIXES
-from vard_http._apis.v3.assembly import V3Api
-from vard_http._apis.v3.services.catalog import PATHS as V3_PATHS
-from vard_http._apis.v3.services.catalog import RPCS
-from vard_http._apis.v3.services.catalog import WAITING_PATHS as V3_WAITING_PATHS
-from vard_http._apis.web.route_table import ANY_METHOD, Route
-from vard_http._features.backup import endpoint as backup
-from vard_http._features.monitoring.reports.endpoints import MAX_BODY_BYTES, ReportEndpoints
-from vard_http._features.standby import service as standby
-from vard_http._features.standby.messages import PATH as STANDBY_PATH
-from vard_http._features.ui import WebUi
-from vard_http._features.ui.access import account
-from vard_http._features.ui.events import events
-from vard_http._features.ui.manual import manual_page
-from vard_http._features.ui.routes import move_leader, redirect_browser, relay
-from vard_http._features.ui.tree import search, tree
-from vard_http._member.net.fairness import costs
-from vard_http._member.replica.maintenance.history_erasure import HistoryEraser
+from vard_http._api.common.route_table import ANY_METHOD, Route
+from vard_http._api.http import diagnostics, probes
+from vard_http._api.http.metrics import metrics
+from vard_http._api.http.service import Service, on_v2, serve_keys
+from vard_http._api.v2 import auth, members
+from vard_http._api.v2.keys import MAX_FORM_BYTES
+from vard_http._api.v3.assembly import PREFIXES as V3_PREFIXES
+from vard_http._api.v3.assembly import V3Api
+from vard_http._api.v3.services.catalog import PATHS as V3_PATHS
+from vard_http._api.v3.services.catalog import RPCS
+from vard_http._api.v3.services.catalog import WAITING_PATHS as V3_WAITING_PATHS
+from vard_http._backup import endpoint as backup
+from vard_http._history import purge
+from vard_http._history.endpoint import history
+from vard_http._history.erasure import HistoryEraser
+from vard_http._listener.fairness import costs
+from vard_http._monitoring.reports.endpoints import MAX_BODY_BYTES, ReportEndpoints
+from vard_http._standby import service as standby
+from vard_http._standby.messages import PATH as STANDBY_PATH
+from vard_http._ui import WebUi
+from vard_http._ui.access import account
+from vard_http._ui.events import events
+from vard_http._ui.manual import manual_page
+from vard_http._ui.routes import move_leader, redirect_browser, relay
+from vard_http._ui.tree import search, tree
 
 _v2 = partial(Route, v2=True)
 _monitoring = partial(Route, monitoring=True)

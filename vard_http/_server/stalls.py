@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from types import FrameType
 from typing import TYPE_CHECKING, Final
 
-from vard_http._apis.httpapi.metrics import family
-from vard_http._base.util import clocks, threads
-from vard_http._base.util.logger import Logger
+from vard_http._api.http.metrics import family
+from vard_http._util import clocks, threads
+from vard_http._util.logger import Logger
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

@@ -8,10 +8,7 @@ import asyncio
 import gc
 import signal
 
-from vard_http._base.config import Config
-from vard_http._base.util.logger import Logger
-from vard_http._base.util.memory_limit import memory_limit_bytes
-from vard_http._base.util.system import raise_open_file_limit
+from vard_http._config import Config
 from vard_http._server.heap import freeze_growing_index, frozen_afterwards, tune_allocation
 from vard_http._server.member import Member
 from vard_http._server.ports import log_start
@@ -21,6 +18,9 @@ from vard_http._server.process import (
     stop_signal,
     unless_stopped,
 )
+from vard_http._util.logger import Logger
+from vard_http._util.memory_limit import memory_limit_bytes
+from vard_http._util.system import raise_open_file_limit
 
 log = Logger("server")
 

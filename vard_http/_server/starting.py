@@ -2,11 +2,11 @@
 
 from collections.abc import Callable, Mapping
 
-from vard_http._apis.httpapi.probes import answer_while_starting
-from vard_http._base.config import Config
-from vard_http._member.net.gate import Gate
-from vard_http._member.net.listeners import BACKLOG, BoundSocket, serve
-from vard_http._member.net.tls import TlsContexts
+from vard_http._api.http.probes import answer_while_starting
+from vard_http._config import Config
+from vard_http._listener.gate import Gate
+from vard_http._listener.listeners import BACKLOG, BoundSocket, serve
+from vard_http._listener.tls import TlsContexts
 from vard_http._server.process import max_connections
 
 

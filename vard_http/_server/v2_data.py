@@ -8,11 +8,9 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from vard_http._base.gocompat.encoding import KEYS_PREFIX
-from vard_http._base.util import clocks
-from vard_http._base.util.formatting import summarize_paths
-from vard_http._member.replica import ReplicaError, ServerReplica, StartError, await_callback
-from vard_http._member.statemachine.v2 import (
+from vard_http._gocompat.encoding import KEYS_PREFIX
+from vard_http._replica import ReplicaError, ServerReplica, StartError, await_callback
+from vard_http._statemachine.v2 import (
     Command,
     Create,
     Delete,
@@ -21,6 +19,8 @@ from vard_http._member.statemachine.v2 import (
     Store,
     StoreError,
 )
+from vard_http._util import clocks
+from vard_http._util.formatting import summarize_paths
 
 V2_DATA_SETTING_PATH: Final = b"/0/v2-data"
 """The v2 store holds the cluster's value of `--v2-data` at this path."""

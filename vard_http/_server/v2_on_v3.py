@@ -3,14 +3,14 @@
 import asyncio
 from typing import Any
 
-from vard_http._apis.gateway.backend import GatewayBackend
-from vard_http._apis.gateway.protocol import Upstream
-from vard_http._apis.gateway.upstream import UpstreamWatcher
-from vard_http._apis.gateway.users import ONLY_V2_AUTH, GatewayService, has_only_v2_auth
-from vard_http._apis.v2.backend import MemberBackend, OutcomeCallback
-from vard_http._base.util.logger import Logger
-from vard_http._member.replica import ServerReplica
-from vard_http._member.statemachine.v2 import Command
+from vard_http._api.v2.backend import MemberBackend, OutcomeCallback
+from vard_http._api.v2_gateway.backend import GatewayBackend
+from vard_http._api.v2_gateway.protocol import Upstream
+from vard_http._api.v2_gateway.upstream import UpstreamWatcher
+from vard_http._api.v2_gateway.users import ONLY_V2_AUTH, GatewayService, has_only_v2_auth
+from vard_http._replica import ServerReplica
+from vard_http._statemachine.v2 import Command
+from vard_http._util.logger import Logger
 
 log = Logger("gateway")
 

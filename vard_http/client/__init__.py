@@ -1,7 +1,7 @@
 """Clients for both APIs of vard_http and etcd: this package exports those of v2, and `v3` its own.
 
-`Client` blocks and `AsyncClient` is for asyncio. They need only the standard library, and may
-import only `_base`. docs/guides/python-client.md is the user guide.
+`Client` blocks and `AsyncClient` is for asyncio. They need only the standard library.
+docs/guides/python-client.md is the user guide.
 
 Start with operations.py, which assembles the clients from the calls in keys.py, cluster.py and
 accounts.py. transport/ sends them.

@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Self, TypedDict, TypeVar, Unpack
 
-from vard_http._base.dial.tls import Tls
-from vard_http._base.util.invisible import clean_variables
+from vard_http._dial.tls import Tls
+from vard_http._util.invisible import clean_variables
 from vard_http.client import cluster, requests
 from vard_http.client.key_api import KeyApi
 from vard_http.client.model import Member

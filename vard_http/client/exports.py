@@ -1,6 +1,6 @@
 """Lists the names that the package `vard_http.client` exports."""
 
-from vard_http._base.dial.tls import Tls as Tls
+from vard_http._dial.tls import Tls as Tls
 from vard_http.client.errors import ApiError as ApiError
 from vard_http.client.errors import ClientError as ClientError
 from vard_http.client.errors import ClusterUnavailable as ClusterUnavailable

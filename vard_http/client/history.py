@@ -6,7 +6,7 @@ Key history is an extension of vard_http. etcd does not have it.
 from base64 import b64decode, b64encode
 from typing import Any, NamedTuple
 
-from vard_http._base.undo import OldKey, Past
+from vard_http._undo.plan import OldKey, Past
 from vard_http.client.requests import Call, json_request, raw
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from vard_http._base.util.randomness import secure_rng
+from vard_http._util.randomness import secure_rng
 from vard_http.client import errors, keys
 from vard_http.client.model import Node, Result
 from vard_http.client.requests import Call, clean_key

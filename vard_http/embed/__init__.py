@@ -7,10 +7,10 @@
 
 docs/guides/embedding.md is the guide. The fixtures for pytest are in `vard_http.pytest_plugin`.
 
-The package may import `_server` and the layers below that. Start with server.py.
+Start with server.py.
 """
 
-from vard_http._base.config import ConfigError
+from vard_http._config import ConfigError
 from vard_http.embed.cluster import Cluster, ClusterMember, NoLeader
 from vard_http.embed.server import Server
 from vard_http.embed.settings import Settings

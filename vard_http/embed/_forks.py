@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
-from vard_http._base.util import system
+from vard_http._util import system
 
 T = TypeVar("T")
 R = TypeVar("R")

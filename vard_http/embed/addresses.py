@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from contextlib import ExitStack
 from typing import Final
 
-from vard_http._base.config.urls import address_of, scheme_of
-from vard_http._base.gocompat.host_port import split_host_port
+from vard_http._config.urls import address_of, scheme_of
+from vard_http._gocompat.host_port import split_host_port
 
 LOOPBACK: Final = "127.0.0.1"
 

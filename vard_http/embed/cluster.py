@@ -10,11 +10,11 @@ from typing import Any, Final, Self, Unpack
 
 import msgspec
 
-from vard_http._base.config.urls import address_of
-from vard_http._base.gocompat.host_port import split_host_port
-from vard_http._base.util import clocks
-from vard_http._base.util.files import atomic_write, create_directory
-from vard_http._member.replica import ServerReplica
+from vard_http._config.urls import address_of
+from vard_http._gocompat.host_port import split_host_port
+from vard_http._replica import ServerReplica
+from vard_http._util import clocks
+from vard_http._util.files import atomic_write, create_directory
 from vard_http.embed._forks import closed_in_children
 from vard_http.embed.addresses import DISCOVERY_SETTINGS, LOOPBACK
 from vard_http.embed.keywords import format_settings

@@ -4,10 +4,10 @@ import os
 from collections.abc import Mapping
 from datetime import timedelta
 
-from vard_http._base.config import Config, ConfigError, load
-from vard_http._base.config.near_misses import NEVER_EMPTY
-from vard_http._base.config.setting import DURATION, KINDS, Setting
-from vard_http._base.config.table import FILE_SETTINGS, hint
+from vard_http._config import Config, ConfigError, load
+from vard_http._config.near_misses import NEVER_EMPTY
+from vard_http._config.setting import DURATION, KINDS, Setting
+from vard_http._config.table import FILE_SETTINGS, hint
 
 _TIME_KINDS = (DURATION, KINDS["retention"])
 

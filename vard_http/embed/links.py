@@ -28,8 +28,8 @@ from typing import Final
 
 import msgspec
 
-from vard_http._member.peer.handshake import MAX_HEAD_BYTES, HandshakeRejected, parse_request
-from vard_http._member.replica.peer_calls import SENDER_HEADER
+from vard_http._peer.handshake import MAX_HEAD_BYTES, HandshakeRejected, parse_request
+from vard_http._replica.peer_calls import SENDER_HEADER
 
 Link = tuple[str, str]
 """A link is a pair of member names: the source and the target."""

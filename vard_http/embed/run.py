@@ -5,12 +5,12 @@ import socket
 from concurrent.futures import Future
 from pathlib import Path
 
-from vard_http._base.config import Config
-from vard_http._base.config.log.setup import embedded_log
-from vard_http._base.util.logger import Logger
-from vard_http._member.replica import StartError
-from vard_http._member.storage.lock import LOCK_FILE
+from vard_http._config import Config
+from vard_http._config.log.setup import embedded_log
+from vard_http._replica import StartError
 from vard_http._server.member import Member
+from vard_http._storage.lock import LOCK_FILE
+from vard_http._util.logger import Logger
 from vard_http.embed._forks import closed_in_children
 
 log = Logger("embed")

@@ -10,9 +10,9 @@ from typing import NamedTuple, Self, Unpack
 
 import uvloop
 
-from vard_http._base.config import Config
-from vard_http._base.config.urls import address_of
-from vard_http._base.gocompat.host_port import split_host_port
+from vard_http._config import Config
+from vard_http._config.urls import address_of
+from vard_http._gocompat.host_port import split_host_port
 from vard_http._server.member import Member
 from vard_http.embed.addresses import local_url, with_addresses
 from vard_http.embed.keywords import format_settings, make_config

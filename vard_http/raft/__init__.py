@@ -5,8 +5,7 @@ Verdi project, and cite its definitions by name. "Thesis" refers to Diego Ongaro
 "Consensus: Bridging Theory and Practice" (2014). As in both sources, a "server" or "node" is a
 member of the cluster. docs/internals/raft.md lists the departures from Raft.v and their reasons.
 
-The package may import `_base`, but nothing that uses I/O, a clock or randomness. Start with
-core.py.
+Start with core.py.
 """
 
 from vard_http.raft.configuration import (

@@ -27,8 +27,7 @@ import sys, vard_http.client.v3
 mine = {name.partition(".")[0] for name in sys.modules}
 print(*sorted(mine - sys.stdlib_module_names - set(sys.argv[1].split())))
 print(*sorted(name for name in sys.modules if name.startswith("vard_http.")
-    and name != "vard_http._base"
-    and not {"client", "dial", "util"} & set(name.split(".")[1:3])))
+    and name.split(".")[1] not in ("client", "_dial", "_util")))
 """
 
 

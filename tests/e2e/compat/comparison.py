@@ -1,6 +1,6 @@
 """Runs the same step with two clients and compares the outcomes.
 
-tests/e2e/compat uses it to compare two servers, and tests/e2e/ctl uses it to compare two clients.
+tests/e2e/compat uses it to compare two servers, and tests/e2e/vardctl to compare two clients.
 """
 
 from __future__ import annotations

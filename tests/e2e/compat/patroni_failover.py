@@ -44,7 +44,7 @@ from tests.harness.servers.ports import lease_port
 from tests.harness.servers.processes import Server
 from tests.harness.servers.standby import kill_command, vardctl
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._programs.ctl.commands.coordination.pidfd import pidfd_open, pidfd_send_signal
+from vard_http._vardctl.commands.coordination.pidfd import pidfd_open, pidfd_send_signal
 
 # These are the smallest ttl and loop_wait that Patroni accepts, which makes the failover fast.
 TTL_SECONDS = 20

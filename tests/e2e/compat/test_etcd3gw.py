@@ -8,8 +8,8 @@ from etcd3gw.watch import Watcher
 
 from tests.harness.servers.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.jsonpb import to_json
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.jsonpb import to_json
 
 pytestmark = pytest.mark.ci
 

@@ -13,7 +13,6 @@ from http import HTTPStatus
 
 import pytest
 
-from tests.e2e.cluster.membership import NO_RECONFIG_CHECK
 from tests.e2e.compat.comparison import (
     KINDS,
     STABLE_LEADER,
@@ -34,6 +33,7 @@ from tests.e2e.compat.etcdctl_commands import (
 from tests.harness.clients.load import fill
 from tests.harness.clients.v2 import get
 from tests.harness.servers.cluster import Cluster
+from tests.harness.servers.membership import NO_RECONFIG_CHECK
 from tests.harness.servers.processes import start_server
 from tests.harness.waiting import wait_until
 

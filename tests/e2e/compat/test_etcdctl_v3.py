@@ -10,12 +10,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.e2e.cluster.membership import NO_RECONFIG_CHECK
 from tests.e2e.compat.comparison import STABLE_LEADER, assert_same_outcome, cluster_pair
 from tests.e2e.compat.etcdctl import Outcome, Step, Watch, ctl
 from tests.e2e.compat.etcdctl_v3 import EtcdctlV3
 from tests.e2e.compat.etcdctl_v3_commands import STEPS, THREE_MEMBERS, txn
 from tests.harness.servers.cluster import running_cluster
+from tests.harness.servers.membership import NO_RECONFIG_CHECK
 from tests.harness.servers.processes import start_server
 
 pytestmark = [pytest.mark.etcd, pytest.mark.ci]

@@ -23,7 +23,7 @@ from tests.harness.clients.v3_messages import GatewayStream, Json, compared_head
 from tests.harness.servers.processes import Server
 from tests.harness.servers.readiness import is_ready
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._base.config import load
+from vard_http._config import load
 from vard_http._server.member import Member
 
 

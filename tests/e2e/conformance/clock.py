@@ -10,11 +10,11 @@ from contextlib import contextmanager
 from unittest.mock import patch
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._apis.gateway import backend
-from vard_http._apis.gateway.mirror import TreeMirror
-from vard_http._base.util import clocks
-from vard_http._member.replica.cycle import periodic
-from vard_http._member.statemachine.machine import ServerMachine
+from vard_http._api.v2_gateway import backend
+from vard_http._api.v2_gateway.mirror import TreeMirror
+from vard_http._replica.cycle import periodic
+from vard_http._statemachine.machine import ServerMachine
+from vard_http._util import clocks
 from vard_http.client.v3 import keys
 
 TICK_SECONDS = 0.02

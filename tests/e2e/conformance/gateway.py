@@ -17,10 +17,10 @@ from tests.harness.servers.processes import Kind, Server, start_server
 from tests.harness.servers.readiness import is_ready
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http._apis.gateway import upstream, users
-from vard_http._apis.gateway.layout import SYNC_KEY
-from vard_http._base.config import load
-from vard_http._server.commands import read_gateway_options
+from vard_http._api.v2_gateway import upstream, users
+from vard_http._api.v2_gateway.layout import SYNC_KEY
+from vard_http._cli.gateway import read_gateway_options
+from vard_http._config import load
 from vard_http._server.gateway import UpstreamConfig, run_gateway
 
 V3Call = tuple[str, dict[str, Any]]

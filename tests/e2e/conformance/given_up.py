@@ -11,7 +11,7 @@ from functools import partial
 from tests.harness.clients.v3 import get, post_v3, put, to_base64
 from tests.harness.clients.v3_messages import Client
 from tests.harness.clients.wire import FORM, request_bytes
-from vard_http._apis.v3.services.catalog import PATHS
+from vard_http._api.v3.services.catalog import PATHS
 
 DEADLINE_SECONDS = 0.6
 

@@ -9,7 +9,6 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.e2e.cluster.proxied_cluster import proxied_cluster
 from tests.e2e.conformance.given_up import (
     CHANGES,
     CLUSTER_CHANGES,
@@ -21,10 +20,11 @@ from tests.e2e.conformance.given_up import (
     grpc_cancel,
     http_close,
 )
+from tests.e2e.faults.proxied_cluster import proxied_cluster
 from tests.harness.clients.rpc import Rpc
 from tests.harness.clients.v3 import get, post_v3, to_base64
 from tests.harness.waiting import wait_until
-from vard_http._base.pb.messages import PutRequest, PutResponse
+from vard_http._protobuf.messages import PutRequest, PutResponse
 
 pytestmark = pytest.mark.etcd
 

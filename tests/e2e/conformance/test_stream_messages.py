@@ -17,7 +17,7 @@ from tests.harness.clients.v3 import post_v3, put, to_base64
 from tests.harness.clients.v3_messages import Client, Stream
 from tests.harness.servers.processes import start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._apis.v3.services.catalog import PATHS
+from vard_http._api.v3.services.catalog import PATHS
 
 pytestmark = pytest.mark.etcd
 

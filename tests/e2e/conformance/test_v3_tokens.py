@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from tests.harness.clients.v3 import enable_auth, log_in, post_v3, to_base64
 from tests.harness.servers.processes import Server, start_server
-from vard_http._apis.v3.backend.tokens import make_tokens
-from vard_http._base.config import ConfigError, load
+from vard_http._api.v3.backend.tokens import make_tokens
+from vard_http._config import ConfigError, load
 
 pytestmark = [pytest.mark.etcd, pytest.mark.ci]
 

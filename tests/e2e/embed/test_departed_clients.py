@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._member.statemachine.v2 import Listing
+from vard_http._statemachine.v2 import Listing
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.ci

@@ -19,7 +19,7 @@ from tests.e2e.embed.requests import call, connect, get, put, send
 from tests.harness.clients.channels import open_channel
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http._member.storage import StorageError, StorageFailed
+from vard_http._storage import StorageError, StorageFailed
 from vard_http.embed import ConfigError, Server
 
 pytestmark = pytest.mark.smoke

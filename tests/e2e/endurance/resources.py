@@ -12,10 +12,10 @@ from typing import Final
 
 import msgspec
 
-from tests.e2e.cluster.growth import ALLOWED_BYTES, directory_bytes, file_statuses, find_growth
-from tests.e2e.cluster.process_stats import memory_bytes
+from tests.e2e.endurance.growth import ALLOWED_BYTES, directory_bytes, file_statuses, find_growth
 from tests.e2e.endurance.site import BACKUPS_KEPT, Site
 from tests.e2e.faults.checks import Verdict, expect_none
+from tests.harness.servers.process_stats import memory_bytes
 
 ALLOWED_GROWTH: Final = {"memory": ALLOWED_BYTES, "disk": ALLOWED_BYTES, "files": 10}
 

@@ -11,10 +11,10 @@ import grpc
 
 from tests.e2e.faults.http import CONNECT_SECONDS, REQUEST_TIMEOUT_SECONDS, NoResponse, NotSent
 from tests.harness.clients.channels import open_async_channel
-from vard_http._apis.v3.services.catalog import PATHS
-from vard_http._base.pb import jsonpb
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import decode, encode
+from vard_http._api.v3.services.catalog import PATHS
+from vard_http._protobuf import jsonpb
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import decode, encode
 
 # The history would be wrong if grpcio sent a write twice.
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import sys
 
-from vard_http._member.peer import codec, outbound
-from vard_http._member.replica.disk import snapshotter
-from vard_http._member.storage import log
-from vard_http._programs import cli
+from vard_http._cli import main as cli
+from vard_http._peer import codec, outbound
+from vard_http._replica.disk import snapshotter
+from vard_http._storage import log
 
 SMALL_LIMITS = (
     (codec, "MAX_FRAME_BYTES", 11 << 20),

@@ -19,7 +19,7 @@ from tests.e2e.faults.shim import MISSING, Policy, compiled
 CI_SECONDS = {3: 15.0, 5: 8.0}
 LONG_FAULTS = ["pause-leader", "hang-leader-disk", "compact-restart"]
 CI_FAULTS = sorted(FAULTS.keys() - {"fall-behind", *LONG_FAULTS})
-"""The long faults are excluded. tests/e2e/cluster/test_large_backlog.py covers fall-behind."""
+"""The long faults are excluded. tests/e2e/peer/test_large_backlog.py covers fall-behind."""
 
 
 def run_campaign(plan: Plan, out: Path) -> Report:

@@ -20,8 +20,8 @@ from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import Server
 from tests.harness.servers.standby import await_equal, await_status, client, url_of
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._base.util import clocks
-from vard_http._features.backup.places.times import format_time
+from vard_http._backup.locations.times import format_time
+from vard_http._util import clocks
 from vard_http.embed import Server as EmbeddedServer
 
 DAY_NS = 24 * 3600 * 10**9
@@ -47,7 +47,7 @@ def restore(server, line, old=None):
             sys.executable,
             "-P",
             "-m",
-            "vard_http._programs.ctl",
+            "vard_http._vardctl",
             "--endpoints",
             url_of(server),
         ]

@@ -23,9 +23,9 @@ from tests.e2e.faults.workload import Client, ClientContext, RegisterClient
 from tests.harness.clients.channels import open_channel
 from tests.harness.clients.http1 import Response
 from tests.harness.clients.v3 import to_base64
-from vard_http._base.pb.administration import HashKVRequest, HashKVResponse
-from vard_http._base.pb.protobuf import decode, encode
-from vard_http._member.storage.values import LARGE_VALUE_BYTES
+from vard_http._protobuf.administration import HashKVRequest, HashKVResponse
+from vard_http._protobuf.protobuf import decode, encode
+from vard_http._storage.values import LARGE_VALUE_BYTES
 
 DIRECTORY: Final = "v3"
 LOCK: Final = "/v3/lock"

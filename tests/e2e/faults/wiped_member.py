@@ -15,8 +15,8 @@ from itertools import count
 
 from tests.harness.clients.channels import open_channel
 from tests.harness.servers.namespaces import SlowLink
-from vard_http._base.pb import administration, messages
-from vard_http._base.pb.protobuf import decode, encode
+from vard_http._protobuf import administration, messages
+from vard_http._protobuf.protobuf import decode, encode
 
 FLAGS = ("--auto-rejoin", f"--quota-backend-bytes={8 << 30}")
 TXN_BYTES = 1 << 19

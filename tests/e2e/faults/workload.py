@@ -17,8 +17,8 @@ from tests.e2e.faults.http import Connection, NoResponse, NotSent, parsed
 from tests.e2e.faults.register import Kind, Request, Result, State
 from tests.harness.clients.http1 import Response
 from tests.harness.linearizability import Operation
-from vard_http._member.replica import DiskFull
-from vard_http._member.statemachine.mvcc.errors import (
+from vard_http._replica import DiskFull
+from vard_http._statemachine.mvcc.errors import (
     NOT_FOUND,
     OUT_OF_RANGE,
     RESOURCE_EXHAUSTED,

@@ -3,8 +3,8 @@
 import functools
 from typing import NamedTuple
 
-from vard_http._apis.v3.services.catalog import RPCS
-from vard_http._apis.v3.services.declaration import Shape
+from vard_http._api.v3.services.catalog import RPCS
+from vard_http._api.v3.services.declaration import Shape
 from vard_http.embed import Server
 
 STREAM_REQUESTS = {

@@ -11,8 +11,8 @@ from tests.e2e.inputs.values import text
 from tests.harness.clients.rpc import Rpc
 from tests.harness.clients.wire import Incoming, ReadTimeout
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._base.pb import administration as pb
-from vard_http._base.pb.protobuf import encode
+from vard_http._protobuf import administration as pb
+from vard_http._protobuf.protobuf import encode
 
 PASSWORD = "password"
 

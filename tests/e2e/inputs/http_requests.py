@@ -8,9 +8,9 @@ from urllib.parse import quote, urlencode
 from tests.e2e.inputs.catalog import MAY_BLOCK, catalog
 from tests.e2e.inputs.values import text
 from tests.harness.clients.wire import FORM
-from vard_http._apis.httpapi.history_request import HistoryQuery
-from vard_http._apis.v3.services.catalog import PATHS
-from vard_http._features.monitoring.reports import messages as reports
+from vard_http._api.v3.services.catalog import PATHS
+from vard_http._history.request import HistoryQuery
+from vard_http._monitoring.reports import messages as reports
 
 REPORTS = {
     query.__name__.removesuffix("Query").lower(): query for query in reports.Query.__subclasses__()

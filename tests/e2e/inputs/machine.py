@@ -16,8 +16,8 @@ from tests.e2e.inputs.client import Client
 from tests.e2e.inputs.http_requests import requests_for
 from tests.e2e.inputs.system import System
 from tests.e2e.inputs.values import AWKWARD, Values
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 
 HUGE_BYTES = 600_000
 

@@ -2,8 +2,8 @@
 
 import sys
 
-from vard_http._member.replica.disk import snapshotter
-from vard_http._programs import cli
+from vard_http._cli import main as cli
+from vard_http._replica.disk import snapshotter
 
 if __name__ == "__main__":
     snapshotter.RETAINED_LOG_BYTES = 1 << 20

@@ -12,9 +12,9 @@ from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.ports import lease_port
 from tests.harness.servers.processes import Server
 from tests.harness.waiting import wait_until
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import decode
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import decode
 
 SNAPSHOT_COUNT = 30
 

@@ -10,8 +10,8 @@ from tests.e2e.inputs.client import Client
 from tests.e2e.inputs.output import read_reports, run_vardctl
 from tests.e2e.inputs.system import System
 from tests.e2e.inputs.values import LATIN_1, SET_TITLE, Values
-from vard_http._base.pb.administration import MemberAddRequest
-from vard_http._base.pb.messages import PutRequest
+from vard_http._protobuf.administration import MemberAddRequest
+from vard_http._protobuf.messages import PutRequest
 
 
 def test_requests_and_steps_in_a_generated_order():

@@ -5,8 +5,8 @@ from contextlib import closing
 import pytest
 
 from tests.e2e.inputs.system import System
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 
 MB = 1_000_000
 QUOTA_BYTES = 20 * MB

@@ -9,9 +9,9 @@ import enum
 
 import msgspec.inspect
 
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import UINT32, UINT64, fields, is_message
-from vard_http._member.statemachine.mvcc.validation import LARGE_TXN_OPERATIONS
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import UINT32, UINT64, fields, is_message
+from vard_http._statemachine.mvcc.validation import LARGE_TXN_OPERATIONS
 
 SET_TITLE = b"\x1b]0;title\x07"
 """A terminal that receives this sequence unescaped changes its window's title."""

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from tests.e2e.kubernetes.apiserver import StoreAccess
 from tests.e2e.kubernetes.process import WAIT_TIMEOUT_SECONDS
 from tests.harness.clients.channels import open_channel
-from vard_http._base.pb.messages import PutRequest, RangeRequest
-from vard_http._base.pb.protobuf import Message, encode
+from vard_http._protobuf.messages import PutRequest, RangeRequest
+from vard_http._protobuf.protobuf import Message, encode
 
 FLOOD_PREFIX = "/flood/"
 FLOOD_KEYS = 10_000

@@ -136,7 +136,7 @@ def _client_flags(cluster: Cluster, pods: list[Pod]) -> list[object]:
 
 
 def _vardctl(cluster: Cluster, standbys: list[Pod], *arguments: str) -> None:
-    program = (sys.executable, "-m", "vard_http._programs.ctl")
+    program = (sys.executable, "-m", "vard_http._vardctl")
     run([*program, *_client_flags(cluster, standbys), "standby", *arguments], {})
 
 

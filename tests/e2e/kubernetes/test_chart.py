@@ -15,9 +15,9 @@ from tests.e2e.kubernetes.pods import expand
 from tests.e2e.kubernetes.process import Failure
 from tests.e2e.kubernetes.stateful_set import STATEFUL_SET
 from vard_http import __version__
-from vard_http._base.config import load
-from vard_http._features.resize.command import resize
-from vard_http._features.resize.rollout import Rollout
+from vard_http._cli.resize import resize
+from vard_http._config import load
+from vard_http._resize.rollout import Rollout
 
 pytestmark = [
     pytest.mark.skipif(HELM is None, reason="needs helm; run `make helm`"),

@@ -20,7 +20,7 @@ from tests.e2e.kubernetes.process import Failure, run
 from tests.harness.paths import DOCS, ROOT
 from tests.harness.servers.secure import Authority
 from vard_http import __version__
-from vard_http._base.config import load
+from vard_http._config import load
 
 CLAIM = "3.5.24"
 

@@ -25,8 +25,8 @@ from tests.harness.clients.vardctl import run_with_environment
 from tests.harness.paths import ROOT
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http._features.monitoring.diagnosis import rules
-from vard_http._features.monitoring.diagnosis.poll import Observer, Prober
+from vard_http._monitoring.diagnosis import rules
+from vard_http._monitoring.diagnosis.poll import Observer, Prober
 from vard_http.client import AsyncClient
 
 ALERTS_FILE = ROOT / "config" / "prometheus" / "alerts.yml"

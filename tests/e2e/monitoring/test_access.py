@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.clients.reports import b64, enable_v3_auth, report, send, unb64, v3_client
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._features.monitoring.reports import endpoints
+from vard_http._monitoring.reports import endpoints
 from vard_http.client.v3 import accounts
 from vard_http.embed import Cluster, Server
 

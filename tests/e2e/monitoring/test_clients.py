@@ -20,8 +20,8 @@ from tests.harness.clients.reports import (
 )
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import encode
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import encode
 from vard_http.embed import Cluster, Server
 
 pytestmark = pytest.mark.smoke

@@ -7,9 +7,9 @@ import pytest
 
 from tests.harness.clients.reports import enable_v3_auth, kubernetes_value, v2_client, v3_client
 from tests.harness.clients.vardctl import run_with_environment
-from vard_http._member.net.fairness.queues import ClientId
-from vard_http._member.net.fairness.scheduler import FairScheduler
-from vard_http._programs.ctl.output.objects import binary_object_notice
+from vard_http._listener.fairness.queues import ClientId
+from vard_http._listener.fairness.scheduler import FairScheduler
+from vard_http._vardctl.output.objects import binary_object_notice
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.smoke

@@ -29,12 +29,12 @@ from tests.harness.servers.processes import Endpoint
 from tests.harness.servers.processes import Server as Process
 from tests.harness.servers.standby import drain
 from tests.harness.waiting import wait_until
-from vard_http._apis.v3.integrity import hash_check
-from vard_http._base.pb.fences import hand_back_fence
-from vard_http._features.backup.background.directory import BackupDirectory
-from vard_http._features.monitoring.diagnosis import rules
-from vard_http._features.monitoring.reports import statistics
-from vard_http._member.storage.log import LogTable
+from vard_http._api.v3.integrity import hash_check
+from vard_http._backup.scheduled.directory import BackupDirectory
+from vard_http._monitoring.diagnosis import rules
+from vard_http._monitoring.reports import statistics
+from vard_http._protobuf.fences import hand_back_fence
+from vard_http._storage.log import LogTable
 from vard_http.client import ClientError
 from vard_http.embed import Cluster, Server
 
@@ -138,7 +138,7 @@ def test_a_prefix_fills_a_store_that_recovers(tmp_path):
 @each_api
 def test_a_disk_fills(api, tmp_path, monkeypatch):
     free_bytes = mock.Mock(return_value=100 << 20)
-    monkeypatch.setattr("vard_http._member.replica.disk.disk.free_bytes", free_bytes)
+    monkeypatch.setattr("vard_http._replica.disk.disk.free_bytes", free_bytes)
     alerts = ["VardDiskLow", 'VardNoSpace,cause="disk"']
     with Server() as server:
         drill = Drill([server], tmp_path)
@@ -240,7 +240,7 @@ def test_members_die(api, tmp_path):
 
 
 def test_a_cluster_has_two_voters(tmp_path):
-    """tests/e2e/cluster/test_advice.py adds the third."""
+    """tests/e2e/rejoin/test_advice.py adds the third."""
     with Cluster(size=2) as cluster:
         drill = Drill(cluster, tmp_path)
         drill.finds("quorum.two-voters", "health.ok")
@@ -310,7 +310,7 @@ def test_an_added_member_never_starts(cluster, tmp_path):
     "finding", ["data.corrupt", "data.no-majority", "data.removed-member", "data.hand-back"]
 )
 def test_a_corrupt_alarm_is_raised(finding, server, tmp_path):
-    """tests/e2e/cluster/test_corruption.py covers the detection, and the rebuilding of a member."""
+    """tests/e2e/rejoin/test_corruption.py covers the detection, and the rebuilding of a member."""
     own_id = int(json.loads(send(server, "GET", "/ui/status")[1])["id"], 16)
     member = {
         "data.corrupt": own_id,
@@ -530,7 +530,7 @@ def test_a_member_reports_a_slow_network_or_checkpoint(alert, histogram, cluster
 
 @needs_second_address
 def test_a_client_leaks_watches(tmp_path, monkeypatch):
-    monkeypatch.setattr("vard_http._member.net.fairness.shares.REPORTED_SECONDS", 0)
+    monkeypatch.setattr("vard_http._listener.fairness.shares.REPORTED_SECONDS", 0)
     with Server(max_watch_bytes=16 << 10) as server:
         drill = Drill([server], tmp_path)
         with be_greedy(server, [WATCH] * 20):
@@ -760,7 +760,7 @@ def test_a_standby_loses_its_source(tmp_path):
 
 
 def test_the_old_source_of_a_standby_comes_back(tmp_path, monkeypatch):
-    monkeypatch.setattr("vard_http._features.standby.supervision.OLD_SOURCE_POLL_SECONDS", 0.1)
+    monkeypatch.setattr("vard_http._standby.supervision.OLD_SOURCE_POLL_SECONDS", 0.1)
     with Server() as source, Server(standby_of=source.endpoint) as standby:
         drill = Drill([standby], tmp_path)
         drain(standby)

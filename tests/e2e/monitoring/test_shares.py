@@ -22,9 +22,9 @@ from tests.e2e.monitoring.greedy_client import (
 from tests.harness.clients.reports import send, v3_client
 from tests.harness.paths import DOCS
 from tests.harness.waiting import wait_until
-from vard_http._member.net.fairness import shares
-from vard_http._member.net.fairness.shares import Budget, SharePolicy, Shares
-from vard_http._member.statemachine.mvcc.keys.readers import Pause
+from vard_http._listener.fairness import shares
+from vard_http._listener.fairness.shares import Budget, SharePolicy, Shares
+from vard_http._statemachine.mvcc.keys.readers import Pause
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.ci
@@ -87,16 +87,16 @@ CASES = {
         [post("lease/keepalive", times=40, ID=1)],
         post("lease/keepalive", ID=1),
         patches={
-            "_apis.v3.leases.lease_forwarding.MAX_PENDING_QUERIES": 32,
+            "_api.v3.leases.lease_forwarding.MAX_PENDING_QUERIES": 32,
             # Queries pile up only while the leader is slow.
-            "_member.net.fairness.shares.Shares.give_back": lambda *_: None,
+            "_listener.fairness.shares.Shares.give_back": lambda *_: None,
         },
     ),
     Budget.PASSWORD_CHECKS: Case(
         [post("auth/authenticate", name="root", password=str(number)) for number in range(30)],
         post("auth/authenticate", name="root", password="secret"),
         {"bcrypt_cost": 10},
-        {"_apis.web.passwords.MAX_QUEUED_CHECKS": 8},
+        {"_api.common.passwords.MAX_QUEUED_CHECKS": 8},
         enable_auth,
     ),
     Budget.SNAPSHOTS: Case([SNAPSHOT] * 5, SNAPSHOT, prepare=fill),
@@ -104,7 +104,7 @@ CASES = {
         [post("maintenance/hash")] * 5,
         post("maintenance/hashkv"),
         patches={
-            "_apis.v3.services.etcd_database.EtcdDatabase.checksums": lambda _: itertools.repeat(
+            "_api.v3.services.etcd_database.EtcdDatabase.checksums": lambda _: itertools.repeat(
                 Pause.SLICE
             )
         },
@@ -113,7 +113,7 @@ CASES = {
     Budget.SCANS: Case(
         [HISTORY] * 30,
         HISTORY,
-        patches={"_apis.httpapi.key_history.flush_history": lambda _: asyncio.sleep(0.2, True)},
+        patches={"_history.endpoint.flush_history": lambda _: asyncio.sleep(0.2, True)},
     ),
 }
 

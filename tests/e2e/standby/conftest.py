@@ -3,7 +3,7 @@ import pytest
 from tests.e2e.standby.bystander import Bystander
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.standby import SOURCE_FLAGS
-from vard_http._features.standby import follower, governor, local, reconciler, verification
+from vard_http._standby import follower, governor, local, reconciler, verification
 
 
 @pytest.fixture(autouse=True)
@@ -17,7 +17,7 @@ def small_and_quick(monkeypatch):
     monkeypatch.setattr(follower, "MAX_LOGIN_RETRY_SECONDS", 0.5)
     monkeypatch.setattr(governor, "STALL_SECONDS", 4.0)  # A busy machine stalls etcd too.
     monkeypatch.setattr(
-        "vard_http._programs.ctl.commands.cluster.standby_takeover._LATE_STOP_SECONDS", 0.5
+        "vard_http._vardctl.commands.cluster.standby_takeover._LATE_STOP_SECONDS", 0.5
     )
 
 

@@ -34,12 +34,12 @@ from tests.harness.servers.standby import (
 )
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http._base.dial.grpc import CallFailed, Code
-from vard_http._features.standby import fence, reconciler, source, supervision
-from vard_http._features.standby.messages import Query
-from vard_http._features.standby.takeover import Takeover
-from vard_http._programs.ctl.commands.cluster import standby as standby_commands
-from vard_http._programs.ctl.commands.cluster import standby_takeover
+from vard_http._dial.grpc import CallFailed, Code
+from vard_http._standby import fence, reconciler, source, supervision
+from vard_http._standby.messages import Query
+from vard_http._standby.takeover import Takeover
+from vard_http._vardctl.commands.cluster import standby as standby_commands
+from vard_http._vardctl.commands.cluster import standby_takeover
 from vard_http.embed import Cluster, Server
 
 pytestmark = pytest.mark.etcd
@@ -52,7 +52,7 @@ def running_vardctl(standby, *arguments):
     command = [
         sys.executable,
         "-m",
-        "vard_http._programs.ctl",
+        "vard_http._vardctl",
         f"--endpoints={url_of(standby)}",
         *arguments,
     ]
@@ -235,7 +235,7 @@ def test_a_closed_forwarder_is_no_stop(etcd, is_client_port_known, monkeypatch):
         return {}
 
     monkeypatch.setattr(source.Source, "flags", no_flags)
-    monkeypatch.setattr("vard_http._features.standby.takeover.SHUTDOWN_SECONDS", 0)
+    monkeypatch.setattr("vard_http._standby.takeover.SHUTDOWN_SECONDS", 0)
     with Link(etcd.port) as link:
         etcd.extra_flags += (f"--advertise-client-urls={link.url}",)
         etcd.restart()

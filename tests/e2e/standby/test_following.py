@@ -23,11 +23,11 @@ from tests.harness.servers.standby import (
 )
 from tests.harness.servers.transfers import run
 from tests.harness.waiting import wait_until
-from vard_http._features.backup.continuous import shipper
-from vard_http._features.backup.continuous.backlog import Backlog
-from vard_http._features.backup.places.times import format_time
-from vard_http._features.standby import reconciler, seeding, session, source, spool, verification
-from vard_http._member.replica import StartError
+from vard_http._backup.continuous import shipper
+from vard_http._backup.continuous.backlog import Backlog
+from vard_http._backup.locations.times import format_time
+from vard_http._replica import StartError
+from vard_http._standby import reconciler, seeding, session, source, spool, verification
 from vard_http.embed import Cluster, Server
 
 pytestmark = pytest.mark.etcd

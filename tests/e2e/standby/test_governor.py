@@ -29,9 +29,9 @@ from tests.harness.servers.standby import (
     url_of,
 )
 from tests.harness.waiting import wait_until
-from vard_http._base.pb import messages as pb
-from vard_http._features.standby import backlog, governor, headroom, local, source, verification
-from vard_http._features.standby.errors import Refused
+from vard_http._protobuf import messages as pb
+from vard_http._standby import backlog, governor, headroom, local, source, verification
+from vard_http._standby.errors import Refused
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.etcd
@@ -205,7 +205,7 @@ def test_the_pages_of_a_large_store_show_a_damaged_value(remote, monkeypatch):
         return change
 
     monkeypatch.setattr(verification, "MAX_HASHED_BYTES", 0)
-    monkeypatch.setattr("vard_http._features.standby.snapshot.change_of", damage)
+    monkeypatch.setattr("vard_http._standby.snapshot.change_of", damage)
     with Server(standby_of=remote[1].url) as standby:
         await_status(standby, state="stopped", different_keys=["k7"])
 

@@ -37,8 +37,8 @@ from tests.harness.servers.standby import (
 from tests.harness.servers.transfers import run
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http._features.standby.hand_back.journal import Journal, Step
-from vard_http._features.standby.source import SourceConnection
+from vard_http._standby.hand_back.journal import Journal, Step
+from vard_http._standby.source import SourceConnection
 from vard_http.client import ClientError
 
 pytestmark = pytest.mark.etcd
@@ -259,7 +259,9 @@ def test_an_etcd_without_the_snapshot_keeps_the_old_cluster_fenced(site):
 
 
 def test_abandoning_a_move_ends_its_switch(site):
-    disarm = f"{sys.executable} -m vard_http._programs.ctl --endpoints {url_of(site.old)} alarm disarm --yes"
+    disarm = (
+        f"{sys.executable} -m vard_http._vardctl --endpoints {url_of(site.old)} alarm disarm --yes"
+    )
     error = fails(site.old, *site.command(disarm, "sleep 600", *site.switch))
     assert ("fence was removed" in error, "undone" in error) == (True, True)
     assert accepts_writes(site.old)
@@ -268,7 +270,7 @@ def test_abandoning_a_move_ends_its_switch(site):
 @contextmanager
 def waiting_for_the_stop(site):
     """Yields a real vardctl that has started etcd, and waits for the old cluster to stop."""
-    program = [sys.executable, "-m", "vard_http._programs.ctl", "--endpoints", url_of(site.old)]
+    program = [sys.executable, "-m", "vard_http._vardctl", "--endpoints", url_of(site.old)]
     command = [*program, *site.command(site.restore, site.start)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         try:
@@ -304,7 +306,7 @@ def test_etcdctl_cannot_disarm_the_old_cluster_while_vardctl_does_not_look(site)
 
 
 def run_old_vardctl(version, server, *arguments):
-    program = [sys.executable, "-m", "vard_http._programs.ctl", "--endpoints", url_of(server)]
+    program = [sys.executable, "-m", "vard_http._vardctl", "--endpoints", url_of(server)]
     with tempfile.TemporaryFile("w+") as output:  # An etcd that it starts would keep a pipe open.
         status = subprocess.call(
             [*program, *arguments], cwd=source_of(version), stdout=output, stderr=output
@@ -350,7 +352,7 @@ def test_v2_keys_stay_behind_only_on_request(site):
 @pytest.mark.parametrize("reply", ["y", "n"])
 def test_a_terminal_is_asked_about_v2_keys_in_spite_of_yes(site, reply):
     succeeds(site.old, "set", "/k", "v")
-    program = [sys.executable, "-m", "vard_http._programs.ctl", "--endpoints", url_of(site.old)]
+    program = [sys.executable, "-m", "vard_http._vardctl", "--endpoints", url_of(site.old)]
     keyboard, terminal = os.openpty()
     with open(keyboard, "w") as keys, open(terminal) as stdin:
         print(reply, file=keys, flush=True)
@@ -408,7 +410,7 @@ def test_members_that_were_restored_apart_stay_fenced(site):
 
 def interrupt(site, number):
     """Sends a signal to a real vardctl while its --switch runs."""
-    program = [sys.executable, "-m", "vard_http._programs.ctl", "--endpoints", url_of(site.old)]
+    program = [sys.executable, "-m", "vard_http._vardctl", "--endpoints", url_of(site.old)]
     command = [*program, *site.command("echo switching", "sleep 600")]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert "switching\n" in process.stdout
@@ -434,7 +436,7 @@ def test_without_its_journal_a_fence_is_left_to_the_operator(site):
 
 
 def test_a_hangup_after_the_switch_does_not_keep_etcd_fenced(site):
-    program = [sys.executable, "-m", "vard_http._programs.ctl", "--endpoints", url_of(site.old)]
+    program = [sys.executable, "-m", "vard_http._vardctl", "--endpoints", url_of(site.old)]
     command = [*program, *site.command(site.restore)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         assert any("waiting:" in line for line in process.stderr)
@@ -446,7 +448,7 @@ def test_a_hangup_after_the_switch_does_not_keep_etcd_fenced(site):
 
 
 def test_a_signal_does_not_undo_a_switch_that_may_still_take_effect(site):
-    program = [sys.executable, "-m", "vard_http._programs.ctl", "--endpoints", url_of(site.old)]
+    program = [sys.executable, "-m", "vard_http._vardctl", "--endpoints", url_of(site.old)]
     command = [*program, *site.command(site.restore)]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         assert any("waiting:" in line for line in process.stderr)

@@ -9,9 +9,9 @@ import trustme
 from tests.harness.servers.processes import Server
 from tests.harness.servers.standby import CHECK_ERRORS
 from tests.harness.waiting import wait_until
-from vard_http._base.dial.tls import Tls
-from vard_http._features.standby.probing import Port, probe, probe_port
-from vard_http._features.standby.source import Source
+from vard_http._dial.tls import Tls
+from vard_http._standby.probing import Port, probe, probe_port
+from vard_http._standby.source import Source
 
 pytestmark = pytest.mark.etcd
 

@@ -17,8 +17,8 @@ from tests.harness.servers.deployment import (
 )
 from tests.harness.servers.standby import CHECK_ERRORS
 from tests.harness.waiting import wait_until
-from vard_http._base.dial.tls import Tls
-from vard_http._programs.deploy.bundle import read_bundle
+from vard_http._cli.deploy.bundle import read_bundle
+from vard_http._dial.tls import Tls
 
 pytestmark = pytest.mark.etcd
 

@@ -18,7 +18,7 @@ from tests.harness.servers.standby import (
     kill_command,
     succeeds,
 )
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import messages as pb
 from vard_http.embed import Cluster
 
 SEEDS = range(*map(int, os.environ.get("STANDBY_SEEDS", "0:1").split(":")))

@@ -34,7 +34,7 @@ from tests.harness.servers.standby import (
 )
 from tests.harness.servers.transfers import run
 from tests.harness.waiting import wait_until
-from vard_http._features.backup.etcd.apply_rules import has_open_rpcs, parse_release
+from vard_http._backup.etcd.apply_rules import has_open_rpcs, parse_release
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.etcd

@@ -3,9 +3,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from vard_http._base.dial.grpc import CallFailed, Code
-from vard_http._base.pb import messages as pb
-from vard_http._features.standby.source import SourceConnection
+from vard_http._dial.grpc import CallFailed, Code
+from vard_http._protobuf import messages as pb
+from vard_http._standby.source import SourceConnection
 
 
 class UpgradingSource:

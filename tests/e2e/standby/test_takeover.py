@@ -32,10 +32,10 @@ from tests.harness.servers.standby import (
 )
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http._features.standby import source
-from vard_http._features.standby.local import LocalCopy
-from vard_http._features.standby.messages import ACCOUNTS_CHANGED
-from vard_http._member.statemachine.mvcc.standby import commands
+from vard_http._standby import source
+from vard_http._standby.local import LocalCopy
+from vard_http._standby.messages import ACCOUNTS_CHANGED
+from vard_http._statemachine.mvcc.standby import commands
 from vard_http.client import ClientError
 from vard_http.embed import Server
 
@@ -270,9 +270,7 @@ def test_a_source_whose_fence_cannot_be_checked_is_not_stopped(etcd, monkeypatch
         etcd.pause()
         with monkeypatch.context() as patch:
             patch.setattr(source, "TIMEOUT_SECONDS", 0.2)
-            patch.setattr(
-                "vard_http._programs.ctl.commands.cluster.standby_queries.RETRY_SECONDS", 0
-            )
+            patch.setattr("vard_http._vardctl.commands.cluster.standby_queries.RETRY_SECONDS", 0)
             standby.start()
 
             def is_refused():
@@ -292,7 +290,7 @@ def test_a_peer_port_that_has_always_refused_does_not_show_the_stop(etcd, monkey
         drain(standby)
         etcd.kill()
         assert b"shutting down" in act(standby, "finish")[1]
-        monkeypatch.setattr("vard_http._features.standby.takeover.SHUTDOWN_SECONDS", 0)
+        monkeypatch.setattr("vard_http._standby.takeover.SHUTDOWN_SECONDS", 0)
         assert b"promoted" in act(standby, "finish")[1]
     unused.release()
 

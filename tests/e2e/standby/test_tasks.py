@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from vard_http._features.standby.tasks import all_of
+from vard_http._standby.tasks import all_of
 
 
 def test_a_cancellation_that_arrives_with_an_error_is_not_lost() -> None:

@@ -13,8 +13,8 @@ from typing import Final
 
 from playwright.sync_api import Browser, Page, expect
 
-from tests.e2e.ctl.scenarios import shop
 from tests.e2e.ui.steps import edit, node, value
+from tests.e2e.vardctl.scenarios import shop
 from tests.harness.clients.browser import expect_healthy, open_page
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import Server

@@ -22,17 +22,17 @@ from tests.harness.servers.ports import lease_port
 from tests.harness.servers.processes import Endpoint, Server, start_server
 from tests.harness.servers.secure import Authority
 from tests.harness.waiting import until, wait_until
-from vard_http._apis.httpapi.app import make_app
-from vard_http._apis.httpapi.service import Service
-from vard_http._features.monitoring.diagnosis.poll import Observer
-from vard_http._features.monitoring.diagnosis.snapshot import Observation
-from vard_http._features.monitoring.reports.statistics import ApiStatistics
-from vard_http._features.ui import WebUi
-from vard_http._features.ui import events as events_module
-from vard_http._features.ui.peer_relay import PeerRelay
-from vard_http._features.ui.static_files import FILES
-from vard_http._member.replica import ServerReplica
+from vard_http._api.aiohttp_app.app import make_app
+from vard_http._api.http.service import Service
+from vard_http._monitoring.diagnosis.poll import Observer
+from vard_http._monitoring.diagnosis.snapshot import Observation
+from vard_http._monitoring.reports.statistics import ApiStatistics
+from vard_http._replica import ServerReplica
 from vard_http._server.routes import ui_routes
+from vard_http._ui import WebUi
+from vard_http._ui import events as events_module
+from vard_http._ui.peer_relay import PeerRelay
+from vard_http._ui.static_files import FILES
 
 pytestmark = pytest.mark.ci
 
@@ -137,7 +137,7 @@ async def test_status_reports_the_state_of_raft_and_of_the_store(member: Member)
 async def test_concurrent_health_checks_share_one_poll(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("vard_http._features.ui.peer_poller.CACHE_SECONDS", 3600)
+    monkeypatch.setattr("vard_http._ui.peer_poller.CACHE_SECONDS", 3600)
     observations = []
     observe = Observer.observe
 
@@ -161,7 +161,7 @@ async def test_a_health_check_renders_the_metrics_of_its_member_once(
     """Rendering and parsing them blocks the event loop for longer than all else in a check."""
     scrapes = []
     monkeypatch.setattr(
-        "vard_http._apis.httpapi.metrics.vard_metrics", lambda it: scrapes.append(it) or ()
+        "vard_http._api.http.metrics.vard_metrics", lambda it: scrapes.append(it) or ()
     )
     await member.request("/ui/check")
     assert len(scrapes) == 1

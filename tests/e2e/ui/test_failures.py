@@ -23,7 +23,7 @@ from tests.e2e.ui.steps import (
 from tests.harness.clients.browser import open_page
 from tests.harness.clients.reports import enable_v3_auth, send, v3_client
 from vard_http import embed
-from vard_http._apis.httpapi import history_queries
+from vard_http._history import queries as history_queries
 
 
 def time_out_after_applying(page, url):

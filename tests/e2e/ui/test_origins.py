@@ -8,8 +8,8 @@ import pytest
 
 from tests.harness.clients.wire import FORM
 from tests.harness.servers.processes import Server, start_server
-from vard_http._features.ui.origins import OriginPolicy
-from vard_http._member.statemachine import Member
+from vard_http._statemachine import Member
+from vard_http._ui.origins import OriginPolicy
 
 pytestmark = pytest.mark.ci
 

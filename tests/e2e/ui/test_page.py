@@ -10,10 +10,10 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from tests.e2e.cluster.membership import dynamic_cluster
 from tests.e2e.ui.steps import edit, node, open_key, open_v3, put, put_v3, row, tile, value
 from tests.harness.clients.browser import expect_healthy, failed_checks, open_page
 from tests.harness.servers.cluster import Cluster, running_cluster
+from tests.harness.servers.membership import dynamic_cluster
 from tests.harness.waiting import wait_until
 
 

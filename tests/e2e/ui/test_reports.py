@@ -24,8 +24,8 @@ from tests.harness.clients.browser import open_page
 from tests.harness.clients.wire import request_bytes
 from tests.harness.servers.processes import Server, start_server
 from vard_http import embed
-from vard_http._member.net.fairness.queues import ClientId
-from vard_http._member.net.fairness.scheduler import FairScheduler
+from vard_http._listener.fairness.queues import ClientId
+from vard_http._listener.fairness.scheduler import FairScheduler
 
 MARKUP = "<img src=x onerror=window.hacked=1>"
 FLOODED = "/registry/events/noisy/"

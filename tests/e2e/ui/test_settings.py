@@ -9,10 +9,10 @@ import pytest
 import yaml
 from playwright.sync_api import Page, expect
 
-from tests.e2e.ctl.dumps import read_document
 from tests.e2e.ui.steps import node, open_events, open_key, put, value
+from tests.e2e.vardctl.dumps import read_document
 from tests.harness.servers.cluster import Cluster
-from vard_http._features.backup.tree import TreeEntry
+from vard_http.client._tree import TreeEntry
 
 NUMBER = "12345678901234567890"  # more digits than a JavaScript number can hold
 

@@ -12,8 +12,8 @@ from tests.harness.clients.browser import open_page
 from tests.harness.samples.kube_values import pod, secret
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http import embed
-from vard_http._base.pb.kubernetes import describe, is_owned
-from vard_http._base.util import clocks
+from vard_http._protobuf.kubernetes import describe, is_owned
+from vard_http._util import clocks
 from vard_http.client import v3
 
 

@@ -6,7 +6,7 @@ from base64 import b64decode, b64encode
 from contextlib import closing
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._base.pb.protobuf import varint
+from vard_http._protobuf.protobuf import varint
 from vard_http.client import Client, v3
 from vard_http.client.v3 import accounts
 

@@ -2,7 +2,7 @@
 
 from tests.harness.clients.channels import open_channel
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._base.pb.protobuf import decode, encode
+from vard_http._protobuf.protobuf import decode, encode
 
 
 class Rpc:

@@ -19,9 +19,9 @@ import grpc
 from tests.harness.clients.channels import open_channel
 from tests.harness.servers.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._base.pb import administration, messages
-from vard_http._base.pb.jsonpb import from_json, read_value, to_json
-from vard_http._base.pb.protobuf import Message, decode, encode
+from vard_http._protobuf import administration, messages
+from vard_http._protobuf.jsonpb import from_json, read_value, to_json
+from vard_http._protobuf.protobuf import Message, decode, encode
 
 COMPARED_HEADERS: Final = (
     "Content-Type",

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from unittest import mock
 
 from tests.harness.servers.processes import Server
-from vard_http._programs.ctl.main import main
+from vard_http._vardctl.main import main
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ def run_with_environment(
 
 def run_vard_http(arguments: Sequence[str]) -> RunResult:
     """Runs a command of `vard-http` that does not serve."""
-    from vard_http._programs import cli  # It imports the whole server.
+    from vard_http._cli import main as cli
 
     return _run(arguments, _pipe(), cli.main)
 

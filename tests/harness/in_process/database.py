@@ -9,11 +9,11 @@ import sqlite3
 from contextlib import contextmanager
 from pathlib import Path
 
-from vard_http._member.statemachine.mvcc import store
-from vard_http._member.statemachine.mvcc.keys import index_loading
-from vard_http._member.statemachine.mvcc.log import apply
-from vard_http._member.statemachine.mvcc.watch import delivery
-from vard_http._member.storage import revisions, row_table, schema, stored_index, values
+from vard_http._statemachine.mvcc import store
+from vard_http._statemachine.mvcc.keys import index_loading
+from vard_http._statemachine.mvcc.log import apply
+from vard_http._statemachine.mvcc.watch import delivery
+from vard_http._storage import revisions, row_table, schema, stored_index, values
 
 
 @functools.cache

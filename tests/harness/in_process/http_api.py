@@ -17,11 +17,11 @@ from tests.harness.in_process.replicas import (
     wait_until_ready,
 )
 from tests.harness.waiting import until
-from vard_http._apis.httpapi.handler import ClientHandler
-from vard_http._apis.httpapi.service import Service
-from vard_http._apis.v2.backend import MemberBackend
-from vard_http._member.net import ConnectionLimiter, Http1Connection, RequestHandler
-from vard_http._member.replica import ServerReplica
+from vard_http._api.http.handler import ClientHandler
+from vard_http._api.http.service import Service
+from vard_http._api.v2.backend import MemberBackend
+from vard_http._listener import ConnectionLimiter, Http1Connection, RequestHandler
+from vard_http._replica import ServerReplica
 from vard_http._server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 from vard_http.raft import Settings
 

@@ -3,9 +3,9 @@
 from contextlib import suppress
 from types import SimpleNamespace
 
-from vard_http._base.util import clocks
-from vard_http._member.replica import replica
-from vard_http._member.replica.peer_clocks import PeerClocks
+from vard_http._replica import replica
+from vard_http._replica.peer_clocks import PeerClocks
+from vard_http._util import clocks
 
 
 class _LeapError(Exception):

@@ -3,7 +3,7 @@
 import asyncio
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._member.peer import Handshake, HandshakeGuard, PeerListener, Transport, check
+from vard_http._peer import Handshake, HandshakeGuard, PeerListener, Transport, check
 from vard_http.raft.messages import AnyMessage, TimeoutNow
 
 CLUSTER = 0xC

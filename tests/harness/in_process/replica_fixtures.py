@@ -16,8 +16,8 @@ from tests.harness.in_process.replicas import (
     start_with_first_as_leader,
     wait_until_ready,
 )
-from vard_http._member.replica import ServerReplica
-from vard_http._member.storage import Storage
+from vard_http._replica import ServerReplica
+from vard_http._storage import Storage
 
 
 @pytest.fixture

@@ -14,18 +14,18 @@ from msgspec.structs import replace
 from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import until
-from vard_http._member.peer import Transport
-from vard_http._member.replica import ReplicaError, ServerReplica
-from vard_http._member.replica.clock import Clock
-from vard_http._member.replica.disk.quota import Quota
-from vard_http._member.replica.disk.snapshotter import Snapshotter
-from vard_http._member.replica.replica import Replica
-from vard_http._member.replica.settings import CATCH_UP_ENTRIES, ReplicaSettings
-from vard_http._member.replica.start import bootstrap_entries
-from vard_http._member.statemachine import ServerMachine
-from vard_http._member.statemachine.mvcc.log.apply import V3Applier
-from vard_http._member.statemachine.v2 import Command, Event, Set, StoreError
-from vard_http._member.storage import Identity, Storage, open_storage
+from vard_http._peer import Transport
+from vard_http._replica import ReplicaError, ServerReplica
+from vard_http._replica.clock import Clock
+from vard_http._replica.disk.quota import Quota
+from vard_http._replica.disk.snapshotter import Snapshotter
+from vard_http._replica.replica import Replica
+from vard_http._replica.settings import CATCH_UP_ENTRIES, ReplicaSettings
+from vard_http._replica.start import bootstrap_entries
+from vard_http._statemachine import ServerMachine
+from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.v2 import Command, Event, Set, StoreError
+from vard_http._storage import Identity, Storage, open_storage
 from vard_http.raft import (
     AnyMessage,
     Configuration,

@@ -6,13 +6,13 @@ Without timers and threads, every run makes the same file operations in the same
 import asyncio
 import functools
 
-from vard_http._base.config import load
-from vard_http._base.pb.messages import PutRequest
-from vard_http._member.replica.start import start_replica
-from vard_http._member.statemachine import REQUEST_NUMBER_BYTES, appliers, replay
-from vard_http._member.statemachine.mvcc.keys.keyvalue import fields_of
-from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH, encode_batch, encode_write
-from vard_http._member.statemachine.v2 import Set, encode
+from vard_http._config import load
+from vard_http._protobuf.messages import PutRequest
+from vard_http._replica.start import start_replica
+from vard_http._statemachine import REQUEST_NUMBER_BYTES, appliers, replay
+from vard_http._statemachine.mvcc.keys.keyvalue import fields_of
+from vard_http._statemachine.mvcc.log.batches import KIND_BATCH, encode_batch, encode_write
+from vard_http._statemachine.v2 import Set, encode
 from vard_http.raft import NORMAL, Configuration, Entry, HardState, SnapshotMeta
 
 TERM = 1

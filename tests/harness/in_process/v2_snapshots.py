@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from vard_http._member.statemachine.v2 import Store, digest_in_slices, encode_store_snapshot
+from vard_http._statemachine.v2 import Store, digest_in_slices, encode_store_snapshot
 
 
 def dump(store: Store) -> Iterator[bytes]:

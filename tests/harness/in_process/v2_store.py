@@ -7,7 +7,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from vard_http._member.statemachine.v2 import (
+from vard_http._statemachine.v2 import (
     Command,
     CompareAndDelete,
     CompareAndSwap,

@@ -5,30 +5,30 @@ import contextlib
 import time
 
 from tests.harness.in_process.v3_rows import MemoryRows
-from vard_http._apis.v3.backend.authorizer import Authorizer
-from vard_http._apis.v3.backend.backend import V3Backend
-from vard_http._apis.v3.backend.executor import RequestExecutor
-from vard_http._apis.v3.leases.lease_forwarding import LeaseForwarder, PeerClient
-from vard_http._apis.v3.leases.lessor import TTL_NOT_FOUND, Lessor
-from vard_http._apis.v3.rpc.grpc import GrpcLimits, GrpcServer
-from vard_http._apis.v3.rpc.grpc_connection import GrpcConnection
-from vard_http._apis.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
-from vard_http._apis.v3.services.kv import KvService
-from vard_http._apis.v3.services.lease import LeaseService
-from vard_http._apis.v3.services.limits import ServiceLimits
-from vard_http._apis.v3.services.watch import WatchService
-from vard_http._base.config.claim import DEFAULT_CLAIM
-from vard_http._base.pb.protobuf import encode
-from vard_http._member.net.fairness.shares import SharePolicy
-from vard_http._member.net.hpack import Encoder
-from vard_http._member.net.http2 import PREFACE
-from vard_http._member.net.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
-from vard_http._member.net.limits import ConnectionLimiter
-from vard_http._member.net.memory import MemoryBudget
-from vard_http._member.replica.slices import SliceScheduler
-from vard_http._member.statemachine.mvcc.keys.revisions import WriteInProgress
-from vard_http._member.statemachine.mvcc.log.apply import V3Applier
-from vard_http._member.statemachine.mvcc.log.commands import KIND_V3, encode_command
+from vard_http._api.v3.backend.authorizer import Authorizer
+from vard_http._api.v3.backend.backend import V3Backend
+from vard_http._api.v3.backend.executor import RequestExecutor
+from vard_http._api.v3.leases.lease_forwarding import LeaseForwarder, PeerClient
+from vard_http._api.v3.leases.lessor import TTL_NOT_FOUND, Lessor
+from vard_http._api.v3.rpc.grpc import GrpcLimits, GrpcServer
+from vard_http._api.v3.rpc.grpc_connection import GrpcConnection
+from vard_http._api.v3.rpc.grpc_wire import MESSAGE_PREFIX_BYTES
+from vard_http._api.v3.services.kv import KvService
+from vard_http._api.v3.services.lease import LeaseService
+from vard_http._api.v3.services.limits import ServiceLimits
+from vard_http._api.v3.services.watch import WatchService
+from vard_http._config.claim import DEFAULT_CLAIM
+from vard_http._listener.fairness.shares import SharePolicy
+from vard_http._listener.hpack import Encoder
+from vard_http._listener.http2 import PREFACE
+from vard_http._listener.http2_frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
+from vard_http._listener.limits import ConnectionLimiter
+from vard_http._listener.memory import MemoryBudget
+from vard_http._protobuf.protobuf import encode
+from vard_http._replica.slices import SliceScheduler
+from vard_http._statemachine.mvcc.keys.revisions import WriteInProgress
+from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.mvcc.log.commands import KIND_V3, encode_command
 
 
 class FakeMember(V3Backend):

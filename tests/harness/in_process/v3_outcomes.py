@@ -2,7 +2,7 @@
 
 from contextlib import closing
 
-from vard_http._member.statemachine.mvcc.reads.pending import PendingResponse
+from vard_http._statemachine.mvcc.reads.pending import PendingResponse
 
 
 def steps_of(pending):

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import astuple
 
-from vard_http._member.statemachine.mvcc.keys.keyvalue import locate_value
-from vard_http._member.statemachine.mvcc.keys.rows import (
+from vard_http._statemachine.mvcc.keys.keyvalue import locate_value
+from vard_http._statemachine.mvcc.keys.rows import (
     MetadataValue,
     Row,
     Segment,

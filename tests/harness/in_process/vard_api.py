@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.harness.in_process.http_api import FakeTransport
-from vard_http._apis.vard.codec import take_frame
-from vard_http._apis.vard.session import VardServer, VardSession
+from vard_http._api.vard.codec import take_frame
+from vard_http._api.vard.session import VardServer, VardSession
 
 ALICE = b"0aac4d743ccc4473a2e04f4072734722"
 BOB = b"0f5f33f091094d5db68a72e9f4cf9b14"

@@ -8,7 +8,7 @@ from urllib.parse import quote
 from tests.harness.clients.wire import FORM
 from tests.harness.servers.processes import Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._programs.ctl.apis.subtree import read_subtree
+from vard_http._vardctl.apis.subtree import read_subtree
 from vard_http.client import Client, KeyNotFound, v3
 
 AWKWARD: Final = {

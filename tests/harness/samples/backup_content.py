@@ -9,10 +9,10 @@ import msgspec
 
 from tests.harness.in_process.v2_store import NOW, SECOND
 from tests.harness.samples.etcd_content import RECORDED, Observed
-from vard_http._features.backup.archive import Content
-from vard_http._member.statemachine import ServerMachine
-from vard_http._member.statemachine.v2 import Store, StoreError
-from vard_http._member.statemachine.vard_sessions import ClientRequest
+from vard_http._backup.archive import Content
+from vard_http._statemachine import ServerMachine
+from vard_http._statemachine.v2 import Store, StoreError
+from vard_http._statemachine.vard_sessions import ClientRequest
 
 
 def unpack(name: str, directory: Path) -> Path:

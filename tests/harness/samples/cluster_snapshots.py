@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from vard_http._features.monitoring.diagnosis.metrics import MemberMetrics
-from vard_http._features.monitoring.diagnosis.snapshot import (
+from vard_http._monitoring.diagnosis.metrics import MemberMetrics
+from vard_http._monitoring.diagnosis.snapshot import (
     ClusterSnapshot,
     PollFailure,
     PollResult,

@@ -5,11 +5,11 @@ from pathlib import Path
 
 from google_crc32c import extend
 
-from vard_http._base.gocompat.bbolt import DatabaseWriter
-from vard_http._base.pb.administration import StoredLease
-from vard_http._base.pb.messages import KeyValue
-from vard_http._base.pb.protobuf import encode
-from vard_http._member.statemachine.mvcc.keys.etcd_rows import revision_key
+from vard_http._gocompat.bbolt import DatabaseWriter
+from vard_http._protobuf.administration import StoredLease
+from vard_http._protobuf.messages import KeyValue
+from vard_http._protobuf.protobuf import encode
+from vard_http._statemachine.mvcc.keys.etcd_rows import revision_key
 
 Pairs = list[tuple[bytes, bytes]]
 
@@ -74,7 +74,7 @@ K = b"/1/k"
 def put(**fields: int | bytes) -> bytes:
     """Encodes an etcdserverpb.Request that PUTs the key K, with `fields` added or replaced.
 
-    The field numbers are those of `EtcdRequest` in vard_http/_features/backup/etcd/messages.py.
+    The field numbers are those of `EtcdRequest` in vard_http/_backup/etcd/messages.py.
     """
     defaults: dict[str, int | bytes] = {"f1": 9, "f2": b"PUT", "f3": K, "f4": b"v"}
     return message(**defaults | fields)

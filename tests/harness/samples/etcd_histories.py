@@ -8,10 +8,10 @@ import grpc
 
 from tests.harness.clients.rpc import Rpc
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import decode
-from vard_http._features.backup.etcd.bbolt import DatabaseReader
+from vard_http._backup.etcd.bbolt import DatabaseReader
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import decode
 
 KEYS = (b"a", b"a\xff", b"b", b"c", b"d")
 USERS = ("ann", "bob")

@@ -2,7 +2,7 @@
 
 import json
 
-from vard_http._base.kube.wire import MAGIC, encode_field
+from vard_http._kubernetes.wire import MAGIC, encode_field
 
 
 def message(*fields):

@@ -6,9 +6,9 @@ from dataclasses import replace
 from typing import Any
 
 from tests.harness.samples.cluster_snapshots import CLUSTER, healthy_metrics, snapshot
-from vard_http._features.monitoring.diagnosis.clock import ClockOffset
-from vard_http._features.monitoring.diagnosis.metrics import MemberMetrics
-from vard_http._features.monitoring.diagnosis.snapshot import (
+from vard_http._monitoring.diagnosis.clock import ClockOffset
+from vard_http._monitoring.diagnosis.metrics import MemberMetrics
+from vard_http._monitoring.diagnosis.snapshot import (
     ClusterSnapshot,
     MemberList,
     Observation,

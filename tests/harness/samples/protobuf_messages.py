@@ -8,8 +8,8 @@ from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from vard_http._base.pb import administration, messages
-from vard_http._base.pb.protobuf import (
+from vard_http._protobuf import administration, messages
+from vard_http._protobuf.protobuf import (
     UINT32,
     UINT64,
     Encoded,

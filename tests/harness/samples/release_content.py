@@ -9,7 +9,7 @@ from tests.harness.clients import v3
 from tests.harness.clients.rpc import Rpc
 from tests.harness.clients.v2 import list_keys, write
 from tests.harness.samples.upgrade_data import compact, current_revision, hash_kv
-from vard_http._base.pb.messages import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from vard_http._protobuf.messages import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 
 FLAGS = ["--snapshot-count=50", "--bcrypt-cost=4"]
 LEASE = 7

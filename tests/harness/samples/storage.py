@@ -7,11 +7,11 @@ from pathlib import Path
 
 from sqlite_utils import Migrations
 
-from vard_http._member.statemachine.mvcc.keys.keyvalue import encode_kv
-from vard_http._member.statemachine.mvcc.keys.rows import Row
-from vard_http._member.storage import Durable, Identity, Storage, open_storage, schema
-from vard_http._member.storage.database import Database
-from vard_http._member.storage.revisions import SqliteRevisions
+from vard_http._statemachine.mvcc.keys.keyvalue import encode_kv
+from vard_http._statemachine.mvcc.keys.rows import Row
+from vard_http._storage import Durable, Identity, Storage, open_storage, schema
+from vard_http._storage.database import Database
+from vard_http._storage.revisions import SqliteRevisions
 from vard_http.raft.messages import NORMAL, Configuration, Entry, HardState, SnapshotMeta
 
 CACHE_BYTES = 10_000

@@ -16,7 +16,7 @@ from tests.harness.clients.rpc import Rpc
 from tests.harness.clients.v2 import list_keys, write
 from tests.harness.clients.v3 import post_v3, put, to_base64
 from tests.harness.servers.processes import Server
-from vard_http._base.pb.administration import HashKVRequest, HashKVResponse
+from vard_http._protobuf.administration import HashKVRequest, HashKVResponse
 
 KEYS = [f"/app/{number}" for number in range(12)]
 PREFIX = {"key": to_base64("/app/"), "range_end": to_base64("/app0")}

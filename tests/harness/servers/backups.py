@@ -14,12 +14,12 @@ from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.servers.transfers import run
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http._base.pb.messages import KeyValue
-from vard_http._base.pb.protobuf import decode
-from vard_http._features.backup.stopped_member import read_member
-from vard_http._member.statemachine.appliers import chunk_kind, decode_chunk
-from vard_http._member.statemachine.mvcc.log.apply import V3Applier
-from vard_http._member.statemachine.v2.tree import Directory
+from vard_http._backup.stopped_member import read_member
+from vard_http._protobuf.messages import KeyValue
+from vard_http._protobuf.protobuf import decode
+from vard_http._statemachine.appliers import chunk_kind, decode_chunk
+from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.v2.tree import Directory
 from vard_http.client import v3 as v3_client
 
 

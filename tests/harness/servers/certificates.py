@@ -12,8 +12,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from vard_http._member.net.tls import TlsSettings
-from vard_http._member.net.tls.contexts import client_context
+from vard_http._listener.tls import TlsSettings
+from vard_http._listener.tls.contexts import client_context
 
 LONG_AGO = datetime(2001, 1, 1, tzinfo=UTC)
 NOT_SO_LONG_AGO = datetime(2002, 1, 1, tzinfo=UTC)

@@ -3,7 +3,7 @@
 from contextlib import closing
 from pathlib import Path
 
-from vard_http._member.storage import open_storage
+from vard_http._storage import open_storage
 
 
 def lose_deletions(data_dir: Path) -> None:

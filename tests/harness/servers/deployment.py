@@ -15,7 +15,7 @@ from pathlib import Path
 from tests.harness.paths import DOCS
 from tests.harness.servers.ports import lease_port
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._programs.deploy.bundle import read_bundle
+from vard_http._cli.deploy.bundle import read_bundle
 
 MACHINES = (1, 2, 3)
 _PORTS = (2379, 2380, 2381, 2479, 2480, 2481)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 
-from vard_http._features.monitoring.diagnosis.metrics import RaftStatus
-from vard_http._programs.dev.view import ClusterView, NodeView, Process
+from vard_http._cli.dev.view import ClusterView, NodeView, Process
+from vard_http._monitoring.diagnosis.metrics import RaftStatus
 
 IDS = ("a1", "b2", "c3")
 

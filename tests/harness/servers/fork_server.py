@@ -28,7 +28,7 @@ import coverage
 from tests.harness.paths import ROOT
 from tests.harness.servers.children import die_with_parent
 from tests.harness.thread_switches import apply_switch_interval
-from vard_http._programs.ctl.commands.coordination.pidfd import pidfd_open
+from vard_http._vardctl.commands.coordination.pidfd import pidfd_open
 
 COMMAND = [sys.executable, "-m"]
 """A fork server can run the command lines that begin with these words."""

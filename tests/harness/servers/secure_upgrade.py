@@ -16,7 +16,7 @@ from tests.harness.servers.stable_clusters import STABLE_LEADER
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from vard_http import client as v2
-from vard_http._member.statemachine.mvcc.errors import NOT_FOUND, UNAVAILABLE
+from vard_http._statemachine.mvcc.errors import NOT_FOUND, UNAVAILABLE
 from vard_http.client import v3
 from vard_http.client.v3 import accounts
 from vard_http.client.v3.messages import rpc_call

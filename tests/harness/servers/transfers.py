@@ -14,7 +14,7 @@ from tests.harness.paths import ROOT
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import Server
 from tests.harness.servers.stable_clusters import STABLE_LEADER
-from vard_http._programs.cli import main
+from vard_http._cli.main import main
 
 JSON = {"Content-Type": "application/json"}
 AS_ROOT = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}

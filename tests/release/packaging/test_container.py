@@ -14,7 +14,7 @@ import yaml
 
 from tests.harness.paths import DOCS, ROOT
 from tests.harness.servers.processes import start_server
-from vard_http._base.config import check_bootstrap, load
+from vard_http._config import check_bootstrap, load
 
 pytestmark = pytest.mark.ci
 

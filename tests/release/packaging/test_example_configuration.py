@@ -9,9 +9,9 @@ import pytest
 import yaml
 
 from tests.harness.paths import ROOT
-from vard_http._base.config.config_file import SECTIONS
-from vard_http._base.config.setting import Setting
-from vard_http._base.config.table import ETCD_SETTINGS
+from vard_http._config.config_file import SECTIONS
+from vard_http._config.setting import Setting
+from vard_http._config.table import ETCD_SETTINGS
 
 pytestmark = pytest.mark.ci
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from vard_http._programs.cli import main
-from vard_http._programs.deploy.bundle import read_config
+from vard_http._cli.deploy.bundle import read_config
+from vard_http._cli.main import main
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.skipif(

@@ -14,7 +14,7 @@ from tests.harness.clients.curl import needs_curl
 from tests.harness.paths import ROOT
 from tests.harness.servers.processes import Server
 from tests.release.packaging.examples import find_examples, output_matches, run_example
-from vard_http._base.config import load
+from vard_http._config import load
 
 pytestmark = pytest.mark.smoke
 

@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from tests.harness.paths import DOCS, ROOT
-from vard_http._features.monitoring.diagnosis.runbooks import runbook
+from vard_http._monitoring.diagnosis.runbooks import runbook
 
 pytestmark = pytest.mark.smoke
 
@@ -38,7 +38,7 @@ def test_links_lead_to_files_and_headings(page):
 
 
 def test_every_check_links_to_a_section():
-    findings = ROOT / "vard_http/_features/monitoring/diagnosis/findings.toml"
+    findings = ROOT / "vard_http/_monitoring/diagnosis/findings.toml"
     for check in tomllib.loads(findings.read_text()):
         assert linked_section(runbook(check)).strip()
 

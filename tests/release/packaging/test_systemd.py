@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.paths import DOCS, ROOT
-from vard_http._base.config import load
+from vard_http._config import load
 
 pytestmark = pytest.mark.ci
 

@@ -18,7 +18,7 @@ import pytest
 from tests.harness.clients.wire import FORM, Connection
 from tests.harness.servers.cluster import Cluster, running_cluster
 from tests.harness.servers.processes import Server
-from vard_http._member.peer.incoming_streams import ACKNOWLEDGE_DELAY_SECONDS
+from vard_http._peer.incoming_streams import ACKNOWLEDGE_DELAY_SECONDS
 from vard_http.raft.state import Settings
 
 pytestmark = pytest.mark.ci

@@ -9,8 +9,8 @@ import h2.connection
 import h2.events
 
 from tests.harness.clients.wire import FORM, request_bytes
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import decode, encode
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import decode, encode
 
 VALUE = b"v" * 256
 KEYS = 64

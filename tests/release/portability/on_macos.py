@@ -15,7 +15,7 @@ import trustme
 import vard_http
 from tests.harness.servers.dev import running
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._member.storage import sql
+from vard_http._storage import sql
 from vard_http.client.v3 import Client
 from vard_http.embed import Server
 

@@ -15,9 +15,9 @@ from unittest import mock
 
 import click
 
-from vard_http._base.config.table import FLAG_SETTINGS, VARIABLE_SETTINGS
-from vard_http._programs import cli
-from vard_http._programs.ctl.main import vardctl
+from vard_http._cli import main as cli
+from vard_http._config.table import FLAG_SETTINGS, VARIABLE_SETTINGS
+from vard_http._vardctl.main import vardctl
 
 PACKAGES = (
     "vard_http",

@@ -19,10 +19,10 @@ from tests.harness.servers.ports import lease_port
 from tests.harness.servers.processes import start_server
 from tests.harness.servers.standby import await_status, client, url_of
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._features.backup.recovery.inspection import Report
-from vard_http._features.monitoring.diagnosis.metrics import SnapshotTransfer
-from vard_http._features.monitoring.reports import messages
-from vard_http._features.standby.messages import Status
+from vard_http._backup.recovery.inspection import Report
+from vard_http._monitoring.diagnosis.metrics import SnapshotTransfer
+from vard_http._monitoring.reports import messages
+from vard_http._standby.messages import Status
 from vard_http.client import Client
 
 RECORD = Path(__file__).with_name("json_fields.txt")

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from tests.release.surface.json_fields import current, recorded
-from vard_http._programs.ctl.json_commands import WITH_RESULT
+from vard_http._vardctl.json_commands import WITH_RESULT
 
 pytestmark = pytest.mark.ci
 

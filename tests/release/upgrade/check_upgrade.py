@@ -17,7 +17,7 @@ from tests.harness.servers.standby import kill_command
 from tests.harness.servers.transfers import cluster_created_by
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http._features.backup.places.times import format_time
+from vard_http._backup.locations.times import format_time
 from vard_http.client import v3
 from vard_http.client.v3.messages import rpc_call
 

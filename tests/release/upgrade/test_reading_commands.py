@@ -16,7 +16,7 @@ from tests.harness.servers.namespaces import needs_namespaces
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.read_only import ONLY_ONE_WRITABLE
 from tests.harness.servers.transfers import cluster_created_by, only, run
-from vard_http._features.backup.command import COMMANDS
+from vard_http._cli.backup import COMMANDS
 
 READING = {
     "backup --data-dir {data} {out}/plain.backup": 0,

@@ -14,10 +14,19 @@ from tests.simulated.fuzz.commands_v3 import REQUESTS
 from tests.simulated.fuzz.member import Member, handler_of
 from tests.simulated.fuzz.mutations import CUTS, Edit, Stream, edited, edits, in_pieces, mutated
 from tests.simulated.fuzz.target import Target, Wire
-from vard_http._apis.v3.rpc import json_gateway
-from vard_http._apis.v3.services.catalog import PATHS
-from vard_http._base.pb.jsonpb import to_json
-from vard_http._base.pb.messages import (
+from vard_http._api.v3.rpc import json_gateway
+from vard_http._api.v3.services.catalog import PATHS
+from vard_http._listener.hpack import Encoder, Field
+from vard_http._listener.http2_frames import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    FRAME_HEADER,
+    HEADERS,
+    frame,
+)
+from vard_http._protobuf.jsonpb import to_json
+from vard_http._protobuf.messages import (
     DeleteRangeRequest,
     LeaseKeepAliveRequest,
     PutRequest,
@@ -28,16 +37,7 @@ from vard_http._base.pb.messages import (
     WatchProgressRequest,
     WatchRequest,
 )
-from vard_http._base.pb.protobuf import Message
-from vard_http._member.net.hpack import Encoder, Field
-from vard_http._member.net.http2_frames import (
-    DATA,
-    END_HEADERS,
-    END_STREAM,
-    FRAME_HEADER,
-    HEADERS,
-    frame,
-)
+from vard_http._protobuf.protobuf import Message
 
 _key = st.sampled_from((b"", b"a", b"b", b"\xff"))
 _number = st.integers(-1, 5)
@@ -188,14 +188,14 @@ _TOKENS = (
 _parts = st.lists(_calls | mutated(_calls, max_edits=1) | _frames, max_size=8)
 _STREAMS = st.builds(Stream, _parts.map(b"".join), CUTS)
 _PARSER = (
-    "vard_http._member.net.http2",
-    "vard_http._member.net.http2_frames",
-    "vard_http._member.net.http2_output",
-    "vard_http._member.net.http2_connection",
-    "vard_http._member.net.http2_exchange",
-    "vard_http._apis.v3.rpc.grpc_connection",
-    "vard_http._apis.v3.rpc.grpc_call",
-    "vard_http._apis.v3.rpc.grpc_wire",
+    "vard_http._listener.http2",
+    "vard_http._listener.http2_frames",
+    "vard_http._listener.http2_output",
+    "vard_http._listener.http2_connection",
+    "vard_http._listener.http2_exchange",
+    "vard_http._api.v3.rpc.grpc_connection",
+    "vard_http._api.v3.rpc.grpc_call",
+    "vard_http._api.v3.rpc.grpc_wire",
 )
 TARGETS = (
     Target("grpc", _STREAMS, check_connection, 500, Wire(Stream.encode, Stream.decode, _PARSER)),

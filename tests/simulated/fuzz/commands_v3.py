@@ -13,7 +13,7 @@ from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.in_process.v3_store import batch_of
 from tests.simulated.fuzz.mutations import mutated
 from tests.simulated.fuzz.target import Target
-from vard_http._base.pb.messages import (
+from vard_http._protobuf.messages import (
     CompactionRequest,
     Compare,
     DeleteRangeRequest,
@@ -24,13 +24,13 @@ from vard_http._base.pb.messages import (
     RequestOp,
     TxnRequest,
 )
-from vard_http._base.pb.protobuf import Message, encode
-from vard_http._member.statemachine.mvcc.log.apply import V3Applier
-from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH, WRITE_TYPES
-from vard_http._member.statemachine.mvcc.log.commands import KIND_V3, encode_command
-from vard_http._member.statemachine.mvcc.log.old_batches import KIND_PUTS, KIND_SWAPS
-from vard_http._member.statemachine.mvcc.log.sliced_txn import KIND_TXN
-from vard_http._member.statemachine.mvcc.store import MvccStore
+from vard_http._protobuf.protobuf import Message, encode
+from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.mvcc.log.batches import KIND_BATCH, WRITE_TYPES
+from vard_http._statemachine.mvcc.log.commands import KIND_V3, encode_command
+from vard_http._statemachine.mvcc.log.old_batches import KIND_PUTS, KIND_SWAPS
+from vard_http._statemachine.mvcc.log.sliced_txn import KIND_TXN
+from vard_http._statemachine.mvcc.store import MvccStore
 
 _key = st.sampled_from((b"a", b"b", b"ab", b"\0", b"\xff", b""))
 _end = st.sampled_from((b"", b"", b"c", b"\0", b"a"))

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from tests.harness.paths import ROOT
 from tests.simulated.fuzz.mutations import mutated
 from tests.simulated.fuzz.target import Target
-from vard_http._base.config import Config, ConfigError, InformationRequested, check_bootstrap, load
-from vard_http._base.config.table import ETCD_SETTINGS, FLAG_SETTINGS
+from vard_http._config import Config, ConfigError, InformationRequested, check_bootstrap, load
+from vard_http._config.table import ETCD_SETTINGS, FLAG_SETTINGS
 
 _EXAMPLE = (ROOT / "config" / "vard-http.example.yaml").read_bytes()
 _LINES = tuple(line.lstrip(b"# ") for line in _EXAMPLE.splitlines() if b": " in line)

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from tests.harness.samples.storage import IDENTITY, Content, populate, read_all
 from tests.simulated.fuzz.mutations import IN_PLACE, Edit, edited, edits
 from tests.simulated.fuzz.target import Target
-from vard_http._member.storage import StorageError, open_storage
+from vard_http._storage import StorageError, open_storage
 
 _ROOT = Path(tempfile.mkdtemp(prefix="vard-http-fuzz-"))
 atexit.register(shutil.rmtree, _ROOT, ignore_errors=True)

@@ -19,10 +19,10 @@ from tests.harness.samples.storage import entries
 from tests.simulated.fuzz.member import NOW
 from tests.simulated.fuzz.mutations import Edit, edited, edits, mutated
 from tests.simulated.fuzz.target import Target
-from vard_http._features.backup import TransferError
-from vard_http._features.backup.archive import ArchiveReader, write_archive
-from vard_http._member.statemachine import ServerMachine, UnknownCommand
-from vard_http._member.statemachine.v2 import (
+from vard_http._backup import TransferError
+from vard_http._backup.archive import ArchiveReader, write_archive
+from vard_http._statemachine import ServerMachine, UnknownCommand
+from vard_http._statemachine.v2 import (
     CompareAndDelete,
     CompareAndSwap,
     Create,
@@ -35,9 +35,9 @@ from vard_http._member.statemachine.v2 import (
     Sync,
     Update,
 )
-from vard_http._member.statemachine.vard_sessions import ClientRequest
-from vard_http._member.storage.codec import decode_configuration, decode_entries
-from vard_http._member.storage.codec import encode as encode_entries
+from vard_http._statemachine.vard_sessions import ClientRequest
+from vard_http._storage.codec import decode_configuration, decode_entries
+from vard_http._storage.codec import encode as encode_entries
 
 _path = st.sampled_from((b"/1", b"/1/a", b"/1/a/b", b"/", b"/0/x", b"/1/keys/3", b"/1/\xff", b"a"))
 _value = st.binary(max_size=5)

@@ -18,20 +18,20 @@ from tests.harness.samples.backup_content import unpack
 from tests.harness.samples.etcd_files import Writer, message, put
 from tests.simulated.fuzz.mutations import Edit, edited, edits, mutated
 from tests.simulated.fuzz.target import Target
-from vard_http._base.pb.protobuf import decode
-from vard_http._features.backup import TransferError
-from vard_http._features.backup.etcd.directory import read_data_directory
-from vard_http._features.backup.etcd.messages import (
+from vard_http._backup import TransferError
+from vard_http._backup.etcd.directory import read_data_directory
+from vard_http._backup.etcd.messages import (
     EtcdSnapshot,
     Position,
     SnapshotFile,
     SnapshotMetadata,
 )
-from vard_http._features.backup.etcd.requests import replay_log
-from vard_http._features.backup.etcd.snapshot import restore_snapshot
-from vard_http._features.backup.etcd.wal import read_wal, wal_files
-from vard_http._member.statemachine.mvcc.log.apply import V3Applier
-from vard_http._member.statemachine.v2 import Store
+from vard_http._backup.etcd.requests import replay_log
+from vard_http._backup.etcd.snapshot import restore_snapshot
+from vard_http._backup.etcd.wal import read_wal, wal_files
+from vard_http._protobuf.protobuf import decode
+from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.v2 import Store
 
 _ROOT = Path(tempfile.mkdtemp(prefix="vard-http-fuzz-"))
 atexit.register(shutil.rmtree, _ROOT, ignore_errors=True)

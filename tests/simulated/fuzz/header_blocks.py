@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from tests.simulated.fuzz.mutations import Edit, edited, edits
 from tests.simulated.fuzz.target import Target, Wire
-from vard_http._member.net.hpack import DEFAULT_TABLE_BYTES, Decoder, Encoder, Field, HpackError
+from vard_http._listener.hpack import DEFAULT_TABLE_BYTES, Decoder, Encoder, Field, HpackError
 
 MAX_LIST_BYTES = 2 * DEFAULT_TABLE_BYTES
 """A short block can exceed this, by referring to a large entry of the table."""
@@ -62,5 +62,5 @@ _fields = st.sampled_from((*_COMMON_FIELDS, (b":method", b"POST"))) | st.tuples(
 _table_sizes = st.none() | st.sampled_from((0, 100, DEFAULT_TABLE_BYTES, DEFAULT_TABLE_BYTES + 1))
 _lists = st.lists(st.tuples(st.lists(_fields, max_size=5), st.booleans(), _table_sizes), max_size=4)
 
-_WIRE = Wire(bytes, bytes, ("vard_http._member.net.hpack",))
+_WIRE = Wire(bytes, bytes, ("vard_http._listener.hpack",))
 TARGET = Target("hpack", st.builds(_blocks, _lists, edits()), check_blocks, 300, _WIRE)

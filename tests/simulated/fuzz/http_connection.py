@@ -19,10 +19,10 @@ from tests.simulated.fuzz.http_requests import STREAMS
 from tests.simulated.fuzz.member import NOW, Member, StoppedTime, handler_of
 from tests.simulated.fuzz.mutations import Stream, in_pieces
 from tests.simulated.fuzz.target import Target, Wire
-from vard_http._apis.v2 import execution
-from vard_http._apis.v2.keys import KeysRequest, wants_form
-from vard_http._member.net import BrokenBody, ConnectionLimiter, Http1Connection
-from vard_http._member.net.http1_writer import State
+from vard_http._api.v2 import execution
+from vard_http._api.v2.keys import KeysRequest, wants_form
+from vard_http._listener import BrokenBody, ConnectionLimiter, Http1Connection
+from vard_http._listener.http1_writer import State
 
 MAX_WATCHES = 8
 """Bounds the watches of one input, which has only a few requests."""
@@ -150,9 +150,9 @@ def check_stream(stream: Stream) -> None:
 
 
 _PARSER = (
-    "vard_http._member.net.http1",
-    "vard_http._member.net.body",
-    "vard_http._member.net.urls",
-    "vard_http._member.net.connection",
+    "vard_http._listener.http1",
+    "vard_http._listener.body",
+    "vard_http._gocompat.urls",
+    "vard_http._listener.connection",
 )
 TARGET = Target("http", STREAMS, check_stream, 400, Wire(Stream.encode, Stream.decode, _PARSER))

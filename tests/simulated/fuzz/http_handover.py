@@ -23,13 +23,13 @@ from tests.simulated.fuzz.http_requests import STREAMS
 from tests.simulated.fuzz.member import NOW, ROUTES, Member, StoppedTime, service_of
 from tests.simulated.fuzz.mutations import Stream, in_pieces
 from tests.simulated.fuzz.target import Target
-from vard_http._apis.httpapi.aiohttp_server import AiohttpProtocol, HandoverHandler
-from vard_http._apis.httpapi.app import make_app
-from vard_http._apis.httpapi.handler import ClientHandler
-from vard_http._apis.v2 import execution
-from vard_http._member.net import ConnectionLimiter, Http1Connection
-from vard_http._member.net.http1_handover import Http1Handover
-from vard_http._member.net.http1_writer import State
+from vard_http._api.aiohttp_app.app import make_app
+from vard_http._api.aiohttp_app.server import AiohttpProtocol, HandoverHandler
+from vard_http._api.http.handler import ClientHandler
+from vard_http._api.v2 import execution
+from vard_http._listener import ConnectionLimiter, Http1Connection
+from vard_http._listener.http1_handover import Http1Handover
+from vard_http._listener.http1_writer import State
 
 ENDINGS = ("waits", "half-closes", "leaves")
 """Lists what the client does right after its last byte."""

@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from tests.simulated.fuzz.mutations import mutated
 from tests.simulated.fuzz.target import Target
-from vard_http._base.gocompat.gojson import GoJsonError, read_peer_urls
-from vard_http._member.statemachine.v2.auth_json import (
+from vard_http._gocompat.gojson import GoJsonError, read_peer_urls
+from vard_http._statemachine.v2.auth_json import (
     encode_role,
     encode_user,
     parse_role,

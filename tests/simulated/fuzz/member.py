@@ -5,22 +5,22 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import cast
 
-from vard_http._apis.httpapi.handler import ClientHandler
-from vard_http._apis.httpapi.service import Service, serve_keys
-from vard_http._apis.v2.backend import MemberBackend
-from vard_http._apis.web.request import Response
-from vard_http._member.net.render import DateClock
-from vard_http._member.replica import ServerReplica
-from vard_http._member.replica.callbacks import Callback
-from vard_http._member.replica.disk.quota import Quota
-from vard_http._member.replica.key_memory import KeyMemory
-from vard_http._member.replica.peer_clocks import PeerClocks
-from vard_http._member.replica.requests.reads import ReadCallback
-from vard_http._member.replica.settings import ReplicaSettings
-from vard_http._member.statemachine import ServerMachine
-from vard_http._member.statemachine.v2 import Command
-from vard_http._member.storage import FreeSpace
+from vard_http._api.common.request import Response
+from vard_http._api.http.handler import ClientHandler
+from vard_http._api.http.service import Service, serve_keys
+from vard_http._api.v2.backend import MemberBackend
+from vard_http._listener.render import DateClock
+from vard_http._replica import ServerReplica
+from vard_http._replica.callbacks import Callback
+from vard_http._replica.disk.quota import Quota
+from vard_http._replica.key_memory import KeyMemory
+from vard_http._replica.peer_clocks import PeerClocks
+from vard_http._replica.requests.reads import ReadCallback
+from vard_http._replica.settings import ReplicaSettings
 from vard_http._server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
+from vard_http._statemachine import ServerMachine
+from vard_http._statemachine.v2 import Command
+from vard_http._storage import FreeSpace
 
 NOW = 1_700_000_000 * 1_000_000_000
 

@@ -13,9 +13,9 @@ from structlog.testing import capture_logs
 from tests.harness.in_process.http_api import FakeTransport
 from tests.simulated.fuzz.mutations import CUTS, TOKENS, Stream, edited, edits, in_pieces, mutated
 from tests.simulated.fuzz.target import Target, Wire
-from vard_http._member.peer import Handshake, HandshakeGuard, HandshakeRejected, PeerListener, check
-from vard_http._member.peer.codec import FrameDecoder, FrameError, encode_frame
-from vard_http._member.peer.handshake import encode_request, parse_request, parse_response
+from vard_http._peer import Handshake, HandshakeGuard, HandshakeRejected, PeerListener, check
+from vard_http._peer.codec import FrameDecoder, FrameError, encode_frame
+from vard_http._peer.handshake import encode_request, parse_request, parse_response
 from vard_http.raft import CONFIGURATION, NORMAL, Change, ConfigurationData, encode_data
 from vard_http.raft.messages import (
     NOOP,
@@ -232,9 +232,9 @@ _CONNECTIONS = st.builds(
 )
 
 _PARSER = (
-    "vard_http._member.peer.codec",
-    "vard_http._member.peer.handshake",
-    "vard_http._member.peer.inbound",
+    "vard_http._peer.codec",
+    "vard_http._peer.handshake",
+    "vard_http._peer.inbound",
 )
 TARGETS = (
     Target("frames", st.builds(Frames, _BATCHES, edits(), CUTS), check_frames, 500),

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from tests.harness.samples.protobuf_messages import ALL, REFERENCE_CLASSES, random_message
 from tests.simulated.fuzz.mutations import Edit, edited, edits
 from tests.simulated.fuzz.target import Target, Wire
-from vard_http._base.pb import protobuf
-from vard_http._base.pb.protobuf import (
+from vard_http._protobuf import protobuf
+from vard_http._protobuf.protobuf import (
     DecodeError,
     Message,
     decode,
@@ -95,5 +95,5 @@ def _encoding(kind: type[Message], seed: int, parts: int, changes: list[Edit]) -
 
 
 _ENCODINGS = st.builds(_encoding, st.sampled_from(ALL), st.integers(), st.integers(1, 2), edits())
-_WIRE = Wire(Encoding.encode, Encoding.decode, ("vard_http._base.pb.protobuf",))
+_WIRE = Wire(Encoding.encode, Encoding.decode, ("vard_http._protobuf.protobuf",))
 TARGET = Target("protobuf", _ENCODINGS, check_encoding, 500, _WIRE)

@@ -13,12 +13,12 @@ from tests.harness.in_process.vard_api import ALICE, BOB, FakeVardClient, framed
 from tests.simulated.fuzz.member import NOW, Member
 from tests.simulated.fuzz.mutations import mutated
 from tests.simulated.fuzz.target import Target
-from vard_http._apis.vard import VardServer
-from vard_http._apis.vard.codec import MAX_FRAME_BYTES
-from vard_http._member.net import ConnectionLimiter
-from vard_http._member.replica import ServerReplica
-from vard_http._member.replica.callbacks import Callback
-from vard_http._member.statemachine.v2 import Command
+from vard_http._api.vard import VardServer
+from vard_http._api.vard.codec import MAX_FRAME_BYTES
+from vard_http._listener import ConnectionLimiter
+from vard_http._replica import ServerReplica
+from vard_http._replica.callbacks import Callback
+from vard_http._statemachine.v2 import Command
 
 _WORD: Final = st.sampled_from((b"a", b"a/b", b"/", b"-", b"x" * 300, b"value9", b"a_b"))
 _NUMBER: Final = st.sampled_from((b"0", b"1", b"2", b"007", b"9" * 30, b"-1", b""))

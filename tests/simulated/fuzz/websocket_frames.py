@@ -17,9 +17,9 @@ from structlog.testing import capture_logs
 from tests.harness.in_process.http_api import FakeTransport
 from tests.simulated.fuzz.mutations import CUTS, Stream, in_pieces, mutated
 from tests.simulated.fuzz.target import Target, Wire
-from vard_http._member.net import ConnectionLimiter
-from vard_http._member.net.websocket import WebSocket
-from vard_http._member.net.websocket_connection import WebSocketConnection
+from vard_http._listener import ConnectionLimiter
+from vard_http._listener.websocket import WebSocket
+from vard_http._listener.websocket_connection import WebSocketConnection
 
 MAX_MESSAGE_BYTES = 5000
 """This is more than the connection parses at once, and less than an input can have."""
@@ -194,6 +194,6 @@ _data = mutated(_valid.map(lambda frames: b"".join(map(Frame.encode, frames))), 
 _WIRE = Wire(
     Stream.encode,
     Stream.decode,
-    ("vard_http._member.net.websocket_connection", "wsproto.frame_protocol"),
+    ("vard_http._listener.websocket_connection", "wsproto.frame_protocol"),
 )
 TARGET = Target("websocket", st.builds(Stream, _data, CUTS), check_stream, 300, _WIRE)

@@ -10,10 +10,10 @@ from sqlite3 import Connection
 
 import pytest
 
-from vard_http._features.backup.archive import Content
-from vard_http._features.backup.stopped_member import read_member
-from vard_http._member.statemachine.v2 import Store
-from vard_http._member.storage.database import Database
+from vard_http._backup.archive import Content
+from vard_http._backup.stopped_member import read_member
+from vard_http._statemachine.v2 import Store
+from vard_http._storage.database import Database
 
 
 class Crashes:

@@ -14,9 +14,9 @@ from tests.harness.in_process.replicas import (
     put,
     wait_until_ready,
 )
-from vard_http._member.replica import ServerReplica
-from vard_http._member.statemachine.v2 import Event
-from vard_http._member.storage import exists, open_storage
+from vard_http._replica import ServerReplica
+from vard_http._statemachine.v2 import Event
+from vard_http._storage import exists, open_storage
 
 
 async def send_raw(port: int, data: bytes) -> bytes:

@@ -24,8 +24,8 @@ from tests.harness.in_process.v2_store import NOW, SECOND, watch
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import until
 from tests.simulated.known_bugs.crashes import Crashes, after_restart
-from vard_http._member.replica import ServerReplica
-from vard_http._member.statemachine.v2 import (
+from vard_http._replica import ServerReplica
+from vard_http._statemachine.v2 import (
     CompareAndSwap,
     Create,
     Event,
@@ -33,8 +33,8 @@ from vard_http._member.statemachine.v2 import (
     StoreError,
     apply,
 )
-from vard_http._member.statemachine.v2.event_history import MAX_HISTORY_EVENTS
-from vard_http._member.storage import Storage
+from vard_http._statemachine.v2.event_history import MAX_HISTORY_EVENTS
+from vard_http._storage import Storage
 from vard_http.raft import AppendEntries, AppendEntriesReply, Entry, HardState
 
 pytestmark = pytest.mark.ci

@@ -11,7 +11,7 @@ from tests.harness.in_process.raft import drain_ready, entries, server
 from tests.harness.in_process.replicas import Network, make_replica, new_storage
 from tests.harness.waiting import until
 from tests.simulated.known_bugs.cores import Cores
-from vard_http._member.storage import open_storage
+from vard_http._storage import open_storage
 from vard_http.raft import AnyMessage, AppendEntries, Configuration, HardState, Settings
 from vard_http.raft.messages import RequestVote, RequestVoteReply
 from vard_http.raft.state import Role

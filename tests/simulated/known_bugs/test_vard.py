@@ -32,8 +32,8 @@ from tests.harness.waiting import until
 from tests.simulated.fuzz.http_connection import drive
 from tests.simulated.known_bugs.crashes import Crashes, after_restart, values
 from tests.simulated.known_bugs.members import GET, send_raw, single_member, write
-from vard_http._member.peer.outbound import MAX_BUFFER_BYTES
-from vard_http._member.storage import StorageError, open_storage
+from vard_http._peer.outbound import MAX_BUFFER_BYTES
+from vard_http._storage import StorageError, open_storage
 from vard_http.raft import NORMAL, AnyMessage, AppendEntries, Entry, Raft
 from vard_http.raft.progress import MAX_INFLIGHT_MESSAGES
 

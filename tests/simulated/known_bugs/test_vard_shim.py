@@ -23,8 +23,8 @@ from tests.harness.waiting import until
 from tests.simulated.fuzz.http_connection import drive
 from tests.simulated.known_bugs.crashes import values
 from tests.simulated.known_bugs.members import GET, send_raw, single_member, write
-from vard_http._member.statemachine.v2 import Event
-from vard_http._member.storage import open_storage
+from vard_http._statemachine.v2 import Event
+from vard_http._storage import open_storage
 from vard_http.raft import (
     NORMAL,
     AnyMessage,

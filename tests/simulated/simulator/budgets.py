@@ -13,16 +13,16 @@ from random import Random
 from types import MappingProxyType
 
 from tests.simulated.simulator.system.releases import CURRENT
-from vard_http._member.net.fairness.scheduler import QUEUE_SECONDS
+from vard_http._listener.fairness.scheduler import QUEUE_SECONDS
 
 PACKAGES = (
     "raft",
-    "_member.replica",
-    "_member.statemachine",
-    "_member.storage",
-    "_apis.v2",
-    "_apis.v3",
-    "_features.standby",
+    "_replica",
+    "_statemachine",
+    "_storage",
+    "_api.v2",
+    "_api.v3",
+    "_standby",
 )
 
 _BUDGET = re.compile(
@@ -73,7 +73,7 @@ def find_budgets(release):
                 is_budget = type(value) is int and _BUDGET.search(name) and not _FIXED.search(name)
                 if is_budget or name in _TIME_BUDGETS:
                     keys.add((name, value))
-    prefixes = tuple(f"{release.package}.{package}." for package in PACKAGES)
+    prefixes = tuple(f"{release.path(package)}." for package in PACKAGES)
     modules = [module for name, module in sys.modules.items() if name.startswith(prefixes)]
     return {
         (name, value): [module for module in modules if vars(module).get(name) == value]
@@ -95,9 +95,9 @@ def choose_budgets(patch, seed, share, release=CURRENT, choices=MappingProxyType
         for module in modules:
             patch.setattr(module, name, value)
     if Random(f"{seed} window").random() < share / 2:
-        costs = release.module("_member.net.fairness.costs")
+        costs = release.module("_listener.fairness.costs")
         patch.setattr(costs, "REQUEST", QUEUE_SECONDS)  # Even a few clients then have to wait.
-    revisions = release.module("_member.storage.revisions")
+    revisions = release.module("_storage.revisions")
     patch.setattr(revisions, "DELETE_SLICE_SECONDS", math.inf)  # a seed must repeat exactly
 
 

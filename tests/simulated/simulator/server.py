@@ -8,7 +8,7 @@ from typing import Literal, Protocol
 
 from tests.simulated.simulator.disk import Disk, StoredSnapshot
 from tests.simulated.simulator.machine import Machine
-from vard_http._member.replica.cycle.ready import finish_ready, process_ready
+from vard_http._replica.cycle.ready import finish_ready, process_ready
 from vard_http.raft import (
     AnyMessage,
     Change,
@@ -257,7 +257,7 @@ class Server:
         self._environment.observe(self)
         self._set_timer()
 
-    # The methods below implement the Ready handler of vard_http/_member/replica/cycle/ready.py.
+    # The methods below implement the Ready handler of vard_http/_replica/cycle/ready.py.
 
     def replicate(self, appends: Sequence[tuple[int, AnyMessage]]) -> None:
         self._environment.observe(self)

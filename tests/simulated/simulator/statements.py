@@ -10,15 +10,15 @@ PACKAGE = ROOT / "vard_http"
 
 PARTS = (
     "raft",
-    "_member/replica",
-    "_member/statemachine",
-    "_features/rejoin",
-    "_features/standby",
-    "_features/backup/continuous",
-    "_member/storage",
-    "_member/peer",
-    "_apis/v3",
-    "_apis/v2",
+    "_replica",
+    "_statemachine",
+    "_rejoin",
+    "_standby",
+    "_backup/continuous",
+    "_storage",
+    "_peer",
+    "_api/v3",
+    "_api/v2",
     "_server",
 )
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.simulated.simulator.network import Conditions, Link
 from tests.simulated.simulator.scheduler import Scheduler
-from vard_http._member.peer.stream import SLOWED_LINK_BYTES_PER_SECOND, Bursts, OutgoingStream
+from vard_http._peer.stream import SLOWED_LINK_BYTES_PER_SECOND, Bursts, OutgoingStream
 
 pytestmark = pytest.mark.ci
 

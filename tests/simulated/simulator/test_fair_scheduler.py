@@ -12,12 +12,12 @@ import pytest
 from tests.harness.tiers import first_in_smoke
 from tests.simulated.simulator.system.process import Machine, Process, System
 from tests.simulated.simulator.system.seams import simulated_system
-from vard_http._apis.v2.listings import ListingQueue, Rendering
-from vard_http._base.util import clocks
-from vard_http._member.net.fairness import costs, queues
-from vard_http._member.net.fairness.scheduler import QUEUE_SECONDS, SLICE_SECONDS, FairScheduler
-from vard_http._member.net.fairness.shares import ScanLock, SharePolicy
-from vard_http._member.replica.slices import SliceScheduler
+from vard_http._api.v2.listings import ListingQueue, Rendering
+from vard_http._listener.fairness import costs, queues
+from vard_http._listener.fairness.scheduler import QUEUE_SECONDS, SLICE_SECONDS, FairScheduler
+from vard_http._listener.fairness.shares import ScanLock, SharePolicy
+from vard_http._replica.slices import SliceScheduler
+from vard_http._util import clocks
 
 pytestmark = pytest.mark.smoke
 

@@ -16,7 +16,7 @@ from tests.simulated.simulator.run import SimulationFailed, play
 from tests.simulated.simulator.schedule import Action, Schedule, bits
 from tests.simulated.simulator.shrink import minimize, shrink
 from tests.simulated.verification.mutation.faults.replication import commit_by_counting
-from vard_http._member.replica.requests.waiting import WaitingRequests
+from vard_http._replica.requests.waiting import WaitingRequests
 
 ALL_FEATURES = "members:size=3,standby_size=1,backup_minutes=1,budget_percent=10,request_ms=100"
 STALE_READS = "members:size=3,fault_ms=500,partition,v3_keys,compactions"

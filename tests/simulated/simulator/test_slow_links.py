@@ -8,7 +8,7 @@ from tests.harness.in_process.raft import entries, leader, server
 from tests.simulated.simulator.network import Conditions, Link, Network
 from tests.simulated.simulator.schedule import Schedule
 from tests.simulated.simulator.scheduler import Scheduler
-from vard_http._member.peer.stream import MIN_WINDOW_BYTES, OutgoingStream
+from vard_http._peer.stream import MIN_WINDOW_BYTES, OutgoingStream
 from vard_http.raft import NORMAL, Configuration, Entry, InstallSnapshot, SnapshotMeta
 
 WITH_LEARNER = Configuration((1,), (2,))

@@ -4,9 +4,9 @@ import asyncio
 import gc
 
 from tests.harness.in_process.v3_rows import MemoryRows
-from vard_http._member.statemachine.mvcc.keys.key_index import MAX_CHUNK_KEYS
-from vard_http._member.statemachine.mvcc.log.apply import V3Applier
 from vard_http._server import heap
+from vard_http._statemachine.mvcc.keys.key_index import MAX_CHUNK_KEYS
+from vard_http._statemachine.mvcc.log.apply import V3Applier
 
 
 def is_traversed(target):

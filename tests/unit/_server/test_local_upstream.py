@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import pytest
 
 from tests.harness.in_process.v3_api import FakeMember, Services
-from vard_http._apis.gateway.protocol import WatchCompacted
-from vard_http._apis.v3.rpc.calls import LocalCall, Streaming
-from vard_http._apis.v3.rpc.local_stream import MAX_UNREAD_BYTES, LocalStream
-from vard_http._base.pb import messages as pb
+from vard_http._api.v2_gateway.protocol import WatchCompacted
+from vard_http._api.v3.rpc.calls import LocalCall, Streaming
+from vard_http._api.v3.rpc.local_stream import MAX_UNREAD_BYTES, LocalStream
+from vard_http._protobuf import messages as pb
 from vard_http._server.local_upstream import LocalUpstream
 
 

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from vard_http._member.net.fairness.scheduler import FairScheduler
-from vard_http._member.replica.metrics import Append
+from vard_http._listener.fairness.scheduler import FairScheduler
+from vard_http._replica.metrics import Append
 from vard_http._server.fairness import ClusterFairness
 
 MIB = 1 << 20

@@ -10,9 +10,9 @@ import socket
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._base.dial.http import HttpClient
-from vard_http._member.peer.handshake import Handshake, encode_request
-from vard_http._member.replica.peer_calls import PeerCalls, PeerMethod
+from vard_http._dial.http import HttpClient
+from vard_http._peer.handshake import Handshake, encode_request
+from vard_http._replica.peer_calls import PeerCalls, PeerMethod
 from vard_http.embed.links import Cut, LinkProxy, Rule
 
 LINK = [("n1", "n2")]

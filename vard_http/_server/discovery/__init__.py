@@ -2,18 +2,17 @@
 
 `service` uses a v2 discovery service, `registry` a v3 one, and `srv` uses DNS SRV records.
 
-It may import the rest of `_server`, and what that package may. Start with `discover_cluster` in
-this file.
+Start with `discover_cluster` in this file.
 """
 
 from contextlib import aclosing
 from dataclasses import replace
 from types import MappingProxyType
 
-from vard_http._base.config import Config, check_bootstrap, member_id
-from vard_http._base.dial.tls import SYSTEM_TLS
-from vard_http._base.gocompat.govalues import quote
-from vard_http._member.net.tls.contexts import limit_versions
+from vard_http._config import Config, check_bootstrap, member_id
+from vard_http._dial.tls import SYSTEM_TLS
+from vard_http._gocompat.govalues import quote
+from vard_http._listener.tls.contexts import limit_versions
 from vard_http._server.discovery.common import DUPLICATE_ID, ClusterFull, DiscoveryError, Members
 from vard_http._server.discovery.srv import members_in_dns
 

@@ -4,7 +4,7 @@ import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final
 
-from vard_http._base.config.setting import CLUSTER
+from vard_http._config.setting import CLUSTER
 
 DUPLICATE_ID: Final = "discovery: found duplicate id"
 

@@ -11,13 +11,14 @@ import posixpath
 from contextlib import closing
 from typing import Final
 
-from vard_http._base.config import Config
-from vard_http._base.config.identity import format_id
-from vard_http._base.config.urls import split_endpoint
-from vard_http._base.dial.grpc import CallFailed, Channel, ChannelSettings, Code
-from vard_http._base.dial.tls import Tls
-from vard_http._base.pb.administration import AuthenticateRequest, AuthenticateResponse
-from vard_http._base.pb.messages import (
+from vard_http._config import Config
+from vard_http._config.identity import format_id
+from vard_http._config.urls import split_endpoint
+from vard_http._dial.grpc import CallFailed, Channel, ChannelSettings, Code
+from vard_http._dial.tls import Tls
+from vard_http._listener.tls.contexts import limit_versions
+from vard_http._protobuf.administration import AuthenticateRequest, AuthenticateResponse
+from vard_http._protobuf.messages import (
     KeyValue,
     PutRequest,
     PutResponse,
@@ -27,9 +28,7 @@ from vard_http._base.pb.messages import (
     WatchRequest,
     WatchResponse,
 )
-from vard_http._base.pb.protobuf import DecodeError, decode
-from vard_http._base.util.logger import Logger
-from vard_http._member.net.tls.contexts import limit_versions
+from vard_http._protobuf.protobuf import DecodeError, decode
 from vard_http._server.discovery.common import (
     DiscoveryError,
     Members,
@@ -39,6 +38,7 @@ from vard_http._server.discovery.common import (
     parse_size,
     retry_delay_seconds,
 )
+from vard_http._util.logger import Logger
 from vard_http.client.v3.keys import prefix_range_end
 
 log = Logger("discovery")

@@ -14,10 +14,9 @@ from typing import Final
 from urllib.parse import quote as percent_encode
 from urllib.parse import unquote, urlencode, urljoin, urlsplit, urlunsplit
 
-from vard_http._base.config.identity import format_id
-from vard_http._base.dial.http import HttpClient, Request, Timeouts
-from vard_http._base.gocompat.govalues import quote
-from vard_http._base.util.logger import Logger
+from vard_http._config.identity import format_id
+from vard_http._dial.http import HttpClient, Request, Timeouts
+from vard_http._gocompat.govalues import quote
 from vard_http._server.discovery.common import (
     DUPLICATE_ID,
     ClusterFull,
@@ -29,6 +28,7 @@ from vard_http._server.discovery.common import (
     parse_size,
     retry_delay_seconds,
 )
+from vard_http._util.logger import Logger
 from vard_http.client import ClientError, EtcdError, Node, NodeExists, Response, Result
 from vard_http.client.model import read_result
 

@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from itertools import count
 from typing import Final
 
-from vard_http._base.config import Config
-from vard_http._base.config.urls import address_of, scheme_of
-from vard_http._base.gocompat.host_port import split_host_port
-from vard_http._base.util.logger import Logger
+from vard_http._config import Config
+from vard_http._config.urls import address_of, scheme_of
+from vard_http._gocompat.host_port import split_host_port
 from vard_http._server.discovery.common import DiscoveryError, Members
+from vard_http._util.logger import Logger
 
 log = Logger("discovery")
 

@@ -2,7 +2,7 @@
 
 `main` runs the process, `endpoints` tracks the members, and `forwarding` handles each request.
 
-It may import the rest of `_server`, and what that package may. Start with main.py.
+Start with main.py.
 """
 
 from typing import Final

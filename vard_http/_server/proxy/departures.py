@@ -9,7 +9,7 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
-from vard_http._member.net.departure import Departure, is_write
+from vard_http._listener.departure import Departure, is_write
 
 CHECK_INTERVAL_SECONDS: Final = 0.05
 """Most responses arrive sooner, so their connections to the member stay usable."""

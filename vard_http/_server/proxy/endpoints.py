@@ -8,14 +8,14 @@ from typing import Final
 
 import msgspec
 
-from vard_http._base.config import Config
-from vard_http._base.dial.errors import describe_error
-from vard_http._base.util import clocks
-from vard_http._base.util.files import atomic_write
-from vard_http._base.util.logger import Logger
-from vard_http._base.util.randomness import rng
-from vard_http._member.net.tls import TlsContexts
-from vard_http._member.replica.cluster.join import RemoteMember, request_cluster
+from vard_http._config import Config
+from vard_http._dial.errors import describe_error
+from vard_http._listener.tls import TlsContexts
+from vard_http._replica.cluster.join import RemoteMember, request_cluster
+from vard_http._util import clocks
+from vard_http._util.files import atomic_write
+from vard_http._util.logger import Logger
+from vard_http._util.randomness import rng
 
 log = Logger("proxy")
 

@@ -9,9 +9,7 @@ from typing import Final
 import orjson
 from prometheus_client.core import Metric
 
-from vard_http._apis.httpapi.metrics import exposition, family
-from vard_http._apis.httpapi.routing import BAD_ASTERISK, GENERAL_OPTIONS, check_site, redirect
-from vard_http._apis.web.request import (
+from vard_http._api.common.request import (
     TEXT,
     Response,
     message_response,
@@ -19,12 +17,19 @@ from vard_http._apis.web.request import (
     not_found,
     without_cors,
 )
-from vard_http._base.config import Config
-from vard_http._base.config.model import client_tls_settings
-from vard_http._base.dial.http import HttpClient, Request
-from vard_http._base.util import clocks
-from vard_http._base.util.logger import Logger
-from vard_http._member.net import (
+from vard_http._api.http.metrics import exposition, family
+from vard_http._api.http.routing import BAD_ASTERISK, GENERAL_OPTIONS, check_site, redirect
+from vard_http._config import Config
+from vard_http._config.model import client_tls_settings
+from vard_http._dial.http import HttpClient, Request
+from vard_http._gocompat.urls import (
+    UrlError,
+    clean_path,
+    escape_non_ascii,
+    escape_path,
+    split_target,
+)
+from vard_http._listener import (
     BadRequest,
     BrokenBody,
     Cors,
@@ -32,21 +37,16 @@ from vard_http._member.net import (
     RequestHandler,
     ResponseWriter,
 )
-from vard_http._member.net.departure import is_write
-from vard_http._member.net.http1 import all_fields
-from vard_http._member.net.urls import (
-    UrlError,
-    clean_path,
-    escape_non_ascii,
-    escape_path,
-    split_target,
-)
-from vard_http._member.replica import Histogram
-from vard_http._member.replica.metrics import REQUEST_BUCKETS_SECONDS
+from vard_http._listener.departure import is_write
+from vard_http._listener.http1 import all_fields
+from vard_http._replica import Histogram
+from vard_http._replica.metrics import REQUEST_BUCKETS_SECONDS
 from vard_http._server.proxy.departures import DepartureRelay, depends_on_departure
 from vard_http._server.proxy.endpoints import Upstreams
 from vard_http._server.proxy.headers import request_headers
 from vard_http._server.proxy.relay import relay
+from vard_http._util import clocks
+from vard_http._util.logger import Logger
 
 log = Logger("proxy")
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import Final
 
-from vard_http._member.net.responses import header_block
+from vard_http._listener.responses import header_block
 
 Pairs = Iterable[tuple[bytes, bytes]]
 

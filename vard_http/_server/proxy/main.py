@@ -7,22 +7,22 @@ from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
-from vard_http._base.config import Config
-from vard_http._base.dial.http import HttpClient, Timeouts
-from vard_http._base.util.files import create_directory
-from vard_http._base.util.logger import Logger
-from vard_http._member.net import (
+from vard_http._config import Config
+from vard_http._dial.http import HttpClient, Timeouts
+from vard_http._listener import (
     ConnectionLimiter,
     Http1Connection,
 )
-from vard_http._member.net.limits import stream_limit
-from vard_http._member.net.listeners import bind, bound_urls, serve
-from vard_http._member.net.tls import TlsContexts, client_settings, peer_settings
+from vard_http._listener.limits import stream_limit
+from vard_http._listener.listeners import bind, bound_urls, serve
+from vard_http._listener.tls import TlsContexts, client_settings, peer_settings
 from vard_http._server.discovery import discover_peer_urls
 from vard_http._server.process import notify, run_watchdog, stop_signal, unless_stopped
 from vard_http._server.proxy import PROXY_DIRECTORY
 from vard_http._server.proxy.endpoints import Upstreams, read_peer_urls
 from vard_http._server.proxy.forwarding import ProxyHandler
+from vard_http._util.files import create_directory
+from vard_http._util.logger import Logger
 
 log = Logger("proxy")
 

@@ -2,16 +2,16 @@
 
 from typing import Final
 
-from vard_http._base.dial.http import Response
-from vard_http._member.net import (
+from vard_http._dial.http import Response
+from vard_http._listener import (
     Cors,
     Head,
     ResponseWriter,
 )
-from vard_http._member.net.http1_writer import Http1Writer
-from vard_http._member.net.http2_exchange import Http2Exchange
-from vard_http._member.net.render import LAST_CHUNK, chunk
-from vard_http._member.net.responses import REASON_PHRASES, header_pairs
+from vard_http._listener.http1_writer import Http1Writer
+from vard_http._listener.http2_exchange import Http2Exchange
+from vard_http._listener.render import LAST_CHUNK, chunk
+from vard_http._listener.responses import REASON_PHRASES, header_pairs
 from vard_http._server.proxy.headers import response_block
 
 MAX_BUFFERED_BODY_BYTES: Final = 512

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from vard_http._base.util import threads
+from vard_http._util import threads
 from vard_http.client.recipes.queueing import (
     ELECTIONS,
     LOCKS,

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeVar
 
-from vard_http._base.util import system
+from vard_http._util import system
 from vard_http.client import errors
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.key_api import KeyApi, Lease

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import CancelledError
 from typing import Any, Self, TypeVar
 
-from vard_http._base.util import threads
+from vard_http._util import threads
 from vard_http.client.key_api import KeyApi
 from vard_http.client.transport.connections import Connections, Executor, run_operation
 from vard_http.client.transport.exchange import Operation

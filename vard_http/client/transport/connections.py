@@ -10,10 +10,10 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Final, TypeVar
 from urllib.parse import urlsplit
 
-from vard_http._base.dial import http
-from vard_http._base.dial.errors import describe_error
-from vard_http._base.dial.reloading_context import ReloadingContext
-from vard_http._base.dial.tls import SYSTEM_TLS
+from vard_http._dial import http
+from vard_http._dial.errors import describe_error
+from vard_http._dial.reloading_context import ReloadingContext
+from vard_http._dial.tls import SYSTEM_TLS
 from vard_http.client.model import Response, error_from_response
 from vard_http.client.requests import Request
 from vard_http.client.transport._cluster_guard import ClusterGuard

@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import Message
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import Message
 
 
 class Method(NamedTuple):

@@ -12,13 +12,13 @@ from functools import partial
 from http import HTTPStatus
 from typing import Final
 
-from vard_http._base.dial import http
-from vard_http._base.dial.errors import describe_error
-from vard_http._base.dial.grpc import Call, CallFailed, Channel, ChannelSettings, Code
-from vard_http._base.dial.http.client import IDLE_TIMEOUT_SECONDS
-from vard_http._base.gocompat.gojson import GoJsonError
-from vard_http._base.pb import jsonpb
-from vard_http._base.pb.protobuf import Message
+from vard_http._dial import http
+from vard_http._dial.errors import describe_error
+from vard_http._dial.grpc import Call, CallFailed, Channel, ChannelSettings, Code
+from vard_http._dial.http.client import IDLE_TIMEOUT_SECONDS
+from vard_http._gocompat.gojson import GoJsonError
+from vard_http._protobuf import jsonpb
+from vard_http._protobuf.protobuf import Message
 from vard_http.client.transport.grpc_methods import METHODS, Method
 
 _HTTP_STATUSES: Final[Mapping[int, int]] = {

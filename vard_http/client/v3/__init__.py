@@ -3,7 +3,7 @@
 `Client` blocks and `AsyncClient` is for asyncio. Both use the JSON gateway, so they need only the
 standard library. docs/guides/python-client.md is the user guide.
 
-The package may import the rest of `client`, and `_base`. Start with clients.py.
+Start with clients.py.
 """
 
 from vard_http.client.v3.clients import AsyncClient, AsyncTxn, Client, Txn

@@ -10,7 +10,7 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
 
-from vard_http._base.util.grpc_codes import Code
+from vard_http._util.grpc_codes import Code
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.errors import ApiError, ClientError, InvalidAnswer
 from vard_http.client.model import Response

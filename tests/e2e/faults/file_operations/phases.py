@@ -22,12 +22,12 @@ from tests.harness.in_process.stepped_member import TERM, SteppedMember, value_o
 from tests.harness.samples.backup_content import unpack
 from tests.harness.samples.storage import build_migrations
 from tests.harness.servers.processes import Endpoint
-from vard_http._features.backup.archive import read_backup
-from vard_http._features.backup.command import COMMANDS, run_command
-from vard_http._features.backup.stopped_member import read_member
-from vard_http._member.replica.disk.snapshot_receiver import SnapshotReceiver
-from vard_http._member.storage import StorageFull, files, revisions, schema, stored_index
-from vard_http._programs import cli
+from vard_http._backup.archive import read_backup
+from vard_http._backup.stopped_member import read_member
+from vard_http._cli import main as cli
+from vard_http._cli.backup import COMMANDS, run_command
+from vard_http._replica.disk.snapshot_receiver import SnapshotReceiver
+from vard_http._storage import StorageFull, files, revisions, schema, stored_index
 from vard_http.raft import HardState
 from vard_http.raft.messages import Chunk
 

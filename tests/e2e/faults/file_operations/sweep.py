@@ -19,7 +19,7 @@ from tests.e2e.faults.file_operations.phases import Workspace
 from tests.e2e.faults.shim import Calls
 from tests.harness.in_process.stepped_member import SteppedMember
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._member.storage import StorageError
+from vard_http._storage import StorageError
 
 
 class Fault(NamedTuple):

@@ -54,7 +54,7 @@ def fcntl_with_full_sync(file, command, *argument):
 
 
 def weak_fsync(file):
-    raise AssertionError("os.fsync is not durable on macOS; use vard_http._base.util.system.fsync")
+    raise AssertionError("os.fsync is not durable on macOS; use vard_http._util.system.fsync")
 
 
 socket.TCP_KEEPALIVE = socket.TCP_KEEPIDLE

@@ -3,12 +3,12 @@
 from typing import NamedTuple
 
 from tests.simulated.fuzz.memory.clients import Grpc, WebSocket
-from vard_http._apis.v3.rpc.calls import LocalCall, Streaming
-from vard_http._apis.v3.services.catalog import PATHS
-from vard_http._base.pb import administration
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.jsonpb import to_json
-from vard_http._base.pb.protobuf import encode, fields, is_message
+from vard_http._api.v3.rpc.calls import LocalCall, Streaming
+from vard_http._api.v3.services.catalog import PATHS
+from vard_http._protobuf import administration
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.jsonpb import to_json
+from vard_http._protobuf.protobuf import encode, fields, is_message
 
 LARGE = 150_000
 LEASE = 7

@@ -8,10 +8,10 @@ import gzip
 from collections import Counter
 
 from tests.harness.in_process.v3_api import run_loop
-from vard_http._member.net import http2_frames as h2
-from vard_http._member.net.hpack import Decoder, Encoder
-from vard_http._member.net.http2 import PREFACE
-from vard_http._member.net.http2_frames import FRAME_HEADER, MAX_FRAME_BYTES, frame
+from vard_http._listener import http2_frames as h2
+from vard_http._listener.hpack import Decoder, Encoder
+from vard_http._listener.http2 import PREFACE
+from vard_http._listener.http2_frames import FRAME_HEADER, MAX_FRAME_BYTES, frame
 
 READ_BYTES = 256 << 10
 WRITE_BUFFER_BYTES = 64 << 10

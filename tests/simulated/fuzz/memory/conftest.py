@@ -2,7 +2,7 @@ from math import inf
 
 import pytest
 
-from vard_http._member.net.fairness import scheduler
+from vard_http._listener.fairness import scheduler
 
 
 @pytest.fixture(autouse=True)

@@ -25,12 +25,12 @@ STRIDE = int(os.environ.get("MEMORY_CHECK_STRIDE", "10"))
 ALWAYS_CHECKED = (b"/v3/kv/put", b"/v3/watch", b"/v2/keys/missing?prevExist=true")
 
 PACKAGES = (
-    "_member.net",
-    "_apis.httpapi",
-    "_apis.v2",
-    "_apis.v3.rpc",
-    "_apis.v3.services",
-    "_member.statemachine.mvcc.watch",
+    "_listener",
+    "_api.http",
+    "_api.v2",
+    "_api.v3.rpc",
+    "_api.v3.services",
+    "_statemachine.mvcc.watch",
 )
 MODULES = tuple(f"vard_http.{name}" for name in PACKAGES)
 FOLDERS = [module.replace(".", "/") for module in MODULES if "v2" not in module]

@@ -7,10 +7,10 @@ from tests.harness.waiting import until
 from tests.simulated.fuzz.memory.calls import LARGE_RESPONSES, LEASE, get, lock, put, rpc, watch
 from tests.simulated.fuzz.memory.clients import Grpc, Http1, Http2, WebSocket
 from tests.simulated.fuzz.memory.testbed import VALUE_BYTES, running
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import encode
-from vard_http._member.net.http2_frames import DATA, END_HEADERS, HEADERS, frame
-from vard_http._member.net.memory import Reservation
+from vard_http._listener.http2_frames import DATA, END_HEADERS, HEADERS, frame
+from vard_http._listener.memory import Reservation
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import encode
 
 KEEPALIVE = rpc(
     "etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=LEASE), streams=True

@@ -9,9 +9,10 @@ from tests.harness.servers.ports import lease_port
 from tests.harness.waiting import until
 from tests.simulated.fuzz.memory.calls import FORM, LEASE, Call, put, rpc
 from tests.simulated.fuzz.memory.clients import Grpc, Http1
-from vard_http._apis.httpapi import aiohttp_server, handler
-from vard_http._base.config.loading import load
-from vard_http._base.pb import messages as pb
+from vard_http._api.aiohttp_app import server as aiohttp_server
+from vard_http._api.http import handler
+from vard_http._config.loading import load
+from vard_http._protobuf import messages as pb
 from vard_http._server.member import Member
 
 VALUE_BYTES = 600_000

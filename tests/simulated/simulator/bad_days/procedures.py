@@ -238,7 +238,7 @@ class HandBack(Procedure):
     def __init__(self, scene, rng):
         super().__init__(scene, rng)
         self._file = new_path(scene.world)
-        journal_module = scene.release.module("_features.standby.hand_back.journal")
+        journal_module = scene.release.module("_standby.hand_back.journal")
         self._journal = journal_module.Journal(self._file)
         self._is_restored = False
         for host in self.target.hosts:

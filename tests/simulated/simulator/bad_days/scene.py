@@ -12,26 +12,26 @@ from tests.simulated.simulator.members.api import Api, Failed
 from tests.simulated.simulator.members.nemesis import links_between
 from tests.simulated.simulator.members.script import until
 from tests.simulated.simulator.members.site import Site
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import messages as pb
 
 WAIT_SECONDS = 6
 """The --wait of the commands. Three events at one step take less."""
 
 _SHORTER_WAITS = {
-    "_features.standby.source.TIMEOUT_SECONDS": 1,
-    "_features.standby.supervision.OLD_SOURCE_POLL_SECONDS": 0.5,
-    "_features.standby.follower.MAX_LOGIN_RETRY_SECONDS": 0.5,
-    "_features.standby.takeover._CONNECT_SECONDS": 2,
-    "_features.standby.differences._MAX_PROBED_BYTES": 0,
-    "_features.standby.differences._MAX_PROBED_OPERATIONS": 0,
-    "_programs.ctl.commands.cluster.standby_queries.RETRY_SECONDS": 3,
-    "_programs.ctl.commands.cluster.standby_queries._ACTION_TIMEOUT_SECONDS": 4,
-    "_programs.ctl.commands.cluster.standby_queries._COMPARISON_TIMEOUT_SECONDS": 6,
-    "_programs.ctl.commands.cluster.standby_takeover.RETRY_SECONDS": 3,
-    "_programs.ctl.commands.cluster.standby_takeover._LATE_STOP_SECONDS": 0.5,
-    "_programs.ctl.commands.cluster.standby_takeover._SLOW_STOP_SECONDS": 1,
-    "_programs.ctl.commands.cluster.standby_takeover._DEADLINE_MARGIN_SECONDS": 1,
-    "_programs.ctl.commands.cluster.hand_back._RECOVERY_SECONDS": 2,
+    "_standby.source.TIMEOUT_SECONDS": 1,
+    "_standby.supervision.OLD_SOURCE_POLL_SECONDS": 0.5,
+    "_standby.follower.MAX_LOGIN_RETRY_SECONDS": 0.5,
+    "_standby.takeover._CONNECT_SECONDS": 2,
+    "_standby.differences._MAX_PROBED_BYTES": 0,
+    "_standby.differences._MAX_PROBED_OPERATIONS": 0,
+    "_vardctl.commands.cluster.standby_queries.RETRY_SECONDS": 3,
+    "_vardctl.commands.cluster.standby_queries._ACTION_TIMEOUT_SECONDS": 4,
+    "_vardctl.commands.cluster.standby_queries._COMPARISON_TIMEOUT_SECONDS": 6,
+    "_vardctl.commands.cluster.standby_takeover.RETRY_SECONDS": 3,
+    "_vardctl.commands.cluster.standby_takeover._LATE_STOP_SECONDS": 0.5,
+    "_vardctl.commands.cluster.standby_takeover._SLOW_STOP_SECONDS": 1,
+    "_vardctl.commands.cluster.standby_takeover._DEADLINE_MARGIN_SECONDS": 1,
+    "_vardctl.commands.cluster.hand_back._RECOVERY_SECONDS": 2,
 }
 """An idle second costs as much as a busy one. The limits of the fence's watch are unchanged."""
 
@@ -70,7 +70,7 @@ class Scene:
         # The checks before a takeover read /metrics several times, at half the cost of a day.
         world.patch.setattr(prometheus_client, "generate_latest", lambda _: b"")
         for name, value in _SHORTER_WAITS.items():
-            world.patch.setattr(f"{release.package}.{name}", value)
+            world.patch.setattr(release.path(name), value)
 
     def new_site(self, name, subnet, size):
         site = Site(self.world, name, subnet, size, _FLAGS)
@@ -148,8 +148,8 @@ class Scene:
 
         A side that stands in for etcd accepts this whatever the alarm is.
         """
-        source_module = self.release.module("_features.standby.source")
-        tls = self.release.module("_base.dial.tls").Tls()
+        source_module = self.release.module("_standby.source")
+        tls = self.release.module("_dial.tls").Tls()
         errors = (TimeoutError, source_module.CallFailed)
         for host in site.hosts:
             with contextlib.suppress(*errors):
@@ -162,7 +162,7 @@ class Scene:
         return False
 
     async def _disarm_through(self, connection, *, as_etcd):
-        messages = self.release.module("_base.pb.messages")
+        messages = self.release.module("_protobuf.messages")
         action = messages.AlarmAction.DEACTIVATE
         alarms = await connection.alarms()
         for kind, member in alarms:

@@ -13,9 +13,9 @@ from types import SimpleNamespace
 from tests.simulated.simulator.system import threads
 from tests.simulated.simulator.system.clock import SECOND
 from tests.simulated.simulator.system.process import Machine, Process, System
-from vard_http._base.pb.messages import AlarmAction
+from vard_http._protobuf.messages import AlarmAction
 
-_COMMANDS = "_programs.ctl.commands.cluster"
+_COMMANDS = "_vardctl.commands.cluster"
 
 _FREEZE_TIME = SECOND // 10
 
@@ -90,7 +90,7 @@ class Terminal:
         self._world.system.trace("operator", " ".join(("vardctl", *arguments)))
 
         def main():
-            run.status = self._release.module("_programs.ctl.main")._run(list(arguments))
+            run.status = self._release.module("_vardctl.main")._run(list(arguments))
             self._world.system.trace("vardctl", f"exits with {run.status}")
             self.on_exit(run)
             run.kill()
@@ -115,23 +115,23 @@ class Terminal:
         patch.setenv("XDG_CONFIG_HOME", str(self._world.root))
         patch.setattr(asyncio, "run", threads.run_blocking)
         patch.setattr(module("client.runtime.sync"), "wait_for", _wait_for)
-        patch.setattr(module("_programs.ctl.output.console"), "write", self._write)
+        patch.setattr(module("_vardctl.output.console"), "write", self._write)
         for name in ("standby_queries", "standby_takeover"):
             patch.setattr(module(f"{_COMMANDS}.{name}"), "time", clock)
         for name in ("standby_takeover", "hand_back"):
             patch.setattr(module(f"{_COMMANDS}.{name}"), "threading", without_signals)
             patch.setattr(module(f"{_COMMANDS}.{name}"), "StopCommand", self._new_command)
         locking = SimpleNamespace(**vars(fcntl) | {"flock": _flock})
-        patch.setattr(module("_features.standby.hand_back.journal"), "fcntl", locking)
+        patch.setattr(module("_standby.hand_back.journal"), "fcntl", locking)
         with contextlib.suppress(ModuleNotFoundError):  # Only 0.11 and 0.12 have it.
-            suspension = module("_features.standby.hand_back.suspension")
+            suspension = module("_standby.hand_back.suspension")
             patch.setattr(suspension, "seconds_since_boot", clock.monotonic)
 
     def _add_steps(self, patch):
         """Makes a step of each query to a standby, and of each change of a fence."""
         module = self._release.module
         send_query = module(f"{_COMMANDS}.standby_queries").send_query
-        connection_class = module("_features.standby.source").SourceConnection
+        connection_class = module("_standby.source").SourceConnection
         set_fence = connection_class.set_fence
 
         def send_query_in_steps(session, query):

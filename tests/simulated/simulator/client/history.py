@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
-from vard_http._base.pb.messages import KeyValue
-from vard_http._base.pb.protobuf import decode
+from vard_http._protobuf.messages import KeyValue
+from vard_http._protobuf.protobuf import decode
 
 _V2_KEYS = b"/1"
 """v2's store has the clients' keys below this directory."""
@@ -56,7 +56,7 @@ class History:
 
 def record_v2(world, release, record):
     """Calls `record` with the changes of each v2 event. Directories and refreshes have none."""
-    history_class = release.module("_member.statemachine.v2.event_history").EventHistory
+    history_class = release.module("_statemachine.v2.event_history").EventHistory
     add = history_class.add
 
     def add_and_record(history, event):
@@ -72,7 +72,7 @@ def record_v2(world, release, record):
 
 def record_v3(world, release, record):
     """Calls `record` with the changes of each v3 revision."""
-    applier_class = release.module("_member.statemachine.mvcc.log.apply").V3Applier
+    applier_class = release.module("_statemachine.mvcc.log.apply").V3Applier
     take_changes = applier_class._take_changes
 
     def change_of(row):

@@ -76,7 +76,7 @@ class Scene:
         for release in world.choices.releases:
             recorder = history.record_v3 if self.plan.api == 3 else history.record_v2
             recorder(world, release, lambda changes: self.history.record(changes))
-            system = release.module("_base.util.system")
+            system = release.module("_util.system")
             world.patch.setattr(system, "seconds_since_boot", lambda: world.seconds)
         for host in self.hosts:
             host.flags["auto-compaction-retention"] = "0s"

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.standby.queries import ask
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import messages as pb
 
 _KEY = b"altered"
 
@@ -27,7 +27,7 @@ async def _alter_and_verify(operator, rng):
         world.standby = None
         world.end_monitoring()
     for release in world.choices.releases:
-        _alter_events(world.patch, release.module("_features.standby.events"))
+        _alter_events(world.patch, release.module("_standby.events"))
     await world.retry(lambda: world.site.call("KV/Put", pb.PutRequest(_KEY, b"right")))
     await world.retry(lambda: _verify(world, standby, rng))
     standby.stop()

@@ -8,12 +8,12 @@ from contextlib import asynccontextmanager, closing
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.unary import UnaryConnection
 from tests.simulated.simulator.model.state import kind_of
-from vard_http._base.dial.dialing import create_connection
-from vard_http._base.dial.grpc import CallFailed, Channel, ChannelSettings, Code
-from vard_http._base.dial.http import HttpClient, Request
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import decode, encode
+from vard_http._dial.dialing import create_connection
+from vard_http._dial.grpc import CallFailed, Channel, ChannelSettings, Code
+from vard_http._dial.http import HttpClient, Request
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import decode, encode
 
 TIMEOUT_SECONDS = 10
 PASSWORD = "secret"

@@ -28,13 +28,13 @@ from tests.simulated.simulator.members.host import Host
 from tests.simulated.simulator.members.run import simulated_world
 from tests.simulated.simulator.schedule import Schedule
 from tests.simulated.simulator.system import tcp
-from vard_http._base.pb.messages import PutRequest
-from vard_http._base.pb.protobuf import encode
-from vard_http._features.backup.background import verifier
-from vard_http._features.backup.continuous import audit
-from vard_http._features.backup.places.local import Draft, LocalDirectory
-from vard_http._features.standby import verification
-from vard_http._features.standby.source import SourceConnection
+from vard_http._backup.continuous import audit
+from vard_http._backup.locations.local import Draft, LocalDirectory
+from vard_http._backup.scheduled import verifier
+from vard_http._protobuf.messages import PutRequest
+from vard_http._protobuf.protobuf import encode
+from vard_http._standby import verification
+from vard_http._standby.source import SourceConnection
 
 BUDGET = tomllib.loads(Path(__file__).with_name("background.toml").read_text())
 LOADS = ("idle", "busy")
@@ -61,26 +61,26 @@ _FLAGS = {
 }
 
 _LOCAL_POLLS = {
-    "_features.backup.background.room.CHECK_INTERVAL_SECONDS": 60,
-    "_features.backup.continuous.service.POLL_SECONDS": 2,
-    "_features.monitoring.reports.statistics._READING_INTERVAL_SECONDS": 30,
-    "_member.peer.outbound.INBOUND_CHECK_SECONDS": 60,
-    "_features.rejoin.detection.SERVING_INTERVAL_SECONDS": 600,
-    "_features.rejoin.supervisor.CHECK_INTERVAL_SECONDS": 60,
-    "_member.replica.cluster.incarnation.IDLE_POLL_SECONDS": 5,
-    "_member.replica.cluster.introduction.INTERVAL_SECONDS": 60,
-    "_member.replica.cycle.periodic.HOUSEKEEPING_INTERVAL_SECONDS": 10,
-    "_member.replica.cycle.periodic.LEADER_TICK_INTERVAL_SECONDS": 10,
-    "_member.replica.maintenance.free_space.CHECK_INTERVAL_SECONDS": 60,
-    "_member.replica.maintenance.history_erasure.POLL_SECONDS": 60,
-    "_member.replica.maintenance.indexing.CHECK_INTERVAL_SECONDS": 60,
-    "_features.standby.local._RECHECK_SECONDS": 60,
-    "_features.standby.service.REFRESH_SECONDS": 60,
-    "_features.standby.startup.POLL_SECONDS": 60,
-    "_apis.v3.backend.backend.TICK_INTERVAL_SECONDS": 10,
-    "_apis.v3.integrity.hash_check.POLL_INTERVAL_SECONDS": 3600,
-    "_apis.v3.leases.lessor.LEASE_CHECK_INTERVAL_SECONDS": 60,
-    "_apis.web.accounting.recorder.TICK_INTERVAL_SECONDS": 60,
+    "_backup.scheduled.room.CHECK_INTERVAL_SECONDS": 60,
+    "_backup.continuous.service.POLL_SECONDS": 2,
+    "_monitoring.reports.statistics._READING_INTERVAL_SECONDS": 30,
+    "_peer.outbound.INBOUND_CHECK_SECONDS": 60,
+    "_rejoin.detection.SERVING_INTERVAL_SECONDS": 600,
+    "_rejoin.supervisor.CHECK_INTERVAL_SECONDS": 60,
+    "_replica.cluster.incarnation.IDLE_POLL_SECONDS": 5,
+    "_replica.cluster.introduction.INTERVAL_SECONDS": 60,
+    "_replica.cycle.periodic.HOUSEKEEPING_INTERVAL_SECONDS": 10,
+    "_replica.cycle.periodic.LEADER_TICK_INTERVAL_SECONDS": 10,
+    "_replica.maintenance.free_space.CHECK_INTERVAL_SECONDS": 60,
+    "_history.erasure.POLL_SECONDS": 60,
+    "_replica.maintenance.indexing.CHECK_INTERVAL_SECONDS": 60,
+    "_standby.local._RECHECK_SECONDS": 60,
+    "_standby.service.REFRESH_SECONDS": 60,
+    "_standby.startup.POLL_SECONDS": 60,
+    "_api.v3.backend.backend.TICK_INTERVAL_SECONDS": 10,
+    "_api.v3.integrity.hash_check.POLL_INTERVAL_SECONDS": 3600,
+    "_api.v3.leases.lessor.LEASE_CHECK_INTERVAL_SECONDS": 60,
+    "_api.common.accounting.recorder.TICK_INTERVAL_SECONDS": 60,
 }
 """None of these sets the rate of requests to the bucket or the source."""
 

@@ -7,7 +7,7 @@ from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members import drills
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.system.disk import flip_a_bit
-from vard_http._features.backup.places.encryption import MAGIC
+from vard_http._backup.locations.encryption import MAGIC
 
 AUDIT_SECONDS = 3
 """With `small_buffers`, members look at their backups this often."""

@@ -6,8 +6,8 @@ import functools
 from tests.simulated.simulator.members.host import Host
 from tests.simulated.simulator.system import age, threads
 from tests.simulated.simulator.system.process import System
-from vard_http._features.backup.places.encryption import Identities
-from vard_http._features.backup.places.local import Draft, LocalDirectory
+from vard_http._backup.locations.encryption import Identities
+from vard_http._backup.locations.local import Draft, LocalDirectory
 
 
 class Bucket:

@@ -9,7 +9,7 @@ from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.api import Api, Failed
 from tests.simulated.simulator.members.oracle import plain
 from tests.simulated.simulator.members.oracle.v3_responses import INVALID_TOKEN, V3Call
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import messages as pb
 
 
 class CheckedApi(Api):

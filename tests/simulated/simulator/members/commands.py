@@ -5,8 +5,8 @@ import io
 import tempfile
 from pathlib import Path
 
-from vard_http._features.backup import command
-from vard_http._features.backup.archive import write_archive
+from vard_http._backup.archive import write_archive
+from vard_http._cli import backup as command
 
 
 def run_command(name, *arguments):

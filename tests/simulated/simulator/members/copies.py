@@ -14,11 +14,11 @@ from tests.simulated.simulator.members.commands import new_path, run_command
 from tests.simulated.simulator.members.oracle.steps import Step
 from tests.simulated.simulator.model import v3
 from tests.simulated.simulator.system.disk import flip_a_bit, read_image, write_image
-from vard_http._base.pb import administration as admin
-from vard_http._features.backup.archive import read_backup
-from vard_http._features.backup.errors import TransferError
-from vard_http._features.backup.recovery.restore import read_snapshot_file
-from vard_http._member.storage import StorageError
+from vard_http._backup.archive import read_backup
+from vard_http._backup.errors import TransferError
+from vard_http._backup.recovery.restore import read_snapshot_file
+from vard_http._protobuf import administration as admin
+from vard_http._storage import StorageError
 
 BUMP = 100_000
 

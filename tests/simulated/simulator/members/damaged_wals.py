@@ -10,9 +10,9 @@ from tests.simulated.simulator.members.copies import from_image, image_of
 from tests.simulated.simulator.members.drills import check_content, require_all
 from tests.simulated.simulator.members.salvages import NO_LOSS, salvage
 from tests.simulated.simulator.system.disk import flip_a_bit, write_image
-from vard_http._features.backup.errors import TransferError
-from vard_http._member.storage import StorageError
-from vard_http._member.storage.files import check_files
+from vard_http._backup.errors import TransferError
+from vard_http._storage import StorageError
+from vard_http._storage.files import check_files
 
 _DATABASE = Path("vard.db")
 _WAL = Path("vard.db-wal")

@@ -17,21 +17,21 @@ from tests.simulated.simulator.members.oracle.stores import summarize_state
 from tests.simulated.simulator.members.site import Site
 from tests.simulated.simulator.system.clock import SECOND
 from tests.simulated.simulator.system.disk import flip_a_bit
-from vard_http._base.pb.fences import is_hand_back_fence
-from vard_http._features.backup.continuous.pieces import SEGMENT, parse_piece
-from vard_http._features.backup.errors import TransferError
-from vard_http._features.backup.incarnation_tag import tag_of
-from vard_http._features.backup.places.address import locate
-from vard_http._features.backup.places.local import LocalDirectory
-from vard_http._features.backup.places.times import format_time, parse_time
-from vard_http._features.backup.places.transfer import Source
-from vard_http._features.backup.recovery.inspection import inspect_file, inspect_place
-from vard_http._features.backup.recovery.restore import read_place
-from vard_http._features.backup.recovery.target import Target
-from vard_http._member.statemachine import ServerMachine
-from vard_http._member.statemachine.appliers import chunk_kind
-from vard_http._member.statemachine.mvcc.log.apply import V3Applier
-from vard_http._member.statemachine.mvcc.log.commands import KIND_V3
+from vard_http._backup.continuous.pieces import SEGMENT, parse_piece
+from vard_http._backup.errors import TransferError
+from vard_http._backup.incarnation_tag import tag_of
+from vard_http._backup.locations.address import locate
+from vard_http._backup.locations.local import LocalDirectory
+from vard_http._backup.locations.times import format_time, parse_time
+from vard_http._backup.locations.transfer import Source
+from vard_http._backup.recovery.inspection import inspect_file, inspect_place
+from vard_http._backup.recovery.restore import read_place
+from vard_http._backup.recovery.target import Target
+from vard_http._protobuf.fences import is_hand_back_fence
+from vard_http._statemachine import ServerMachine
+from vard_http._statemachine.appliers import chunk_kind
+from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.mvcc.log.commands import KIND_V3
 
 
 @rarely

@@ -12,7 +12,7 @@ from tests.simulated.simulator.members.host import REMOVED
 from tests.simulated.simulator.members.invariants import Undetectable
 from tests.simulated.simulator.members.nemesis import failing_bucket
 from tests.simulated.simulator.system.disk import read_image
-from vard_http._member.storage import database
+from vard_http._storage import database
 
 NOTICE_SECONDS = 6
 """A member notices this soon that its files were deleted."""

@@ -7,8 +7,8 @@ import re
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.run import simulated_world
 from tests.simulated.simulator.schedule import Schedule
-from vard_http._apis.web.accounting.prefixes import end_of
-from vard_http._base.pb import messages as pb
+from vard_http._api.common.accounting.prefixes import end_of
+from vard_http._protobuf import messages as pb
 
 QUOTA_BYTES = 1_000_000
 CALM = (

@@ -13,14 +13,14 @@ from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.commands import new_path
 from tests.simulated.simulator.members.drills import check_content
 from tests.simulated.simulator.members.standby import hand_backs
-from vard_http._base.pb.messages import AlarmType
-from vard_http._features.backup.recovery.restore import read_snapshot_file
-from vard_http._features.standby.errors import Refused
-from vard_http._features.standby.hand_back.journal import Journal, Step
-from vard_http._features.standby.hand_back.move import Move
-from vard_http._features.standby.hand_back.preparation import prepare
-from vard_http._features.standby.tasks import first_of
-from vard_http._member.statemachine.mvcc import snapshot
+from vard_http._backup.recovery.restore import read_snapshot_file
+from vard_http._protobuf.messages import AlarmType
+from vard_http._standby.errors import Refused
+from vard_http._standby.hand_back.journal import Journal, Step
+from vard_http._standby.hand_back.move import Move
+from vard_http._standby.hand_back.preparation import prepare
+from vard_http._standby.tasks import first_of
+from vard_http._statemachine.mvcc import snapshot
 
 WAIT_SECONDS = 3
 

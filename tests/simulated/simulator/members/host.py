@@ -228,11 +228,11 @@ class Host(Machine):
         """Is `server.standalone.run_member`, without what would affect the real process."""
         module = self.release.module
         arguments = [f"--{name}={value}" for name, value in self.flags.items()]
-        self.member = module("_server.member").Member(module("_base.config").load(arguments, {}))
+        self.member = module("_server.member").Member(module("_config").load(arguments, {}))
         while True:
             try:
                 await self._run(self.member)
-            except module("_programs.cli")._FATAL_ERRORS as error:
+            except module("_cli.main")._FATAL_ERRORS as error:
                 self.on_error(error, module)
                 self.member = self.member.successor(error)
                 if self.member is not None:

@@ -81,8 +81,8 @@ class Invariants:
         """A member gives up its data only for a cause that the simulator has injected."""
         self._world.count(f"exit with {type(error).__name__}")
         require(not self._world.choices.calm, "no_guard_acts", f"{host.name}: {error}")
-        errors = module("_member.replica.errors")
-        storage = module("_member.storage.errors")
+        errors = module("_replica.errors")
+        storage = module("_storage.errors")
         if host.may_be_replaced and "another member has replaced it" in str(error):
             host.has_lost_data = True
         if isinstance(error, errors.DataLost) or storage.is_damage(error):

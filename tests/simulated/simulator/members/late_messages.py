@@ -11,7 +11,7 @@ import contextlib
 
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb import administration as admin
+from vard_http._protobuf import administration as admin
 
 LAG_STEP_TIMEOUTS = 0.5
 """A lag rises by this many election timeouts at once, so that the leader misses no quorum."""

@@ -6,8 +6,8 @@ from collections import defaultdict
 from itertools import count
 
 from tests.simulated.simulator.durability import require
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import decode
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import decode
 
 ALL_KEYS = pb.RangeRequest(b"ledger/", b"ledger0", keys_only=True)
 

@@ -7,7 +7,7 @@ from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.run import simulated_world
 from tests.simulated.simulator.schedule import Schedule
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb.messages import PutRequest, RangeRequest
+from vard_http._protobuf.messages import PutRequest, RangeRequest
 
 PROFILE = (
     "members:size=3,budget_percent=0,append_bytes=1048576,skew_percent=0,slice_ms=0,pre_vote=1,"

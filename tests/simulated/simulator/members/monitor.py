@@ -15,11 +15,11 @@ from tests.simulated.simulator.members.durable_log import DurableLog
 from tests.simulated.simulator.members.theorems import Theorems
 from tests.simulated.simulator.system.process import System
 from tests.simulated.simulator.system.threads import Thread
-from vard_http._member.replica.start import EMPTY_SNAPSHOT
-from vard_http._member.statemachine.mvcc.store import MvccStore
-from vard_http._member.statemachine.v2 import digest_in_slices
-from vard_http._member.storage import Storage, StorageFailed
-from vard_http._member.storage.revisions import SqliteRevisions
+from vard_http._replica.start import EMPTY_SNAPSHOT
+from vard_http._statemachine.mvcc.store import MvccStore
+from vard_http._statemachine.v2 import digest_in_slices
+from vard_http._storage import Storage, StorageFailed
+from vard_http._storage.revisions import SqliteRevisions
 from vard_http.raft import AppendEntriesReply, Recovered
 from vard_http.raft.messages import RequestVoteReply
 

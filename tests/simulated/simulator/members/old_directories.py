@@ -18,8 +18,8 @@ from tests.simulated.simulator.members.commands import new_path, run_command
 from tests.simulated.simulator.members.oracle.plain import key_value
 from tests.simulated.simulator.members.site import Site
 from tests.simulated.simulator.system.disk import read_image
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb.messages import RangeRequest
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf.messages import RangeRequest
 
 
 @functools.cache

@@ -16,10 +16,10 @@ from tests.simulated.simulator.members.api import PASSWORD, Failed
 from tests.simulated.simulator.members.copies import image_of
 from tests.simulated.simulator.system.disk import read_image
 from tests.simulated.simulator.system.releases import CURRENT, last_release
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._features.resize import decision, messages
-from vard_http._features.resize.broadcast import broadcast
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._resize import decision, messages
+from vard_http._resize.broadcast import broadcast
 
 MAX_HOSTS = 5
 UNUSED_ADDRESS = "127.0.8.1"

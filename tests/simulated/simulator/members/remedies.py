@@ -6,8 +6,8 @@ import re
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.host import REMOVED
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 
 _REPLACE = ("To repair it, run", "add it again with an empty", "replace the one that differs")
 _ADD = ("add it with `vardctl member add", "error validating peerURLs")

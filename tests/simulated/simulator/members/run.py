@@ -24,11 +24,11 @@ from tests.simulated.simulator.result import RunResult
 from tests.simulated.simulator.schedule import Schedule
 from tests.simulated.simulator.system.process import Machine, Process, System
 from tests.simulated.simulator.system.seams import simulated_system
-from vard_http._base.config.model import MAX_REQUEST_BYTES
-from vard_http._features.rejoin.report import ListedMember
-from vard_http._member.statemachine import incarnation, members
-from vard_http._member.statemachine.mvcc.log.batches import KIND_BATCH
-from vard_http._member.statemachine.mvcc.log.sliced_txn import KIND_TXN
+from vard_http._config.model import MAX_REQUEST_BYTES
+from vard_http._rejoin.report import ListedMember
+from vard_http._statemachine import incarnation, members
+from vard_http._statemachine.mvcc.log.batches import KIND_BATCH
+from vard_http._statemachine.mvcc.log.sliced_txn import KIND_TXN
 
 NAME = "members"
 
@@ -49,34 +49,34 @@ MAX_SAMPLES = 4
 SCRATCH = "/dev/shm" if os.path.isdir("/dev/shm") else None
 
 _SMALL_BUFFERS = {
-    "_features.standby.spool._BLOCK_BYTES": 100,
-    "_features.standby.snapshot._WRITE_BYTES": 100,
-    "_features.standby.source.MAX_MESSAGE_BYTES": SMALL_MESSAGE_BYTES,
-    "_features.standby.backlog._BUFFERED_REVISIONS": 2,
-    "_features.standby.reconciler.CONCURRENT_CALLS": 2,
-    "_features.standby.events.ENTRY_BYTES": 1000,
-    "_features.standby.local.ENTRY_BYTES": 1000,
-    "_features.backup.continuous.segment._CHUNK_BYTES": 300,
-    "_features.backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
-    "_features.backup.places.transfer.BLOCK_BYTES": 500,
+    "_standby.spool._BLOCK_BYTES": 100,
+    "_standby.snapshot._WRITE_BYTES": 100,
+    "_standby.source.MAX_MESSAGE_BYTES": SMALL_MESSAGE_BYTES,
+    "_standby.backlog._BUFFERED_REVISIONS": 2,
+    "_standby.reconciler.CONCURRENT_CALLS": 2,
+    "_standby.events.ENTRY_BYTES": 1000,
+    "_standby.local.ENTRY_BYTES": 1000,
+    "_backup.continuous.segment._CHUNK_BYTES": 300,
+    "_backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
+    "_backup.locations.transfer.BLOCK_BYTES": 500,
     "_server.backups.CHECK_INTERVAL_SECONDS": AUDIT_SECONDS,
 }
 
 _COUNTS_AS_LARGE = {
-    "_features.standby.verification.MAX_HASHED_BYTES": 0,
-    "_features.standby.verification._PAGE_KEYS": 5,
-    "_features.standby.verification.COMPARISON_INTERVAL_SECONDS": 0,
-    "_features.standby.local.ENTRY_BYTES": 3000,
-    "_features.backup.continuous.shipper.SEGMENT_BYTES": 2000,
-    "_features.backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": 3,
-    "_features.backup.continuous.backlog.MAX_BACKLOG_BYTES": 100_000,
+    "_standby.verification.MAX_HASHED_BYTES": 0,
+    "_standby.verification._PAGE_KEYS": 5,
+    "_standby.verification.COMPARISON_INTERVAL_SECONDS": 0,
+    "_standby.local.ENTRY_BYTES": 3000,
+    "_backup.continuous.shipper.SEGMENT_BYTES": 2000,
+    "_backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": 3,
+    "_backup.continuous.backlog.MAX_BACKLOG_BYTES": 100_000,
 }
 
 
 def _choose_settings(patch, choices, release):
     """No flag sets these."""
     raft = release.module("raft")
-    start = release.module("_member.replica.start")
+    start = release.module("_replica.start")
     size = choices.append_bytes
     settings = partial(
         raft.Settings,
@@ -87,13 +87,13 @@ def _choose_settings(patch, choices, release):
     patch.setattr(raft, "Settings", settings)
     settings = partial(start.ReplicaSettings, catch_up_entries=choices.catch_up_entries)
     patch.setattr(start, "ReplicaSettings", settings)
-    events = release.module("_member.statemachine.v2.event_history")
+    events = release.module("_statemachine.v2.event_history")
     patch.setattr(events, "MAX_HISTORY_EVENTS", choices.v2_events)
-    retention = release.module("_member.statemachine.mvcc.keys.retention")
+    retention = release.module("_statemachine.mvcc.keys.retention")
     patch.setattr(retention, "REVISION_CHECK_INTERVAL_SECONDS", 1)
     if choices.fragment_bytes:
         overhead = choices.fragment_bytes - MAX_REQUEST_BYTES
-        patch.setattr(release.module("_apis.v3.services.watch"), "GRPC_OVERHEAD_BYTES", overhead)
+        patch.setattr(release.module("_api.v3.services.watch"), "GRPC_OVERHEAD_BYTES", overhead)
     if choices.small_buffers:
         _set_constants(patch, release, _SMALL_BUFFERS)
     if choices.counts_as_large:
@@ -102,7 +102,7 @@ def _choose_settings(patch, choices, release):
 
 def _set_constants(patch, release, values):
     for name, value in values.items():
-        patch.setattr(f"{release.package}.{name}", value)
+        patch.setattr(release.path(name), value)
 
 
 def _report_like_older_members(patch):
@@ -115,7 +115,7 @@ def _report_like_older_members(patch):
     def listed_member(*fields, first_run, **others):
         return ListedMember(*fields, **others)
 
-    patch.setattr("vard_http._features.rejoin.reading.ListedMember", listed_member)
+    patch.setattr("vard_http._rejoin.reading.ListedMember", listed_member)
     patch.setattr(members, "attributes", old_attributes)
 
 
@@ -129,7 +129,7 @@ def _propose_old_kinds(patch):
     patch.setattr(members, "attributes", old_attributes)
     for name in ("MAX_KEYS", "MAX_VALUE_BYTES"):
         limit = getattr(old_limits, name)
-        patch.setattr(f"vard_http._member.statemachine.mvcc.log.old_limits.{name}", limit)
+        patch.setattr(f"vard_http._statemachine.mvcc.log.old_limits.{name}", limit)
 
 
 def _shorten_metrics(patch):
@@ -156,7 +156,7 @@ def simulated_world(profile, seed, schedule, releases=None):
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         system = stack.enter_context(simulated_system(seed, choices.releases))
         for release in choices.releases:
-            patch.setattr(release.module("_base.util.logger").Logger, "_log", log_event)
+            patch.setattr(release.module("_util.logger").Logger, "_log", log_event)
             choose_budgets(patch, seed, choices.budget_percent / 100, release, choices.budgets)
             _choose_settings(patch, choices, release)
         if choices.old_reports:

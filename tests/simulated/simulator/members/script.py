@@ -32,7 +32,7 @@ from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.clients.driver import all_rounds
 from tests.simulated.simulator.members.nemesis import links_between, reset_peer_connections
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb import administration as admin
+from vard_http._protobuf import administration as admin
 
 PATIENCE_SECONDS = 20
 """How long `until` waits by default. A member's longest deliberate wait is half as long."""

@@ -6,8 +6,8 @@ from itertools import count
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.commands import run_command
 from tests.simulated.simulator.members.host import Host
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 
 
 class Site:

@@ -8,9 +8,9 @@ from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.standby.link import cut_off
 from tests.simulated.simulator.members.standby.promotion import conclude, retire
 from tests.simulated.simulator.members.standby.queries import SHORT_WAIT_SECONDS, ask, copied_writes
-from vard_http._base.pb.administration import AuthRoleAddRequest
-from vard_http._base.pb.messages import AlarmType
-from vard_http._features.standby.messages import UNWATCHED
+from vard_http._protobuf.administration import AuthRoleAddRequest
+from vard_http._protobuf.messages import AlarmType
+from vard_http._standby.messages import UNWATCHED
 
 NOTICE_SECONDS = 1
 """Without faults, a standby notices a broken fence this soon."""

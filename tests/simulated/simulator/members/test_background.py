@@ -1,7 +1,7 @@
 import pytest
 
 from tests.simulated.simulator.members.background import BUDGET, LOADS, excess, measure
-from vard_http._features.backup.continuous import audit
+from vard_http._backup.continuous import audit
 
 HOURS = 0.05
 

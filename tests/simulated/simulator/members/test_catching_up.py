@@ -12,7 +12,7 @@ from tests.simulated.simulator.members.loaded_cluster import (
     simulate,
     start,
 )
-from vard_http._base.pb.messages import PutRequest, RequestOp, TxnRequest
+from vard_http._protobuf.messages import PutRequest, RequestOp, TxnRequest
 
 pytestmark = pytest.mark.ci
 

@@ -11,10 +11,10 @@ import pytest
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.full_store import delete, put, simulate
 from tests.simulated.simulator.system import disk
-from vard_http._base.pb import messages as pb
-from vard_http._base.util import memory_limit
-from vard_http._member.replica.disk.quota import RESERVE_BYTES
-from vard_http._member.replica.maintenance import history_limits
+from vard_http._protobuf import messages as pb
+from vard_http._replica.disk.quota import RESERVE_BYTES
+from vard_http._replica.maintenance import history_limits
+from vard_http._util import memory_limit
 
 SHAPES = (
     b"/app%d/%d",

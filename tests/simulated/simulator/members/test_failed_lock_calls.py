@@ -4,7 +4,7 @@ By that rule, the member deletes the key of a waiter whose call ends, however it
 waits for a leader like any write. Only a member that is killed leaves its keys to their leases.
 
 A client that gives up while its member has no leader is the exception, because it may hold the lock
-through another member by then. tests/unit/_apis/httpapi/test_withdrawn_writes.py checks that.
+through another member by then. tests/unit/_api/http/test_withdrawn_writes.py checks that.
 """
 
 import asyncio
@@ -18,8 +18,8 @@ from tests.simulated.simulator.members.nemesis import links_between
 from tests.simulated.simulator.members.oracle import plain
 from tests.simulated.simulator.members.script import blocked_links, until
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 
 NAME = b"lock"
 CLIENTS = 6

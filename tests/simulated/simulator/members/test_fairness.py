@@ -16,15 +16,15 @@ from tests.simulated.simulator.members.loaded_cluster import DEFAULTS
 from tests.simulated.simulator.members.run import simulated_world
 from tests.simulated.simulator.schedule import Schedule
 from tests.simulated.simulator.system.process import Machine, Process
-from vard_http._base.pb.messages import (
+from vard_http._listener.fairness import costs, scheduler
+from vard_http._protobuf.messages import (
     LeaseLeasesRequest,
     PutRequest,
     RangeRequest,
     RequestOp,
     TxnRequest,
 )
-from vard_http._member.net.fairness import costs, scheduler
-from vard_http._member.replica.requests.proposals import Proposals
+from vard_http._replica.requests.proposals import Proposals
 
 pytestmark = pytest.mark.ci
 

@@ -15,10 +15,10 @@ from tests.simulated.simulator.members.scenarios.disks import make_disks
 from tests.simulated.simulator.members.script import until
 from tests.simulated.simulator.schedule import Schedule
 from tests.simulated.simulator.system.process import System
-from vard_http._apis.httpapi import history_queries
-from vard_http._base.pb import messages as pb
-from vard_http._features.rejoin import detection, repair
-from vard_http._member.statemachine.mvcc.keys.readers import Fetch, Pause
+from vard_http._history import queries as history_queries
+from vard_http._protobuf import messages as pb
+from vard_http._rejoin import detection, repair
+from vard_http._statemachine.mvcc.keys.readers import Fetch, Pause
 
 pytestmark = pytest.mark.ci
 

@@ -27,14 +27,14 @@ from tests.simulated.simulator.members.full_store import (
 from tests.simulated.simulator.members.standby import check_standby
 from tests.simulated.simulator.run import play
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._apis.v3.backend.quota_recovery.reclaiming import Reclaimer
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._base.util import memory_limit
-from vard_http._base.util.memory_limit import KEY_MEMORY_BYTES, MemoryLimit
-from vard_http._member.statemachine.mvcc.builder import StoreBuilder
-from vard_http._member.statemachine.mvcc.keys.obsolete import ObsoleteRows
+from vard_http._api.v3.backend.quota_recovery.reclaiming import Reclaimer
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 from vard_http._server import local_upstream
+from vard_http._statemachine.mvcc.builder import StoreBuilder
+from vard_http._statemachine.mvcc.keys.obsolete import ObsoleteRows
+from vard_http._util import memory_limit
+from vard_http._util.memory_limit import KEY_MEMORY_BYTES, MemoryLimit
 from vard_http.raft import Raft
 from vard_http.raft.messages import AppendEntries
 
@@ -539,7 +539,7 @@ def test_a_snapshot_that_pauses_the_sweep_stops_no_other_prefix():
 @pytest.mark.parametrize("mode", ["recover", "alarm"])
 @pytest.mark.parametrize("seed", range(6))
 def test_the_index_never_holds_more_keys_than_fit_and_writes_resume(seed, mode):
-    """tests/e2e/cluster/test_v3_memory.py does the same under a real limit."""
+    """tests/e2e/memory/test_v3_memory.py does the same under a real limit."""
     rng = random.Random(seed)
     limit_bytes = 150_000
     max_keys = MemoryLimit(limit_bytes).for_keys() // (KEY_MEMORY_BYTES + 10)

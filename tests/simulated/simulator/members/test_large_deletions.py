@@ -6,7 +6,7 @@ import pytest
 
 from tests.simulated.simulator.members.loaded_cluster import PROFILE, set_sync, simulate, start
 from tests.simulated.simulator.members.script import attempt
-from vard_http._base.pb.messages import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from vard_http._protobuf.messages import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 
 pytestmark = pytest.mark.ci
 

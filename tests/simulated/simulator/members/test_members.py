@@ -14,7 +14,7 @@ from tests.simulated.simulator.members.late_messages import transfer_with_late_r
 from tests.simulated.simulator.members.nemesis import FAULTS
 from tests.simulated.simulator.members.run import NAME
 from tests.simulated.simulator.run import SimulationFailed, play
-from vard_http._member.replica.requests.waiting import WaitingRequests
+from vard_http._replica.requests.waiting import WaitingRequests
 
 STEPS = 1000
 SHORT_STEPS = 200

@@ -21,12 +21,12 @@ from tests.simulated.simulator.members.nemesis import links_between
 from tests.simulated.simulator.members.script import attempt, until
 from tests.simulated.simulator.system.clock import SECOND
 from tests.simulated.simulator.system.releases import CURRENT, last_release
-from vard_http._base.pb.administration import (
+from vard_http._protobuf.administration import (
     MemberAddRequest,
     MemberRemoveRequest,
     MoveLeaderRequest,
 )
-from vard_http._member.replica.transfer_backoff import BACKOFF_SECONDS
+from vard_http._replica.transfer_backoff import BACKOFF_SECONDS
 
 
 def p90(seconds):

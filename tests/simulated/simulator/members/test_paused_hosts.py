@@ -17,7 +17,7 @@ from tests.simulated.simulator.members.loaded_cluster import (
 from tests.simulated.simulator.members.nemesis import links_between
 from tests.simulated.simulator.members.script import attempt, until
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb.messages import LeaseGrantRequest
+from vard_http._protobuf.messages import LeaseGrantRequest
 
 pytestmark = pytest.mark.ci
 

@@ -21,11 +21,11 @@ from tests.simulated.simulator.members.loaded_cluster import (
 from tests.simulated.simulator.members.nemesis import links_between
 from tests.simulated.simulator.system.clock import SECOND
 from tests.simulated.simulator.system.releases import CURRENT, last_release
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb.messages import PutRequest
-from vard_http._features.monitoring.diagnosis import rules
-from vard_http._features.monitoring.diagnosis.findings import Level
-from vard_http._features.monitoring.diagnosis.poll import Observer, Prober
+from vard_http._monitoring.diagnosis import rules
+from vard_http._monitoring.diagnosis.findings import Level
+from vard_http._monitoring.diagnosis.poll import Observer, Prober
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf.messages import PutRequest
 from vard_http.client import ClusterUnavailable, Response
 
 FAULT_SECONDS = 1000

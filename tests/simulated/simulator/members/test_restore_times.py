@@ -7,11 +7,11 @@ import pytest
 from tests.simulated.simulator.members.run import simulated_world
 from tests.simulated.simulator.schedule import Schedule
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb import messages as pb
-from vard_http._features.backup.places.local import LocalDirectory
-from vard_http._features.backup.places.transfer import Source
-from vard_http._features.backup.recovery.restore import read_place
-from vard_http._features.backup.recovery.target import Target
+from vard_http._backup.locations.local import LocalDirectory
+from vard_http._backup.locations.transfer import Source
+from vard_http._backup.recovery.restore import read_place
+from vard_http._backup.recovery.target import Target
+from vard_http._protobuf import messages as pb
 
 pytestmark = pytest.mark.ci
 

@@ -10,7 +10,7 @@ from tests.simulated.simulator.members.loaded_cluster import DEFAULTS
 from tests.simulated.simulator.members.run import simulated_world
 from tests.simulated.simulator.schedule import Schedule
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb.messages import LeaseGrantRequest, PutRequest
+from vard_http._protobuf.messages import LeaseGrantRequest, PutRequest
 
 WRITE_TIME = SECOND * 8 // 10
 ROUND_TIME = 4 * WRITE_TIME

@@ -4,9 +4,9 @@ import pytest
 
 from tests.simulated.simulator.members.run import simulated_world
 from tests.simulated.simulator.schedule import Schedule
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._features.standby.reconciler import Reconciler
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._standby.reconciler import Reconciler
 
 pytestmark = pytest.mark.ci
 

@@ -5,7 +5,7 @@ import pytest
 
 from tests.simulated.simulator.members.run import simulated_world
 from tests.simulated.simulator.schedule import Schedule
-from vard_http._features.standby import session
+from vard_http._standby import session
 
 pytestmark = pytest.mark.ci
 

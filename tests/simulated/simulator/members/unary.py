@@ -7,8 +7,8 @@ import struct
 
 import hpack
 
-from vard_http._base.dial.grpc import CallFailed, Code
-from vard_http._base.dial.grpc.status import failure_in
+from vard_http._dial.grpc import CallFailed, Code
+from vard_http._dial.grpc.status import failure_in
 
 # RFC 9113
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"

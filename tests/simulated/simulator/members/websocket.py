@@ -11,7 +11,7 @@ from wsproto.events import AcceptConnection, Request, TextMessage
 
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.oracle.plain import watch_response_from_json
-from vard_http._base.dial.dialing import create_connection
+from vard_http._dial.dialing import create_connection
 
 _READ_BYTES = 1 << 16
 

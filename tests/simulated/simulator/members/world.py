@@ -36,7 +36,7 @@ from tests.simulated.simulator.model.state import NO_END
 from tests.simulated.simulator.system import age
 from tests.simulated.simulator.system.clock import SECOND
 from tests.simulated.simulator.system.process import EPOCH
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import messages as pb
 
 FOUNDING_SECONDS = 4
 RECOVERY_SECONDS = 120

@@ -4,7 +4,7 @@ import hashlib
 
 import pyrage
 
-from vard_http._features.backup.places.encryption import MAGIC
+from vard_http._backup.locations.encryption import MAGIC
 
 _KEY = pyrage.x25519.Identity.generate()  # The cipher ignores it, so it changes no run.
 IDENTITY = str(_KEY)

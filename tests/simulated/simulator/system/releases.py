@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from loadtest.releases import VERSIONS, unpack
 from tests.harness.paths import ROOT
+from tests.harness.previous_paths import previous_path
 
 _UNPACKED = ROOT / "build" / "renamed-releases"
 """It stays there with its bytecode, which takes seconds to compile."""
@@ -23,9 +24,13 @@ _PACKAGE_NAME = re.compile(r'(?<=from )vard_http\b|(?<=")vard_http(?=\.)')
 class Release(NamedTuple):
     package: str
 
+    def path(self, name):
+        """Returns the full dotted path of what this source has at `name` within the package."""
+        return f"{self.package}.{name if self is CURRENT else previous_path(name)}"
+
     def module(self, name):
-        """Imports a module by its path within the package."""
-        return importlib.import_module(f"{self.package}.{name}")
+        """Imports a module by its present path within the package."""
+        return importlib.import_module(self.path(name))
 
 
 CURRENT = Release("vard_http")
@@ -48,6 +53,6 @@ def earlier_release(version):
                 os.rename(source, _UNPACKED / package)
     sys.path.append(str(_UNPACKED))
     release = Release(package)
-    release.module("_programs.cli")
+    release.module("_cli.main")
     release.module("_server.member")
     return release

@@ -31,20 +31,20 @@ def _number_protocols(patch):
 
 
 def _replace_clocks(patch, release):
-    clocks = release.module("_base.util.clocks")
+    clocks = release.module("_util.clocks")
     patch.setattr(clocks, "monotonic", lambda: System.running.time())
     patch.setattr(clocks, "perf_counter", lambda: System.running.time())
-    system = release.module("_base.util.system")
+    system = release.module("_util.system")
     patch.setattr(system, "seconds_since_boot", lambda: System.running.time())
     patch.setattr(clocks, "process_time", lambda: 0.0)  # Code takes no virtual time.
-    patch.setattr(release.module("_member.net.fairness.scheduler"), "_MAX_SPEED", 1.0)
+    patch.setattr(release.module("_listener.fairness.scheduler"), "_MAX_SPEED", 1.0)
     patch.setattr(clocks, "time", lambda: System.running.time_ns() / 1e9)
     patch.setattr(clocks, "time_ns", lambda: System.running.time_ns())
     patch.setattr(clocks, "sleep", lambda seconds: threads.sleep(int(seconds * 1e6)))
 
 
 def _replace_randomness(patch, release, system):
-    randomness = release.module("_base.util.randomness")
+    randomness = release.module("_util.randomness")
     entropy = system.stream(f"entropy of {release.package}")
     randomness.rng.seed(entropy.random())
     for method in ("getrandbits", "randbytes", "random"):  # All others call these.
@@ -55,7 +55,7 @@ def _replace_randomness(patch, release, system):
 
 def _hide_length_of_mark(patch, release):
     """Leaves the mark out of the files' size, as SQLite's random salt decides its length."""
-    module = release.module("_member.storage.database")
+    module = release.module("_storage.database")
     file_bytes = module.Database.file_bytes.fget
 
     def without_mark(database):
@@ -74,7 +74,7 @@ def _salt(entropy, rounds, prefix=b"2b"):
 
 def _replace_threads(patch, release):
     """A pool stays as it is, because the simulator's `run_in_executor` does not use it."""
-    real_threads = release.module("_base.util.threads")
+    real_threads = release.module("_util.threads")
     patch.setattr(real_threads, "Thread", threads.Thread)
     patch.setattr(real_threads, "Condition", threads.Condition)
     patch.setattr(real_threads, "SimpleQueue", threads.SimpleQueue)
@@ -92,18 +92,18 @@ def _listen(listening, make_protocol, *, one_at_a_time):
 
 
 def _replace_connections(patch, release, network):
-    listeners = release.module("_member.net.listeners")
+    listeners = release.module("_listener.listeners")
     patch.setattr(listeners, "open_tcp", network.bind)
     patch.setattr(listeners, "PlainServer", _listen)
-    patch.setattr(release.module("_base.dial.dialing"), "open_tcp", network.connect)
+    patch.setattr(release.module("_dial.dialing"), "open_tcp", network.connect)
 
 
 def _replace_disk(patch, release):
-    sql = release.module("_member.storage.sql")
+    sql = release.module("_storage.sql")
     connect = functools.partial(sqlite3.connect, factory=disk.Connection)
     patch.setattr(sql, "sqlite3", SimpleNamespace(**vars(sqlite3) | {"connect": connect}))
-    patch.setattr(release.module("_member.replica.disk.disk"), "free_bytes", disk.free_bytes)
-    disk.track_locks(patch, release.module("_member.storage.lock").DirectoryLock)
+    patch.setattr(release.module("_replica.disk.disk"), "free_bytes", disk.free_bytes)
+    disk.track_locks(patch, release.module("_storage.lock").DirectoryLock)
 
 
 def _install(patch, system, releases):

@@ -24,7 +24,7 @@ from tests.simulated.verification.model.properties import (
     check_durable,
     check_sent,
 )
-from vard_http._member.replica.cycle.ready import finish_ready, process_ready
+from vard_http._replica.cycle.ready import finish_ready, process_ready
 from vard_http.raft import (
     NOBODY,
     AnyMessage,
@@ -319,7 +319,7 @@ class _Step:
         for progress in self.raft.state.progress.values():
             progress.in_last_quorum |= not self._model.holds_back
 
-    # The methods below implement the Ready handler of vard_http/_member/replica/cycle/ready.py.
+    # The methods below implement the Ready handler of vard_http/_replica/cycle/ready.py.
 
     def replicate(self, appends: Sequence[tuple[int, AnyMessage]]) -> None:
         self._observe()

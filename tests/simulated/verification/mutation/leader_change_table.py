@@ -71,14 +71,14 @@ LEASES = (
     caught(
         leases.time_leases_before_earlier_terms_are_applied,
         unit(
-            "_apis/v3/leases/test_lease_checkpoints.py"
+            "_api/v3/leases/test_lease_checkpoints.py"
             "::test_a_restarted_leader_ignores_a_checkpoint_that_its_log_has_cleared"
         ),
     ),
     caught(
         leases.renew_after_a_timeout,
         unit(
-            "_apis/v3/leases/test_lessor.py::test_a_leader_renews_nothing_if_its_quorum_round_times_out"
+            "_api/v3/leases/test_lessor.py::test_a_leader_renews_nothing_if_its_quorum_round_times_out"
         ),
     ),
 )

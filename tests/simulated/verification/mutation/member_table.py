@@ -28,10 +28,10 @@ from tests.simulated.verification.mutation.faults import (
     store,
 )
 
-LOG = "_member/storage/test_log.py"
-CRASHES = "_member/storage/test_crash_consistency.py"
+LOG = "_storage/test_log.py"
+CRASHES = "_storage/test_crash_consistency.py"
 REPLAY = f"{CRASHES}::test_the_log_can_be_replayed_after_every_transaction"
-WAITING = "_member/replica/test_waiting.py"
+WAITING = "_replica/test_waiting.py"
 
 _COMPACTIONS = (
     "size=1,budget_percent=50,history_bytes=0,checked_commits=200,request_ms=8,v3_keys,compactions"
@@ -40,16 +40,16 @@ _COMPACTIONS = (
 STORAGE = (
     caught(
         storage.commit_without_sync,
-        unit("_member/storage/test_database.py::test_settings_are_in_force"),
+        unit("_storage/test_database.py::test_settings_are_in_force"),
         members("size=1,power_cut,v3_keys", "intact_data_is_kept", "state_machine_safety"),
     ),
     caught(
         storage.commit_at_the_next_write,
-        unit("_member/storage/test_database.py::test_a_checkpoint_loses_nothing"),
+        unit("_storage/test_database.py::test_a_checkpoint_loses_nothing"),
     ),
     caught(
         storage.continue_after_a_failed_write,
-        unit("_member/storage/test_crash.py::test_a_write_that_fails_for_another_reason_is_final"),
+        unit("_storage/test_crash.py::test_a_write_that_fails_for_another_reason_is_final"),
     ),
     caught(
         storage.lose_the_last_row,
@@ -70,18 +70,18 @@ STORAGE = (
     caught(
         storage.trust_rows_unchecked,
         unit(
-            "_member/storage/test_damage.py"
+            "_storage/test_damage.py"
             "::test_a_flipped_bit_in_the_database_is_rejected_or_does_not_matter"
         ),
     ),
     caught(
         storage.trust_the_hard_state_unchecked,
-        unit("_member/storage/test_opening.py::test_a_damaged_database_is_rejected"),
+        unit("_storage/test_opening.py::test_a_damaged_database_is_rejected"),
     ),
     caught(
         storage.trust_chunks_unchecked,
         unit(
-            "_member/storage/test_damage.py"
+            "_storage/test_damage.py"
             "::test_a_flipped_bit_in_the_database_is_rejected_or_does_not_matter"
         ),
     ),
@@ -92,24 +92,24 @@ STORAGE = (
     caught(
         storage.install_beside_the_old_log,
         unit(
-            "_member/storage/test_snapshots.py"
+            "_storage/test_snapshots.py"
             "::test_an_installed_snapshot_replaces_a_log_that_lacks_its_end"
         ),
     ),
     caught(
         storage.count_an_unfinished_snapshot,
         unit(
-            "_member/storage/test_snapshots.py::test_an_unfinished_snapshot_is_discarded_at_the_next_open"
+            "_storage/test_snapshots.py::test_an_unfinished_snapshot_is_discarded_at_the_next_open"
         ),
     ),
     caught(
         storage.take_received_chunks_in_any_order,
-        unit("_member/storage/test_snapshots.py::test_chunks_out_of_order_are_rejected"),
+        unit("_storage/test_snapshots.py::test_chunks_out_of_order_are_rejected"),
     ),
     caught(
         storage.delete_a_shared_value_with_its_first_owner,
         unit(
-            "_member/storage/test_values.py::test_a_value_is_written_once_and_deleted_with_its_last_owner"
+            "_storage/test_values.py::test_a_value_is_written_once_and_deleted_with_its_last_owner"
         ),
         unit(REPLAY),
     ),
@@ -131,9 +131,7 @@ NODE = (
     caught(
         node.ignore_storage_errors,
         members("failing_disk", "committed_by_quorum", "write_errors_are_final"),
-        unit(
-            "_member/replica/cycle/test_ready.py::test_no_request_completes_after_a_storage_failure"
-        ),
+        unit("_replica/cycle/test_ready.py::test_no_request_completes_after_a_storage_failure"),
     ),
     caught(
         node.apply_what_is_only_written,
@@ -145,15 +143,11 @@ NODE = (
     ),
     caught(
         node.report_a_rejected_command_as_success,
-        unit(
-            "_member/replica/cycle/test_ready.py::test_the_outcome_of_a_rejected_command_is_its_error"
-        ),
+        unit("_replica/cycle/test_ready.py::test_the_outcome_of_a_rejected_command_is_its_error"),
     ),
     caught(
         node.count_a_change_of_members_twice,
-        unit(
-            "_member/statemachine/test_members.py::test_each_change_uses_as_many_indexes_as_in_etcd"
-        ),
+        unit("_statemachine/test_members.py::test_each_change_uses_as_many_indexes_as_in_etcd"),
     ),
     caught(
         node.read_before_it_is_applied,
@@ -193,7 +187,7 @@ NODE = (
     ),
     caught(
         node.propose_again_what_was_sent,
-        unit("_member/replica/test_clusters.py::test_all_members_accept_writes_and_converge"),
+        unit("_replica/test_clusters.py::test_all_members_accept_writes_and_converge"),
     ),
     caught(
         node.expire_by_the_local_clock,
@@ -217,90 +211,84 @@ STORE = (
         store.find_events_after_the_index_only,
         members("v2_watches,v2_keys", "watch_complete"),
         unit(
-            "_member/statemachine/v2/test_watch_history.py"
+            "_statemachine/v2/test_watch_history.py"
             "::test_the_removal_of_a_directory_matches_any_path_with_that_prefix"
         ),
     ),
     caught(
         store.keep_no_history_in_a_snapshot,
-        unit("_member/statemachine/v2/test_snapshot.py::test_a_restored_store_equals_the_original"),
+        unit("_statemachine/v2/test_snapshot.py::test_a_restored_store_equals_the_original"),
     ),
     caught(
         store.skip_watchers_after_a_snapshot,
         unit(
-            "_member/statemachine/v2/test_snapshot.py::test_watchers_receive_missed_events_after_a_restore"
+            "_statemachine/v2/test_snapshot.py::test_watchers_receive_missed_events_after_a_restore"
         ),
     ),
     caught(
         store.forget_events_early,
-        unit(
-            "_member/statemachine/v2/test_watch_history.py::test_history_holds_the_last_thousand_events"
-        ),
+        unit("_statemachine/v2/test_watch_history.py::test_history_holds_the_last_thousand_events"),
     ),
     caught(
         store.notify_one_shot_watchers_again,
         unit(
-            "_member/statemachine/v2/test_watch_live.py"
+            "_statemachine/v2/test_watch_live.py"
             "::test_one_shot_watchers_on_below_and_above_a_deleted_directory_get_one_event"
         ),
     ),
     caught(
         store.notify_watchers_of_refreshes,
         unit(
-            "_member/statemachine/v2/test_refresh.py::test_a_refresh_increments_the_index_but_notifies_no_watcher"
+            "_statemachine/v2/test_refresh.py::test_a_refresh_increments_the_index_but_notifies_no_watcher"
         ),
     ),
     caught(
         store.use_an_index_for_a_rejection,
         unit(
-            "_member/statemachine/v2/test_checks.py::test_a_rejected_operation_reports_its_cause_and_changes_nothing"
+            "_statemachine/v2/test_checks.py::test_a_rejected_operation_reports_its_cause_and_changes_nothing"
         ),
     ),
     caught(
         store.swap_without_comparing,
         unit(
-            "_member/statemachine/v2/test_checks.py::test_a_rejected_operation_reports_its_cause_and_changes_nothing"
+            "_statemachine/v2/test_checks.py::test_a_rejected_operation_reports_its_cause_and_changes_nothing"
         ),
     ),
     caught(
         store.expire_what_is_not_due,
-        unit(
-            "_member/statemachine/v2/test_ttl.py::test_a_node_expires_at_the_cutoff_and_not_before"
-        ),
+        unit("_statemachine/v2/test_ttl.py::test_a_node_expires_at_the_cutoff_and_not_before"),
     ),
     caught(
         store.expire_ties_in_order_of_writing,
         unit(
-            "_member/statemachine/v2/test_ttl.py::test_nodes_expire_by_time_then_path_with_one_index_each"
+            "_statemachine/v2/test_ttl.py::test_nodes_expire_by_time_then_path_with_one_index_each"
         ),
     ),
     caught(
         store.dump_concurrent_writes,
         unit(
-            "_member/statemachine/v2/test_snapshot.py::test_writes_between_chunks_do_not_reach_the_snapshot"
+            "_statemachine/v2/test_snapshot.py::test_writes_between_chunks_do_not_reach_the_snapshot"
         ),
     ),
     caught(
         store.execute_duplicate_requests,
         members("slow_network,vard_requests", "vard_once"),
-        unit("_member/statemachine/test_vard_sessions.py::test_a_repeated_request_is_applied_once"),
+        unit("_statemachine/test_vard_sessions.py::test_a_repeated_request_is_applied_once"),
     ),
     caught(
         store.keep_no_clients_in_a_snapshot,
         members("snapshot_count=8,kill,vard_requests", "state_machine_safety"),
-        unit(
-            "_member/statemachine/test_vard_sessions.py::test_the_client_cache_survives_a_snapshot"
-        ),
+        unit("_statemachine/test_vard_sessions.py::test_the_client_cache_survives_a_snapshot"),
     ),
     caught(
         store.keep_counting_evicted_clients,
         unit(
-            "_member/statemachine/test_vard_sessions.py::test_large_outputs_evict_others_but_never_the_newest"
+            "_statemachine/test_vard_sessions.py::test_large_outputs_evict_others_but_never_the_newest"
         ),
     ),
 )
 
-LESSOR = "_apis/v3/leases/test_lessor.py"
+LESSOR = "_api/v3/leases/test_lessor.py"
 
 LEASES = (
     caught(
@@ -375,14 +363,14 @@ MEMBER = (
     caught(
         member.number_requests_by_the_date,
         unit(
-            "_member/replica/cycle/test_ready.py"
+            "_replica/cycle/test_ready.py"
             "::test_request_numbers_differ_after_a_restart_with_the_same_date"
         ),
     ),
     caught(
         member.report_not_leader_for_undecided_requests,
         unit(
-            "_apis/vard/test_requests.py::test_a_request_that_survives_a_leader_change_is_applied_once"
+            "_api/vard/test_requests.py::test_a_request_that_survives_a_leader_change_is_applied_once"
         ),
     ),
 )

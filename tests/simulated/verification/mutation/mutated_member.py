@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from tests.simulated.verification.mutation.faults import leases
-from vard_http._programs import cli
+from vard_http._cli import main as cli
 
 if __name__ == "__main__":
     getattr(leases, sys.argv.pop())(pytest.MonkeyPatch())

@@ -15,7 +15,7 @@ import dns.rcode
 import dns.rrset
 import pytest
 
-from vard_http._base.config import Config
+from vard_http._config import Config
 from vard_http._server.discovery.common import DiscoveryError
 from vard_http._server.discovery.srv import members_in_dns, resolve_address
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from vard_http._base.config import Config
-from vard_http._member.net.tls import TlsContexts, TlsSettings
+from vard_http._config import Config
+from vard_http._listener.tls import TlsContexts, TlsSettings
 from vard_http._server.proxy.endpoints import Upstreams
 
 Make = Callable[[int], Upstreams]

@@ -10,9 +10,9 @@ from tests.simulated.simulator.members.clients.driver import all_rounds, bursts
 from tests.simulated.simulator.members.clients.requests import Requests
 from tests.simulated.simulator.members.oracle.steps import Interval
 from tests.simulated.simulator.model.state import NO_END
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.messages import AlarmAction, AlarmRequest, AlarmType
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.messages import AlarmAction, AlarmRequest, AlarmType
 
 USERS = ("ann", "bob")
 ROLES = ("red", "blue")

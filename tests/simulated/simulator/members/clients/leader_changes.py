@@ -11,7 +11,7 @@ from tests.simulated.simulator.members.clients import v2
 from tests.simulated.simulator.members.clients.driver import bursts, in_pairs
 from tests.simulated.simulator.members.oracle.stores import V2_ROOT
 from tests.simulated.simulator.model.v2 import Request
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import messages as pb
 from vard_http.raft import NOBODY
 
 KEY = b"w/a"

@@ -2,7 +2,7 @@
 
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.model.state import NO_END, KeyValue
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import messages as pb
 
 LEASE_IDS = (1, 2, 3, -4)
 PREFIX_END = b"w0"

@@ -7,8 +7,8 @@ from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members import nemesis
 from tests.simulated.simulator.members.api import PASSWORD, Failed
 from tests.simulated.simulator.members.oracle.steps import Interval
-from vard_http._base.pb.administration import AuthenticateRequest
-from vard_http._base.pb.messages import RangeRequest, RangeResponse
+from vard_http._protobuf.administration import AuthenticateRequest
+from vard_http._protobuf.messages import RangeRequest, RangeResponse
 
 
 async def idle_tokens(world, host, rng):

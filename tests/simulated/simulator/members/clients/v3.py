@@ -12,8 +12,8 @@ from tests.simulated.simulator.members.clients.requests import LEASE_IDS, PREFIX
 from tests.simulated.simulator.members.oracle import plain
 from tests.simulated.simulator.model.keys import MAX_TXN_OPERATIONS, parts_of
 from tests.simulated.simulator.model.state import NO_END, kind_of
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 
 LONG_TTL = 1000
 READS_AT_ONCE = 30

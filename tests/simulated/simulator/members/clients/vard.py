@@ -12,7 +12,7 @@ import contextlib
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.host import VARD_PORT
-from vard_http._base.dial.dialing import create_connection
+from vard_http._dial.dialing import create_connection
 
 UUID_PREFIX = "00000000000040008000"  # of version 4
 ABSENT = "-"

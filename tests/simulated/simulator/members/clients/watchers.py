@@ -17,7 +17,7 @@ from tests.simulated.simulator.members.oracle.v2_responses import V2Watch, parse
 from tests.simulated.simulator.members.oracle.watches import WatchStream
 from tests.simulated.simulator.members.websocket import watch_by_websocket
 from tests.simulated.simulator.model.state import NO_END
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import messages as pb
 
 _HISTORY_CLEARED = 401
 _PROGRESS = pb.WatchRequest(progress_request=pb.WatchProgressRequest())

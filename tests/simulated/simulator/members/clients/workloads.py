@@ -7,8 +7,8 @@ from tests.simulated.simulator.members.api import Failed
 from tests.simulated.simulator.members.clients.accounts import choose_user
 from tests.simulated.simulator.members.clients.driver import bursts
 from tests.simulated.simulator.members.clients.requests import Requests
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 
 
 def _put(key, value, **options):

@@ -4,7 +4,7 @@ import asyncio
 from typing import NamedTuple
 
 from tests.simulated.simulator.members.api import Failed
-from vard_http._base.pb.messages import PutRequest
+from vard_http._protobuf.messages import PutRequest
 
 WRITE_INTERVAL_SECONDS = 0.9
 """Each member gets a small write at this interval, whether or not the earlier ones have ended."""

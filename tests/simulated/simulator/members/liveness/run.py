@@ -14,8 +14,8 @@ from tests.simulated.simulator.members.liveness.observer import (
 from tests.simulated.simulator.members.liveness.properties import Properties
 from tests.simulated.simulator.members.run import play_case
 from tests.simulated.simulator.members.script import Case, attempt, until
-from vard_http._base.pb.messages import LeaseGrantRequest, PutRequest
-from vard_http._member.statemachine.mvcc.log import batches
+from vard_http._protobuf.messages import LeaseGrantRequest, PutRequest
+from vard_http._statemachine.mvcc.log import batches
 
 NAME = "liveness"
 ENUMERATED = f"{NAME}:enumerated"
@@ -36,10 +36,10 @@ _HEARTBEATS_MS = (100, 200, 200)
 """The default, and the longest interval that is allowed. With that, reports are older."""
 
 _UNRELATED_INTERVALS = (
-    "_member.replica.maintenance.free_space.CHECK_INTERVAL_SECONDS",
-    "_member.replica.maintenance.indexing.CHECK_INTERVAL_SECONDS",
-    "_member.replica.maintenance.history_erasure.POLL_SECONDS",
-    "_apis.web.accounting.recorder.TICK_INTERVAL_SECONDS",
+    "_replica.maintenance.free_space.CHECK_INTERVAL_SECONDS",
+    "_replica.maintenance.indexing.CHECK_INTERVAL_SECONDS",
+    "_history.erasure.POLL_SECONDS",
+    "_api.common.accounting.recorder.TICK_INTERVAL_SECONDS",
 )
 """These jobs would only poll, which takes processor time."""
 

@@ -3,11 +3,11 @@
 import msgspec
 
 from tests.simulated.simulator.durability import require
-from vard_http._member.statemachine.appliers import chunk_kind, decode_chunk
-from vard_http._member.statemachine.mvcc import snapshot
-from vard_http._member.statemachine.mvcc.keys.rows import Row
-from vard_http._member.statemachine.mvcc.log import apply
-from vard_http._member.statemachine.mvcc.log.commands import KIND_V3
+from vard_http._statemachine.appliers import chunk_kind, decode_chunk
+from vard_http._statemachine.mvcc import snapshot
+from vard_http._statemachine.mvcc.keys.rows import Row
+from vard_http._statemachine.mvcc.log import apply
+from vard_http._statemachine.mvcc.log.commands import KIND_V3
 
 
 def check_chunk_sizes(content):

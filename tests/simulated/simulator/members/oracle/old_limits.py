@@ -2,8 +2,8 @@
 
 from tests.simulated.simulator.model.keys import parts_of
 from tests.simulated.simulator.model.state import kind_of, reject_if, selects
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import encode
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import encode
 
 MAX_KEYS = 12
 MAX_VALUE_BYTES = 100

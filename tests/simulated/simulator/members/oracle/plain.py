@@ -7,8 +7,8 @@ from msgspec import Struct, convert
 from msgspec.structs import asdict, astuple
 
 from tests.simulated.simulator.model.state import KeyValue, response
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import decode, encode
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import decode, encode
 
 _KEY_VALUES = ("kv", "kvs", "prev_kv", "prev_kvs")
 

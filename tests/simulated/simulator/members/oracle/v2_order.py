@@ -21,7 +21,7 @@ class V2Order(Order):
         self._steps = {}
 
     def install(self, patch, release):
-        machine_class = release.module("_member.statemachine.machine").ServerMachine
+        machine_class = release.module("_statemachine.machine").ServerMachine
         apply = machine_class.apply
         reconfigure = machine_class.reconfigure
         check = self.world.system.check

@@ -17,10 +17,10 @@ from tests.simulated.simulator.members.oracle.stores import (
 from tests.simulated.simulator.model import keys, v3
 from tests.simulated.simulator.model.state import EMPTY, NO_END, Lease, Rejected, kind_of
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb.messages import RangeRequest
-from vard_http._base.pb.protobuf import encode
-from vard_http._member.statemachine.mvcc.log import batches, commands
-from vard_http._member.statemachine.mvcc.log.sliced_txn import KIND_TXN
+from vard_http._protobuf.messages import RangeRequest
+from vard_http._protobuf.protobuf import encode
+from vard_http._statemachine.mvcc.log import batches, commands
+from vard_http._statemachine.mvcc.log.sliced_txn import KIND_TXN
 
 LOCK_PREFIX = b"lock"
 """Members write these keys themselves, for the Lock and Election services."""
@@ -41,7 +41,7 @@ class V3Order(Order):
         self._standby_tokens = {}
 
     def install(self, patch, release):
-        applier_class = release.module("_member.statemachine.mvcc.log.apply").V3Applier
+        applier_class = release.module("_statemachine.mvcc.log.apply").V3Applier
         apply = applier_class.apply
         check = self.world.system.check
 

@@ -12,8 +12,8 @@ from tests.simulated.simulator.members.oracle.steps import Interval
 from tests.simulated.simulator.model import accounts, keys, permissions, v3
 from tests.simulated.simulator.model.state import Rejected, kind_of, response, without
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb.fences import is_hand_back_fence
-from vard_http._base.pb.protobuf import encode
+from vard_http._protobuf.fences import is_hand_back_fence
+from vard_http._protobuf.protobuf import encode
 from vard_http.raft import NOBODY
 
 INVALID_TOKEN = "invalid auth token"

@@ -7,8 +7,8 @@ from tests.simulated.simulator.members.oracle.plain import key_value
 from tests.simulated.simulator.members.oracle.steps import Interval
 from tests.simulated.simulator.members.oracle.v3_responses import V3Call
 from tests.simulated.simulator.model.state import NO_END, selects
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import decode
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import decode
 
 _ALL_WATCHERS = -1
 _EMPTY_RANGE = "mvcc: watcher range is empty"

@@ -15,16 +15,16 @@ from tests.simulated.simulator.members.scenarios.timelines import Recording
 from tests.simulated.simulator.members.script import suite
 from tests.simulated.simulator.system import age
 from tests.simulated.simulator.system.disk import flip_a_bit, read_image, write_image
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._features.backup.errors import TransferError
-from vard_http._features.backup.places.encryption import MAGIC, Recipients
-from vard_http._features.backup.places.saving import save_backup, save_etcd_snapshot
-from vard_http._features.backup.places.times import format_time
-from vard_http._features.backup.recovery.keys import read_keys
-from vard_http._features.backup.recovery.target import Target
-from vard_http._features.backup.stopped_member import read_member
-from vard_http._member.storage import StorageError
+from vard_http._backup.errors import TransferError
+from vard_http._backup.locations.encryption import MAGIC, Recipients
+from vard_http._backup.locations.saving import save_backup, save_etcd_snapshot
+from vard_http._backup.locations.times import format_time
+from vard_http._backup.recovery.keys import read_keys
+from vard_http._backup.recovery.target import Target
+from vard_http._backup.stopped_member import read_member
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._storage import StorageError
 
 _BUMP = 1000
 _TWO_HOURS_NS = 7200 * 10**9

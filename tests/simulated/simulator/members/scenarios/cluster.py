@@ -15,10 +15,10 @@ from tests.simulated.simulator.members.nemesis import links_between
 from tests.simulated.simulator.members.script import PATIENCE_SECONDS, blocked_links, until
 from tests.simulated.simulator.members.site import Site
 from tests.simulated.simulator.system.disk import read_image
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._member.replica import start
-from vard_http._member.replica.disk import snapshotter
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._replica import start
+from vard_http._replica.disk import snapshotter
 
 _REMEDY = "members_serve_or_advise"
 

@@ -31,11 +31,11 @@ from tests.simulated.simulator.members.scenarios.timelines import (
 )
 from tests.simulated.simulator.members.script import suite, until
 from tests.simulated.simulator.system.disk import read_image, write_image
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._base.util.units import NANOSECONDS_PER_SECOND
-from vard_http._features.backup.continuous.pieces import FULL
-from vard_http._features.backup.errors import TransferError
+from vard_http._backup.continuous.pieces import FULL
+from vard_http._backup.errors import TransferError
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 _NOTICE_SECONDS = 2 * AUDIT_SECONDS + 1.5
 """A bucket is listed at every second audit."""

@@ -14,8 +14,8 @@ from tests.simulated.simulator.members.scenarios.locations import data_in
 from tests.simulated.simulator.members.scenarios.scenario import BackupScenario
 from tests.simulated.simulator.members.script import suite
 from tests.simulated.simulator.system.disk import flip_a_bit, write_image
-from vard_http._features.backup.errors import TransferError
-from vard_http._member.storage.drafts import PAGE_SIZE
+from vard_http._backup.errors import TransferError
+from vard_http._storage.drafts import PAGE_SIZE
 
 _WAL = Path("vard.db-wal")
 

@@ -22,11 +22,11 @@ from tests.simulated.simulator.members.scenarios.timelines import (
     spans_of,
 )
 from tests.simulated.simulator.members.script import suite
-from vard_http._base.util.units import NANOSECONDS_PER_SECOND
-from vard_http._features.backup.continuous import backlog
-from vard_http._features.backup.continuous.pieces import FULL
-from vard_http._features.backup.errors import TransferError
-from vard_http._features.backup.places.times import format_time
+from vard_http._backup.continuous import backlog
+from vard_http._backup.continuous.pieces import FULL
+from vard_http._backup.errors import TransferError
+from vard_http._backup.locations.times import format_time
+from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 _MICROSECOND_NS = 1000
 _SEGMENT_SECONDS = 2.2

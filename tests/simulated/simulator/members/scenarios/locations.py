@@ -20,17 +20,17 @@ from tests.simulated.simulator.members.script import until
 from tests.simulated.simulator.system import age, threads
 from tests.simulated.simulator.system.clock import SECOND
 from tests.simulated.simulator.system.disk import flip_a_bit, read_image, write_image
-from vard_http._features.backup.errors import TransferError
-from vard_http._features.backup.places.address import open_place
-from vard_http._features.backup.places.encryption import MAGIC
-from vard_http._features.backup.places.times import parse_time
-from vard_http._features.backup.places.transfer import Destination, Source
-from vard_http._features.backup.recovery.restore import read_place
-from vard_http._features.backup.recovery.target import Target
-from vard_http._member.statemachine import ServerMachine
-from vard_http._member.statemachine.appliers import chunk_kind
-from vard_http._member.statemachine.mvcc.log.apply import V3Applier
-from vard_http._member.statemachine.mvcc.log.commands import KIND_V3
+from vard_http._backup.errors import TransferError
+from vard_http._backup.locations.address import open_place
+from vard_http._backup.locations.encryption import MAGIC
+from vard_http._backup.locations.times import parse_time
+from vard_http._backup.locations.transfer import Destination, Source
+from vard_http._backup.recovery.restore import read_place
+from vard_http._backup.recovery.target import Target
+from vard_http._statemachine import ServerMachine
+from vard_http._statemachine.appliers import chunk_kind
+from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.mvcc.log.commands import KIND_V3
 
 AUDIT_SECONDS = 1
 
@@ -43,13 +43,13 @@ class Locations:
         self._numbers = count()
         age.install(world.patch)
         if rng.random() < 0.3:  # As on NFS.
-            world.patch.setattr("vard_http._base.util.system.open_unnamed", lambda directory: None)
+            world.patch.setattr("vard_http._util.system.open_unnamed", lambda directory: None)
         for name, value in {
-            "_features.backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
-            "_features.backup.continuous.segment._CHUNK_BYTES": 200,
-            "_features.backup.places.transfer.BLOCK_BYTES": 500,
-            "_features.backup.continuous.service.POLL_SECONDS": 0.3,
-            "_features.rejoin.supervisor.CHECK_INTERVAL_SECONDS": 10,
+            "_backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
+            "_backup.continuous.segment._CHUNK_BYTES": 200,
+            "_backup.locations.transfer.BLOCK_BYTES": 500,
+            "_backup.continuous.service.POLL_SECONDS": 0.3,
+            "_rejoin.supervisor.CHECK_INTERVAL_SECONDS": 10,
             "_server.backups.CHECK_INTERVAL_SECONDS": AUDIT_SECONDS,
         }.items():
             world.patch.setattr(f"vard_http.{name}", value)
@@ -213,7 +213,7 @@ def slow_uploads(seconds):
 @contextmanager
 def nearly_full_disk():
     """Only the backups see this, so that clients can go on writing."""
-    room = "vard_http._features.backup.background.room"
+    room = "vard_http._backup.scheduled.room"
     disk = SimpleNamespace(disk_usage=lambda _: SimpleNamespace(free=1000))
     with (
         mock.patch(f"{room}.min_free_disk_bytes", return_value=1 << 60),

@@ -8,8 +8,8 @@ from pathlib import Path
 from loadtest.releases import VERSIONS, unpack
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.script import Script, suite
-from vard_http._member.storage.drafts import PAGE_SIZE
-from vard_http._member.storage.legacy import auto_vacuum
+from vard_http._storage.drafts import PAGE_SIZE
+from vard_http._storage.legacy import auto_vacuum
 
 _PAGES_PER_MAP = PAGE_SIZE // 5
 """An entry of SQLite's pointer map has five bytes."""

@@ -8,7 +8,7 @@ from itertools import count
 
 from botocore.exceptions import ClientError, ConnectionClosedError
 
-from vard_http._features.backup.places import s3
+from vard_http._backup.locations import s3
 
 BUCKET = "backups"
 

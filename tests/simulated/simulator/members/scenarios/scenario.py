@@ -6,12 +6,12 @@ from tests.simulated.simulator.members.scenarios.locations import Locations
 from tests.simulated.simulator.members.script import Script
 
 _UNRELATED_INTERVALS = (
-    "_member.replica.maintenance.free_space.CHECK_INTERVAL_SECONDS",
-    "_member.replica.maintenance.history_erasure.POLL_SECONDS",
-    "_member.replica.maintenance.indexing.CHECK_INTERVAL_SECONDS",
-    "_apis.v3.backend.backend.TICK_INTERVAL_SECONDS",
-    "_apis.v3.leases.lessor.LEASE_CHECK_INTERVAL_SECONDS",
-    "_apis.web.accounting.recorder.TICK_INTERVAL_SECONDS",
+    "_replica.maintenance.free_space.CHECK_INTERVAL_SECONDS",
+    "_history.erasure.POLL_SECONDS",
+    "_replica.maintenance.indexing.CHECK_INTERVAL_SECONDS",
+    "_api.v3.backend.backend.TICK_INTERVAL_SECONDS",
+    "_api.v3.leases.lessor.LEASE_CHECK_INTERVAL_SECONDS",
+    "_api.common.accounting.recorder.TICK_INTERVAL_SECONDS",
 )
 """The scripts mostly wait, and these jobs would take much of their processor time."""
 

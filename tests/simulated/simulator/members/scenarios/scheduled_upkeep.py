@@ -22,8 +22,8 @@ from tests.simulated.simulator.members.scenarios.locations import (
 )
 from tests.simulated.simulator.members.scenarios.scenario import BackupScenario
 from tests.simulated.simulator.members.script import suite, until
-from vard_http._base.pb import messages as pb
-from vard_http._base.util.units import NANOSECONDS_PER_SECOND
+from vard_http._protobuf import messages as pb
+from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 _NOTICE_SECONDS = AUDIT_SECONDS + 1
 _FOREIGN = "did not write a backup under its name"

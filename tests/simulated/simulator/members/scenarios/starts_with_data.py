@@ -11,7 +11,7 @@ from tests.simulated.simulator.members.scenarios.disks import (
 )
 from tests.simulated.simulator.members.scenarios.scenario import StartScenario
 from tests.simulated.simulator.members.script import suite, until
-from vard_http._base.pb import administration as admin
+from vard_http._protobuf import administration as admin
 
 _OUTDATED = "It must not take part under this ID"
 _UNMERGEABLE = "cannot be merged"

@@ -16,7 +16,7 @@ from tests.simulated.simulator.members.scenarios.disks import (
 )
 from tests.simulated.simulator.members.scenarios.scenario import StartScenario
 from tests.simulated.simulator.members.script import blocked_links, suite, until
-from vard_http._base.pb import administration as admin
+from vard_http._protobuf import administration as admin
 
 _BESIDE_BACKUPS = "what may be its own backup"
 

@@ -3,8 +3,8 @@
 import asyncio
 from typing import NamedTuple
 
-from vard_http._features.backup.continuous.pieces import FULL, parse_piece
-from vard_http._features.backup.places.local import LocalDirectory
+from vard_http._backup.continuous.pieces import FULL, parse_piece
+from vard_http._backup.locations.local import LocalDirectory
 
 PAUSE_SECONDS = 0.55
 

@@ -9,8 +9,8 @@ from tests.simulated.simulator.members.clients.v3 import LONG_TTL
 from tests.simulated.simulator.members.clients.watchers import watch_everything
 from tests.simulated.simulator.members.script import attempt, suite
 from tests.simulated.simulator.members.situations.situation import Situation, repeating
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 
 _CRASHES = 24
 _WAIT_SECONDS = 0.04

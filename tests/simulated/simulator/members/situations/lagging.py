@@ -12,8 +12,8 @@ from tests.simulated.simulator.members.oracle.stores import V2_ROOT
 from tests.simulated.simulator.members.script import attempt, suite, until
 from tests.simulated.simulator.members.situations.situation import Situation
 from tests.simulated.simulator.model import v2
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 from vard_http.raft import NOBODY
 
 _KEY = b"w/a"

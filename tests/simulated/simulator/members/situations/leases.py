@@ -9,8 +9,8 @@ from tests.simulated.simulator.members.nemesis import reset_peer_connections
 from tests.simulated.simulator.members.script import attempt, suite, until
 from tests.simulated.simulator.members.situations.situation import Situation, repeating
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._apis.v3.leases.lessor import LEASE_CHECK_INTERVAL_SECONDS
-from vard_http._base.pb import messages as pb
+from vard_http._api.v3.leases.lessor import LEASE_CHECK_INTERVAL_SECONDS
+from vard_http._protobuf import messages as pb
 
 _DISTANCE = SECOND // 25
 _SHORT_TTL = 1

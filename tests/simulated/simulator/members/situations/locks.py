@@ -7,8 +7,8 @@ from tests.simulated.simulator.members.api import Api, Failed, method_of
 from tests.simulated.simulator.members.oracle import plain
 from tests.simulated.simulator.members.script import attempt, suite, until
 from tests.simulated.simulator.members.situations.situation import Situation
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 
 _REACTION_SECONDS = 0.15
 """A follower learns of a commit within a heartbeat."""

@@ -17,8 +17,8 @@ from tests.simulated.simulator.members.script import attempt, suite
 from tests.simulated.simulator.members.situations.situation import Situation
 from tests.simulated.simulator.model.permissions import DENIED
 from tests.simulated.simulator.model.state import NO_END
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 
 _USER = "ann"
 _ROLE = "red"

@@ -8,8 +8,8 @@ from tests.simulated.simulator.members.drills import backup_age, check_content, 
 from tests.simulated.simulator.members.script import attempt, suite, until
 from tests.simulated.simulator.members.situations.situation import Situation
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb import messages as pb
-from vard_http._features.backup.recovery.target import Target
+from vard_http._backup.recovery.target import Target
+from vard_http._protobuf import messages as pb
 
 _PAUSE_SECONDS = 0.3
 

@@ -9,8 +9,8 @@ from tests.simulated.simulator.members.clients.requests import Requests
 from tests.simulated.simulator.members.clients.v3 import LONG_TTL
 from tests.simulated.simulator.members.script import POLL_SECONDS, Script, attempt, until
 from tests.simulated.simulator.model.v3 import NO_SPACE
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
 
 
 @contextlib.asynccontextmanager

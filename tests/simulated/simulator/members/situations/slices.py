@@ -12,7 +12,7 @@ from tests.simulated.simulator.members.drills import check_copy
 from tests.simulated.simulator.members.host import SLICE, STAGED
 from tests.simulated.simulator.members.script import attempt, suite
 from tests.simulated.simulator.members.situations.situation import Situation, repeating
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import messages as pb
 
 _EVERY_KEY = (b"w/", PREFIX_END)
 

@@ -20,8 +20,8 @@ from tests.simulated.simulator.members.oracle.stores import V2_ROOT
 from tests.simulated.simulator.members.script import attempt, suite, until
 from tests.simulated.simulator.members.situations.situation import Situation
 from tests.simulated.simulator.model import v2
-from vard_http._base.pb import messages as pb
-from vard_http._member.replica.disk import snapshot_sender
+from vard_http._protobuf import messages as pb
+from vard_http._replica.disk import snapshot_sender
 
 _DEEP_PATH = f"{V2_ROOT}/ab/a/a"
 

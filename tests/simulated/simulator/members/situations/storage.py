@@ -8,9 +8,9 @@ from tests.simulated.simulator.members.clients.v3 import read_everything, v3_key
 from tests.simulated.simulator.members.clients.watchers import watch_everything
 from tests.simulated.simulator.members.script import attempt, suite
 from tests.simulated.simulator.members.situations.situation import Situation
-from vard_http._base.pb import messages as pb
-from vard_http._member.replica.cycle.full_disk import RETRY_SECONDS
-from vard_http._member.replica.maintenance.indexing import CHECK_INTERVAL_SECONDS
+from vard_http._protobuf import messages as pb
+from vard_http._replica.cycle.full_disk import RETRY_SECONDS
+from vard_http._replica.maintenance.indexing import CHECK_INTERVAL_SECONDS
 
 
 async def _fill_and_free(script):

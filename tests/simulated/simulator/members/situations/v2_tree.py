@@ -12,7 +12,7 @@ from tests.simulated.simulator.members.oracle.stores import V2_ROOT
 from tests.simulated.simulator.members.script import attempt, suite
 from tests.simulated.simulator.members.situations.situation import Situation, repeating
 from tests.simulated.simulator.model.v2 import Request
-from vard_http._member.statemachine.v2 import listing
+from vard_http._statemachine.v2 import listing
 
 _DIRECTORY = f"{V2_ROOT}/a"
 _FILE = f"{_DIRECTORY}/a/a"

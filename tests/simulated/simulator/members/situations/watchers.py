@@ -6,7 +6,7 @@ from tests.simulated.simulator.members.clients.requests import PREFIX_END
 from tests.simulated.simulator.members.clients.watchers import watching
 from tests.simulated.simulator.members.script import attempt, suite
 from tests.simulated.simulator.members.situations.situation import Situation, repeating
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import messages as pb
 
 _PAUSE_SECONDS = 0.75
 """Two progress notifications are due meanwhile."""

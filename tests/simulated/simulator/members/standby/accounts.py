@@ -12,9 +12,9 @@ from tests.simulated.simulator.members.api import PASSWORD
 from tests.simulated.simulator.members.standby import link
 from tests.simulated.simulator.model import accounts as model
 from tests.simulated.simulator.model.state import Rejected
-from vard_http._base.pb import administration as admin
-from vard_http._features.standby import reconciler
-from vard_http._features.standby.accounts import Accounts, has_same_passwords
+from vard_http._protobuf import administration as admin
+from vard_http._standby import reconciler
+from vard_http._standby.accounts import Accounts, has_same_passwords
 
 _USERS = ("ann", "bob", "eve")
 _ROLES = ("red", "blue", "root")

@@ -15,11 +15,11 @@ from tests.simulated.simulator.members.standby.accounts import add_users
 from tests.simulated.simulator.members.standby.drill import PATIENCE_SECONDS
 from tests.simulated.simulator.members.standby.link import CLIENT_PORT, DROPPED, PEER_PORT, REFUSED
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.dial.http import HttpClient, Request
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._features.standby.local import LocalCopy
-from vard_http._member.statemachine.mvcc.standby.state import Phase
+from vard_http._dial.http import HttpClient, Request
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._standby.local import LocalCopy
+from vard_http._statemachine.mvcc.standby.state import Phase
 
 _ELECTION_SECONDS = 15
 

@@ -14,11 +14,11 @@ from tests.simulated.simulator.members.oracle.standby import check_metrics, diff
 from tests.simulated.simulator.members.standby import link
 from tests.simulated.simulator.members.standby.following import SMALL_MESSAGE_BYTES
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._features.standby import reconciler, session, spool
-from vard_http._features.standby.local import LocalCopy
-from vard_http._member.statemachine.mvcc.standby import commands
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._standby import reconciler, session, spool
+from vard_http._standby.local import LocalCopy
+from vard_http._statemachine.mvcc.standby import commands
 
 
 def long_txn(rng, lease=0, *, leased=5):
@@ -231,8 +231,8 @@ async def lag_behind(drill):
             await drill.write(0)
             await asyncio.sleep(0.7)
         with (
-            mock.patch("vard_http._features.standby.status.MAX_HEALTHY_LAG_SECONDS", 0.5),
-            mock.patch("vard_http._features.standby.preconditions.MAX_LAG_SECONDS", 0.5),
+            mock.patch("vard_http._standby.status.MAX_HEALTHY_LAG_SECONDS", 0.5),
+            mock.patch("vard_http._standby.preconditions.MAX_LAG_SECONDS", 0.5),
         ):
             await drill.write(0)
             await asyncio.sleep(0.7)

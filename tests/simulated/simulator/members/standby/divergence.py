@@ -16,10 +16,10 @@ from tests.simulated.simulator.members.standby import link
 from tests.simulated.simulator.members.standby.clusters import other_cluster_at
 from tests.simulated.simulator.members.standby.drill import PATIENCE_SECONDS
 from tests.simulated.simulator.system.disk import read_image
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import decode, encode
-from vard_http._features.standby import takeover, verification
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import decode, encode
+from vard_http._standby import takeover, verification
 
 # The source's responses differ from the copy.
 

@@ -18,11 +18,11 @@ from tests.simulated.simulator.members.oracle.standby import differences
 from tests.simulated.simulator.members.script import Script, until
 from tests.simulated.simulator.members.standby import link
 from tests.simulated.simulator.members.standby.queries import ask
-from vard_http._base.pb import messages as pb
-from vard_http._features.standby import backlog, follower, governor, reconciler, verification
-from vard_http._features.standby import differences as settings
-from vard_http._member.statemachine import ApplierCommand
-from vard_http._member.statemachine.mvcc.standby import commands
+from vard_http._protobuf import messages as pb
+from vard_http._standby import backlog, follower, governor, reconciler, verification
+from vard_http._standby import differences as settings
+from vard_http._statemachine import ApplierCommand
+from vard_http._statemachine.mvcc.standby import commands
 
 PATIENCE_SECONDS = 8
 """Without faults, a standby does within this time whatever it does by itself."""

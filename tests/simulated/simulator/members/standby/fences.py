@@ -13,10 +13,10 @@ from tests.simulated.simulator.members.standby import link
 from tests.simulated.simulator.members.standby.accounts import add_users, new_password
 from tests.simulated.simulator.members.standby.drill import PATIENCE_SECONDS, alarm, call
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.messages import AlarmType
-from vard_http._features.standby import fence, reconciler
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.messages import AlarmType
+from vard_http._standby import fence, reconciler
 
 LONG_FENCE_SECONDS = 1.2
 """Each of a standby's polls runs in this time, and none may end an intact fence."""

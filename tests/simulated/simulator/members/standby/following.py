@@ -10,7 +10,7 @@ from tests.simulated.simulator.members.clients.v3 import read_everything
 from tests.simulated.simulator.members.host import STAGED
 from tests.simulated.simulator.members.oracle.standby import differences
 from tests.simulated.simulator.members.standby.queries import SHORT_WAIT_SECONDS, ask, copied_writes
-from vard_http._base.pb import messages as pb
+from vard_http._protobuf import messages as pb
 
 SMALL_MESSAGE_BYTES = 100_000
 """With `small_buffers`, a standby receives no larger message."""

@@ -17,18 +17,18 @@ from tests.simulated.simulator.members.script import suite
 from tests.simulated.simulator.members.site import Site
 from tests.simulated.simulator.members.standby import link
 from tests.simulated.simulator.members.standby.drill import PATIENCE_SECONDS, Drill, alarm, call
-from vard_http._base.dial.tls import Tls
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.fences import alarms_of_hand_back
-from vard_http._base.pb.messages import AlarmType
-from vard_http._features.standby.errors import Refused
-from vard_http._features.standby.hand_back.journal import Journal, Step
-from vard_http._features.standby.hand_back.members import CALL_ERRORS
-from vard_http._features.standby.hand_back.move import Move
-from vard_http._features.standby.hand_back.preparation import prepare, require_no_vard
-from vard_http._features.standby.source import Source
-from vard_http._member.statemachine.mvcc import snapshot
+from vard_http._dial.tls import Tls
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.fences import alarms_of_hand_back
+from vard_http._protobuf.messages import AlarmType
+from vard_http._standby.errors import Refused
+from vard_http._standby.hand_back.journal import Journal, Step
+from vard_http._standby.hand_back.members import CALL_ERRORS
+from vard_http._standby.hand_back.move import Move
+from vard_http._standby.hand_back.preparation import prepare, require_no_vard
+from vard_http._standby.source import Source
+from vard_http._statemachine.mvcc import snapshot
 
 ERRORS = (Refused, OSError, *CALL_ERRORS)
 

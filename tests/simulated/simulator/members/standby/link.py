@@ -14,12 +14,12 @@ from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.nemesis import links_between
 from tests.simulated.simulator.members.oracle.steps import running_host
 from tests.simulated.simulator.members.script import blocked_links
-from vard_http._base.dial import dialing
-from vard_http._base.dial.grpc import Call, CallFailed, Channel, Code
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._base.pb.protobuf import decode, encode
-from vard_http._features.standby import source
+from vard_http._dial import dialing
+from vard_http._dial.grpc import Call, CallFailed, Channel, Code
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._protobuf.protobuf import decode, encode
+from vard_http._standby import source
 
 CLIENT_PORT = 2379
 PEER_PORT = 2380

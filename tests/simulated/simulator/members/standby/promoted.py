@@ -15,10 +15,10 @@ from tests.simulated.simulator.members.standby.copying import long_txn
 from tests.simulated.simulator.members.standby.drill import PATIENCE_SECONDS, alarm, call
 from tests.simulated.simulator.members.standby.promotion import conclude, retire
 from tests.simulated.simulator.members.standby.queries import ask, copied_writes
-from vard_http._base.pb import messages as pb
-from vard_http._features.standby import supervision
-from vard_http._member.statemachine.mvcc.standby import commands
-from vard_http._member.statemachine.mvcc.standby.state import Phase
+from vard_http._protobuf import messages as pb
+from vard_http._standby import supervision
+from vard_http._statemachine.mvcc.standby import commands
+from vard_http._statemachine.mvcc.standby.state import Phase
 
 _TAKEOVER_PORT = 2479
 

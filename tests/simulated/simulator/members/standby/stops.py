@@ -9,11 +9,11 @@ from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.standby import link
 from tests.simulated.simulator.members.standby.link import CLIENT_PORT, DROPPED, PEER_PORT, REFUSED
 from tests.simulated.simulator.system.clock import SECOND
-from vard_http._base.pb import administration as admin
-from vard_http._base.pb import messages as pb
-from vard_http._features.standby import probing, sightings, takeover
-from vard_http._features.standby.fence_watch import MAX_GAP_SECONDS
-from vard_http._features.standby.messages import UNWATCHED
+from vard_http._protobuf import administration as admin
+from vard_http._protobuf import messages as pb
+from vard_http._standby import probing, sightings, takeover
+from vard_http._standby.fence_watch import MAX_GAP_SECONDS
+from vard_http._standby.messages import UNWATCHED
 
 _FORWARDER = ("127.0.7.1", CLIENT_PORT)
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from tests.simulated.verification.mutation.faults.editing import edit
-from vard_http._apis.v3.leases import lessor
-from vard_http._apis.v3.leases.lease_checkpoints import LeaseCheckpointer
-from vard_http._apis.v3.leases.lessor import Lessor
-from vard_http._apis.v3.leases.unapplied_leases import UnappliedLeaseChanges
-from vard_http._member.replica.requests.proposals import Proposals
-from vard_http._member.statemachine.mvcc.lease.lease_expiry import Deadlines
+from vard_http._api.v3.leases import lessor
+from vard_http._api.v3.leases.lease_checkpoints import LeaseCheckpointer
+from vard_http._api.v3.leases.lessor import Lessor
+from vard_http._api.v3.leases.unapplied_leases import UnappliedLeaseChanges
+from vard_http._replica.requests.proposals import Proposals
+from vard_http._statemachine.mvcc.lease.lease_expiry import Deadlines
 
 
 def age_leases_during_a_stall(patch: pytest.MonkeyPatch) -> None:

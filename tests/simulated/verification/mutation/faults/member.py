@@ -8,22 +8,22 @@ from typing import Any
 
 import pytest
 
-from vard_http._apis.vard.codec import encode_not_leader
-from vard_http._apis.vard.requests import RequestProposer
-from vard_http._member.replica.cycle.loop import RaftLoop
-from vard_http._member.replica.cycle.ready_handler import ReplicaReadyHandler
-from vard_http._member.replica.disk.snapshotter import Snapshotter
-from vard_http._member.replica.requests.proposals import (
+from vard_http._api.vard.codec import encode_not_leader
+from vard_http._api.vard.requests import RequestProposer
+from vard_http._replica.cycle.loop import RaftLoop
+from vard_http._replica.cycle.ready_handler import ReplicaReadyHandler
+from vard_http._replica.disk.snapshotter import Snapshotter
+from vard_http._replica.requests.proposals import (
     COUNTER_BITS,
     PendingProposals,
     Proposals,
 )
-from vard_http._member.replica.requests.reads import ReadCallback
-from vard_http._member.replica.requests.waiting import WaitingRequests
-from vard_http._member.statemachine.mvcc.watch.watch_hub import WatchHub
-from vard_http._member.statemachine.v2 import Store
-from vard_http._member.statemachine.v2.ttl import TTLIndex
-from vard_http._member.statemachine.v2.watch import WatcherHub
+from vard_http._replica.requests.reads import ReadCallback
+from vard_http._replica.requests.waiting import WaitingRequests
+from vard_http._statemachine.mvcc.watch.watch_hub import WatchHub
+from vard_http._statemachine.v2 import Store
+from vard_http._statemachine.v2.ttl import TTLIndex
+from vard_http._statemachine.v2.watch import WatcherHub
 from vard_http.raft import Entry
 
 

@@ -7,19 +7,19 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from vard_http._member.replica.cycle.loop import RaftLoop
-from vard_http._member.replica.cycle.ready_handler import ReplicaReadyHandler
-from vard_http._member.replica.disk.snapshotter import Snapshotter
-from vard_http._member.replica.disk.writer import StorageWriter, WrittenCallback
-from vard_http._member.replica.requests.proposals import (
+from vard_http._replica.cycle.loop import RaftLoop
+from vard_http._replica.cycle.ready_handler import ReplicaReadyHandler
+from vard_http._replica.disk.snapshotter import Snapshotter
+from vard_http._replica.disk.writer import StorageWriter, WrittenCallback
+from vard_http._replica.requests.proposals import (
     PendingProposal,
     PendingProposals,
     Proposals,
 )
-from vard_http._member.replica.requests.reads import LinearizableReads, PendingRead
-from vard_http._member.statemachine import ServerMachine, members
-from vard_http._member.statemachine.machine import Command
-from vard_http._member.statemachine.v2 import Store, StoreError, Sync
+from vard_http._replica.requests.reads import LinearizableReads, PendingRead
+from vard_http._statemachine import ServerMachine, members
+from vard_http._statemachine.machine import Command
+from vard_http._statemachine.v2 import Store, StoreError, Sync
 from vard_http.raft import Change, InstallSnapshot, Proposal, Raft, Ready
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.simulated.verification.mutation.faults.editing import edit
-from vard_http._member.replica.cycle.loop import RaftLoop
-from vard_http._member.replica.requests.reads import LinearizableReads
-from vard_http._member.replica.requests.waiting import WaitingRequests
+from vard_http._replica.cycle.loop import RaftLoop
+from vard_http._replica.requests.reads import LinearizableReads
+from vard_http._replica.requests.waiting import WaitingRequests
 from vard_http.raft import core, dispatch, read_index, replication
 from vard_http.raft.messages import ReadIndex
 from vard_http.raft.progress import Progress

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from vard_http._features.rejoin.detection import LossDetector
-from vard_http._features.rejoin.report import ListedMember
-from vard_http._features.rejoin.start import with_data, without_data
-from vard_http._features.rejoin.supervisor import Supervisor
-from vard_http._member.replica.cluster import reconfiguration
-from vard_http._member.replica.cluster.admission import Admission
+from vard_http._rejoin.detection import LossDetector
+from vard_http._rejoin.report import ListedMember
+from vard_http._rejoin.start import with_data, without_data
+from vard_http._rejoin.supervisor import Supervisor
+from vard_http._replica.cluster import reconfiguration
+from vard_http._replica.cluster.admission import Admission
 from vard_http.raft import Change
 from vard_http.raft.incarnation import IncarnationClaim
 

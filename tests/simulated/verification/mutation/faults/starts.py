@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from vard_http._apis.v3 import assembly
-from vard_http._features.rejoin import detection
-from vard_http._features.rejoin.start import with_data
-from vard_http._features.rejoin.start.facts import NoNewerBackup
-from vard_http._member.storage.mark import Mark
-from vard_http._member.storage.notes import Notes
+from vard_http._api.v3 import assembly
+from vard_http._rejoin import detection
+from vard_http._rejoin.start import with_data
+from vard_http._rejoin.start.facts import NoNewerBackup
 from vard_http._server import own_backups
+from vard_http._storage.mark import Mark
+from vard_http._storage.notes import Notes
 from vard_http.raft.state import State
 
 

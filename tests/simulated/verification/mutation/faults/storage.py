@@ -8,17 +8,17 @@ from contextlib import contextmanager
 
 import pytest
 
-from vard_http._member.storage import Storage, StorageFailed, database, log_batches
-from vard_http._member.storage import log as storage_log
-from vard_http._member.storage import snapshots as storage_snapshots
-from vard_http._member.storage import storage as storage_module
-from vard_http._member.storage.codec import unsigned
-from vard_http._member.storage.database import Database
-from vard_http._member.storage.durable import INSERT_HARD_STATE, hard_state_row
-from vard_http._member.storage.log import LogTable
-from vard_http._member.storage.revisions import SqliteRevisions
-from vard_http._member.storage.snapshots import Snapshot, Snapshots
-from vard_http._member.storage.values import LargeValues
+from vard_http._storage import Storage, StorageFailed, database, log_batches
+from vard_http._storage import log as storage_log
+from vard_http._storage import snapshots as storage_snapshots
+from vard_http._storage import storage as storage_module
+from vard_http._storage.codec import unsigned
+from vard_http._storage.database import Database
+from vard_http._storage.durable import INSERT_HARD_STATE, hard_state_row
+from vard_http._storage.log import LogTable
+from vard_http._storage.revisions import SqliteRevisions
+from vard_http._storage.snapshots import Snapshot, Snapshots
+from vard_http._storage.values import LargeValues
 from vard_http.raft import Entry, HardState, SnapshotMeta
 
 

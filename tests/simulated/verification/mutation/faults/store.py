@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from vard_http._member.statemachine.v2 import Event, Store
-from vard_http._member.statemachine.v2 import event_history as history_module
-from vard_http._member.statemachine.v2.event_history import EventHistory
-from vard_http._member.statemachine.v2.keyspace import Keyspace
-from vard_http._member.statemachine.v2.tree import Directory, Tree
-from vard_http._member.statemachine.v2.ttl import TTLIndex
-from vard_http._member.statemachine.v2.watch import Watcher, WatcherHub
-from vard_http._member.statemachine.vard_sessions import (
+from vard_http._statemachine.v2 import Event, Store
+from vard_http._statemachine.v2 import event_history as history_module
+from vard_http._statemachine.v2.event_history import EventHistory
+from vard_http._statemachine.v2.keyspace import Keyspace
+from vard_http._statemachine.v2.tree import Directory, Tree
+from vard_http._statemachine.v2.ttl import TTLIndex
+from vard_http._statemachine.v2.watch import Watcher, WatcherHub
+from vard_http._statemachine.vard_sessions import (
     ClientCache,
     ClientEntry,
     ClientRequest,

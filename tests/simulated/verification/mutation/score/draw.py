@@ -12,13 +12,13 @@ from typing import NamedTuple
 import vard_http
 
 PACKAGES = (
-    "_member/replica",
-    "_member/statemachine",
-    "_member/storage",
-    "_apis/v3",
-    "_features/rejoin",
-    "_features/standby",
-    "_features/backup",
+    "_replica",
+    "_statemachine",
+    "_storage",
+    "_api/v3",
+    "_rejoin",
+    "_standby",
+    "_backup",
 )
 
 _ROOT = Path(vard_http.__file__).parent

@@ -1,0 +1,1 @@
+"""Tests of v2's, v3's and vard's requests on real members."""

@@ -1,7 +1,0 @@
-"""Reads what `vardctl dump` and the web UI write."""
-
-from vard_http._programs.ctl.apis.dump_format import document_of, parse_file
-
-
-def read_document(text, file_format=None):
-    return document_of(parse_file(text, file_format))

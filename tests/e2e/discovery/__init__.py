@@ -1,0 +1,1 @@
+"""Tests of clusters that find their members through a discovery service."""

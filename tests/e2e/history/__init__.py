@@ -1,0 +1,1 @@
+"""Tests of the key history and its purges."""

@@ -1,0 +1,1 @@
+"""Tests of members under a memory limit that the kernel enforces."""

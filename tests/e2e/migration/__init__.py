@@ -1,0 +1,1 @@
+"""Tests of imports, moves and snapshots between etcd and vard_http."""

@@ -1,0 +1,1 @@
+"""Tests of members whose data is lost, outdated or damaged."""

@@ -1,0 +1,1 @@
+"""Tests of elections, catching up and membership changes."""

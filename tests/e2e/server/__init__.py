@@ -1,0 +1,1 @@
+"""Tests of a member's start and its log."""

@@ -1,0 +1,1 @@
+"""Tests of a member's files, on disks that fill up, hang or lose them."""

@@ -1,0 +1,280 @@
+"""Tests that `vardctl auth setup` ends in the same state from any beginning."""
+
+import json
+from contextlib import ExitStack
+
+import pytest
+
+from tests.harness.clients import vardctl
+from tests.harness.clients.vardctl import run_with_environment
+from tests.harness.servers.processes import Endpoint, start_server
+from tests.harness.servers.processes import Server as Process
+from tests.harness.timeouts import TIMEOUT_SECONDS
+from tests.harness.waiting import wait_until
+from vard_http._vardctl.commands.cluster import auth_setup, auth_survey
+from vard_http._vardctl.session import locate
+from vard_http.client import v3
+from vard_http.client.v3 import maintenance
+from vard_http.embed import Server
+
+
+def run(server, command, stdin=b""):
+    return run_with_environment(["--endpoints", server.endpoint, *command.split()], {}, stdin=stdin)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("settings", "earlier"),
+    [
+        ({}, []),
+        ({}, ["user add root:old", "user add --v3 root:old"]),
+        ({}, ["user add root:pw", "auth enable"]),
+        ({}, ["user add --v3 root:pw", "auth enable --v3"]),
+        ({"enable_v2": False}, []),
+        ({"v2_data": "v3:/v2"}, ["role add --v3 guest", "role grant --v3 guest --path /* --rw"]),
+    ],
+)
+def test_only_users_have_access(settings, earlier):
+    with Server(bcrypt_cost=4, **settings) as server:
+        for command in (*earlier, *["-u root:pw auth setup --grant shop=/shop/*"] * 2):
+            result = run(server, command)
+            assert result.status == 0, result
+        for api in ("--v2", "--v3"):
+            assert run(server, f"{api} put /shop/k v").status != 0
+        for api in ("--v3",) if settings else ("--v2", "--v3"):
+            assert run(server, f"{api} -u root:pw user passwd shop", b"own\n").status == 0
+            assert run(server, f"{api} -u shop:own put /shop/k v").status == 0
+            assert run(server, f"{api} -u shop:own put /other v").status != 0
+            assert run(server, f"{api} get /shop/k").status != 0
+
+
+def test_bad_input_changes_nothing():
+    with Server() as server:
+        assert "needs a password" in run(server, "auth setup").err
+        for grant in ("shop", "guest=/*", "shop=/a//b"):
+            assert run(server, f"auth setup --grant {grant}", b"pw\n").status == 1
+        assert run(server, "user list").out == run(server, "user list --v3").out == ""
+
+
+def test_a_mistyped_password_does_not_become_that_of_v2():
+    with Server(bcrypt_cost=4) as server:
+        for command in ("user add --v3 root:pw", "auth enable --v3"):
+            assert run(server, command).status == 0
+        assert run(server, "-u root:typo auth setup").status != 0
+        assert run(server, "-u root:pw auth setup").status == 0
+
+
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+@pytest.mark.parametrize("use", ["role grant ops --path /* --rw", "user grant ann --roles ops"])
+def test_a_grant_does_not_take_over_another_role(api, use):
+    with Server(bcrypt_cost=4) as server:
+        for command in ("role add ops", "user add ann:pw", use):
+            assert run(server, f"{api} {command}").status == 0
+        assert "already has a role ops" in run(server, "auth setup --grant ops=/o/*", b"pw\n").err
+        assert "ops" not in run(server, "user list").out + run(server, "user list --v3").out
+
+
+@pytest.mark.parametrize(("api", "other"), [("--v2", "--v3"), ("--v3", "--v2")])
+def test_access_that_remains_is_named(api, other):
+    with Server(bcrypt_cost=4) as server:
+        assert run(server, "role add --v3 guest").status == 0
+        assert "role guest" in run(server, "auth setup --grant shop=/shop/*", b"pw\n").err
+        for command in ("passwd", "remove"):
+            assert other in run(server, f"-u root:pw {api} user {command} shop", b"new\n").err
+        assert run(server, f"-u root:pw {other} user remove shop").err == ""
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+def test_a_user_reads_and_restores_its_own_directory(api):
+    with Server(bcrypt_cost=4) as server:
+        run(server, "-u root:pw auth setup --grant shop=/shop/*")
+        run(server, f"{api} -u root:pw user passwd shop", b"own\n")
+        run(server, f"{api} -u root:pw put /shopping/k secret")
+
+        def as_shop(command):
+            return run(server, f"{api} -u shop:own {command}")
+
+        index = json.loads(as_shop("-o json put /shop/k v").out)["node"]["modifiedIndex"]
+        for command in ("ls", "ls -r", "tree", "dump", "history", "history -r", "find v --under"):
+            result = as_shop(f"{command} /shop/")
+            assert (result.status, "k" in result.out) == (0, True), (command, result)
+        for selection in ("/shop/", "-r /shop"):
+            assert as_shop("rm -r /shop/").status == 0
+            for command in ("diff", "restore -y"):
+                result = as_shop(f"{command} {selection}@{index}")
+                assert (result.status, "/shop/k@" in result.out) == (0, True), (command, result)
+            assert as_shop("get /shop/k").out == "v\n"
+        for command in ("ls /shopping/", "history /", "diff /shopping/@1", "diff --prefix /shop@1"):
+            result = as_shop(command)
+            assert (result.status != 0, result.out) == (True, ""), command
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("api", "other"), [("v2", "v3"), ("v3", "v2")])
+@pytest.mark.parametrize(
+    "command",
+    ["role revoke shop --path /shop/* --rw", "role remove shop", "user revoke shop --roles shop"],
+)
+def test_taking_access_away_names_what_the_other_api_grants(api, other, command):
+    with Server(bcrypt_cost=4) as server:
+        assert run(server, "-u root:pw auth setup --grant shop=/shop/*").status == 0
+        first = run(server, f"-u root:pw --{api} {command}")
+        assert first.status == 0
+        assert f"In {other}, the role shop may read /shop/*, and write /shop/*" in first.err
+        last = run(server, f"-u root:pw --{other} {command}")
+        assert (last.status, last.err) == (0, "")
+
+
+@pytest.mark.parametrize(("api", "other"), [("v2", "v3"), ("v3", "v2")])
+def test_enabling_one_api_names_the_open_one(api, other):
+    with Server(bcrypt_cost=4) as server:
+        assert run(server, f"--{api} user add root:").status == 1
+        assert run(server, f"--{api} user add root:pw").status == 0
+        note = run(server, f"-u root:pw --{api} auth enable").err
+        assert f"In {other}, authentication is disabled" in note
+
+
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+def test_revoking_what_a_role_lacks_shows_what_it_has(api):
+    with Server() as server:
+        for command in ("role add shop", "role grant shop --path /shop/* --rw"):
+            assert run(server, f"{api} {command}").status == 0
+        result = run(server, f"{api} role revoke shop --path /shop/ --rw")
+        assert (result.status, "may read /shop/*" in result.err) == (1, True)
+
+
+@pytest.fixture
+def only_the_second_serves_v2():
+    endpoints = [Endpoint(f"n{number}") for number in (1, 2, 3)]
+    members = ",".join(f"{each.name}={each.peer_url}" for each in endpoints)
+    with ExitStack() as stack:
+        servers = []
+        for each in endpoints:
+            flags = ["--bcrypt-cost=4", f"--enable-v2={each.name == 'n2'}"]
+            server = Process("vard", each, initial_cluster=members, members=3, extra_flags=flags)
+            servers.append(stack.enter_context(server))
+            server.spawn()
+        for server in servers:
+            server.wait_ready(TIMEOUT_SECONDS, fresh=True)
+        yield servers
+
+
+@pytest.mark.ci
+def test_v2_is_protected_although_the_endpoint_does_not_serve_it(only_the_second_serves_v2):
+    first, second, _ = only_the_second_serves_v2
+    result = vardctl.run(first, "-u", "root:pw", "auth", "setup")
+    assert (result.status, result.err) == (0, "")
+    assert "Insufficient credentials" in vardctl.run(second, "set", "/k", "v").err
+
+
+@pytest.mark.ci
+def test_a_member_that_may_still_serve_v2_is_an_error(only_the_second_serves_v2):
+    first, second, _ = only_the_second_serves_v2
+    second.kill()
+    wait_until(lambda: vardctl.run(first, "put", "--v3", "k", "v").status == 0, "a leader serves")
+    result = vardctl.run(first, "-u", "root:pw", "auth", "setup")
+    assert (result.status, "not tried without a login: n2" in result.err) == (5, True)
+
+
+def test_a_member_that_is_still_open_is_an_error(monkeypatch):
+    monkeypatch.setattr(auth_setup, "_revoke_guest_access", lambda _: None)
+    monkeypatch.setattr(auth_survey, "_CATCH_UP_SECONDS", 0)
+    with Server(bcrypt_cost=4) as server:
+        result = run(server, "-u root:pw auth setup")
+        assert (result.status, "still accepts v2 requests" in result.err) == (5, True)
+
+
+@pytest.mark.parametrize(
+    ("kind", "has_v2", "state", "status"),
+    [
+        ("vard", True, "unstarted", 0),
+        ("vard", True, "running", 0),
+        ("vard", False, "unstarted", 0),
+        ("vard", False, "unreachable", 5),
+        # A learner of etcd does not show its cluster ID.
+        pytest.param("etcd", False, "running", 5, marks=pytest.mark.etcd),
+    ],
+)
+def test_a_learner_is_tried_like_any_member(kind, has_v2, state, status):
+    endpoint = Endpoint("learner")
+    flags = ["--bcrypt-cost=4", f"--enable-v2={has_v2}"]
+    with start_server(kind, flags) as first:
+        added = vardctl.run(first, "member", "add", "--learner", "learner", endpoint.peer_url)
+        assert added.status == 0
+        members = f"{first.endpoint.name}={first.endpoint.peer_url},learner={endpoint.peer_url}"
+        with Process(
+            kind,
+            endpoint,
+            initial_cluster=members,
+            initial_cluster_state="existing",
+            extra_flags=flags,
+        ) as learner:
+            if state != "unstarted":
+                learner.spawn()
+                wait_until(
+                    lambda: endpoint.client_url in vardctl.run(first, "member", "list").out,
+                    "the learner has published its URL",
+                )
+            if state == "unreachable":
+                learner.kill()
+            result = vardctl.run(first, "-u", "root:pw", "auth", "setup")
+            assert result.status == status
+            assert "not tried without a login: learner" in result.err if status else not result.err
+
+
+def test_a_member_that_has_not_started_leaves_the_endpoint_in_use():
+    with Server() as server:
+        learner = Endpoint("learner")
+        assert run(server, f"member add --learner learner {learner.peer_url}").status == 0
+        named = server.endpoint.replace("127.0.0.1", "localhost")
+        with v3.Client(named) as client:
+            assert client.sync() == (named,)
+            members = locate(client, client.call(maintenance.members()))
+        assert [url for member in members for url in member.client_urls] == [named]
+
+
+@pytest.mark.ci
+def test_an_endpoint_that_may_be_a_balancer_stands_for_none_of_several_members(
+    only_the_second_serves_v2,
+):
+    urls = [server.endpoint.client_url for server in only_the_second_serves_v2]
+    with v3.Client(urls[0].replace("127.0.0.1", "localhost")) as client:
+        assert set(client.sync()) == set(urls)
+
+
+@pytest.mark.ci
+def test_access_through_another_member_is_named(only_the_second_serves_v2):
+    first, _, _ = only_the_second_serves_v2
+
+    def notes(command):
+        result = vardctl.run(first, "-u", "root:pw", *command.split())
+        assert result.status == 0, result
+        return result.err
+
+    notes("auth setup --grant shop=/shop/*")
+    assert "In v2, the role shop may read" in notes("--v3 role revoke shop --path /shop/* --rw")
+    assert "v2 has the user shop" in notes("--v3 user remove shop")
+
+
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+def test_what_the_guest_role_allows_is_named(api):
+    with Server(bcrypt_cost=4) as server:
+        for each in ("--v2", "--v3"):
+            for command in ("user add root:pw", "auth enable", "role add shop"):
+                assert run(server, f"-u root:pw {each} {command}").status == 0
+        result = run(server, f"-u root:pw {api} role remove shop")
+        assert (result.status, "the role guest may read /*, and write /*" in result.err) == (
+            0,
+            True,
+        )
+
+
+def test_a_user_without_a_password_is_added_only_on_request():
+    with Server(bcrypt_cost=4) as server:
+        assert "--no-password" in run(server, "--v3 user add robot:").err
+        for command in ("--v2 user add robot", "--v3 user add robot:pw"):
+            assert run(server, f"{command} --no-password").status == 1
+        assert run(server, "--v3 user add robot --no-password").out == "User robot created\n"
+        assert run(server, "-u root:pw auth setup --grant robot=/r/*").status == 0
+        assert "no password user" in run(server, "--v3 -u robot: get /r/k").err

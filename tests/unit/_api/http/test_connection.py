@@ -1,0 +1,372 @@
+"""Tests an HTTP/1 connection: pipelining, backpressure, timeouts and closing."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+from itertools import pairwise
+
+import pytest
+
+from tests.harness.clients.wire import FORM, request_bytes
+from tests.harness.in_process.http_api import Client
+from tests.harness.waiting import until
+from vard_http._api.http.handler import ClientHandler
+from vard_http._api.http.service import Service
+from vard_http._api.v2 import execution
+from vard_http._listener import ConnectionLimiter, MemoryBudget
+from vard_http._listener.connection import MAX_READ_AHEAD_BYTES, MAX_REQUESTS_PER_ITERATION
+from vard_http._listener.handler import WRITE_SLICE_BYTES
+from vard_http._listener.http1 import MAX_DISCARDED_BYTES, find_head_end
+
+KEY = "/v2/keys/k"
+GET = request_bytes("GET", KEY)
+LARGE = request_bytes("GET", KEY, {"X": "y" * 10_000})
+VERSION = request_bytes("GET", "/version")
+
+
+def put(value: bytes = b"1", key: str = KEY) -> bytes:
+    return request_bytes("PUT", key, {"Content-Type": FORM}, b"value=" + value)
+
+
+async def test_pipelined_requests_get_responses_in_order(client: Client) -> None:
+    client.send(GET + put() + GET + request_bytes("HEAD", KEY) + put(b"2") + GET)
+    responses = await client.responses("GET", "PUT", "GET", "HEAD", "PUT", "GET")
+    assert [response.status for response in responses] == [404, 201, 200, 200, 200, 200]
+    assert b'"value":"1"' in responses[2].body
+    assert b'"value":"2"' in responses[5].body
+
+
+@pytest.mark.parametrize("quorum", ["", "&quorum=true"])
+async def test_a_large_listing_yields_to_other_clients_and_is_consistent(
+    service: Service, handler: ClientHandler, monkeypatch: pytest.MonkeyPatch, quorum: str
+) -> None:
+    store = service.store
+    for number in range(5000):
+        store.set(b"/1/d/%d" % number, b"v", now=1)
+    expected = store.get(b"/1/d", recursive=True, now=1).to_json()
+    monkeypatch.setattr(execution, "RENDER_SLICE_SECONDS", 0.0)
+    reader = Client(handler)
+    writer = Client(handler)
+    reader.send(request_bytes("GET", f"/v2/keys/d?recursive=true{quorum}"))
+    while not quorum and not reader.transport.written:
+        if store.peek(b"/1/d/4999"):
+            store.delete(b"/1/d/4999", now=1)
+        writer.send(GET)
+        (response,) = await writer.responses("GET")
+        assert response.status == 404
+        await asyncio.sleep(0)
+    (listing,) = await reader.responses("GET")
+    assert listing.body == expected
+
+
+async def test_a_listing_is_freed_without_the_garbage_collector(
+    service: Service, client: Client
+) -> None:
+    """Large listings would pile up, because the collector counts objects, not bytes."""
+    service.store.set(b"/1/d/k", b"v", now=1)
+    gc.collect()
+    gc.disable()
+    try:
+        for _ in range(20):
+            client.send(request_bytes("GET", "/v2/keys/d?recursive=true"))
+            await client.responses("GET")
+        assert gc.collect() < 20
+    finally:
+        gc.enable()
+
+
+async def test_a_long_response_is_written_in_slices(service: Service, client: Client) -> None:
+    value = b"v" * (5 * WRITE_SLICE_BYTES)
+    service.store.set(b"/1/k", value, now=1)
+    client.send(GET)
+    sizes = [0, len(client.transport.written)]
+    while sizes[-1] < len(value):
+        await asyncio.sleep(0)
+        sizes.append(len(client.transport.written))
+    assert max(after - before for before, after in pairwise(sizes)) <= WRITE_SLICE_BYTES + 1000
+    (response,) = await client.responses("GET")
+    assert value in response.body
+
+
+async def test_responses_do_not_depend_on_where_the_requests_are_split(
+    handler: ClientHandler,
+) -> None:
+    chunked = {"Content-Type": FORM, "Transfer-Encoding": "chunked"}
+    requests = (
+        request_bytes("GET", "/v2/keys/none")
+        + request_bytes("PUT", KEY + "?ttl=x", {"Content-Type": FORM}, b"value=1")
+        + request_bytes("POST", "/v2/keys?dir=x", chunked, b"3\r\nval\r\n4\r\nue=1\r\n0\r\n\r\n")
+        + b"\r\n"
+        + request_bytes("GET", "/v2//keys", {}, b"unwanted")
+        + request_bytes("HEAD", "/v2/keys")
+    )
+    whole = Client(handler)
+    whole.send(requests)
+    expected = whole.transport.take()
+    assert expected.count(b"HTTP/1.1 ") == 5
+    for split in range(1, len(requests)):
+        client = Client(handler)
+        client.send(requests[:split])
+        client.send(requests[split:])
+        assert client.transport.take() == expected
+
+
+async def test_requests_may_arrive_byte_by_byte(client: Client) -> None:
+    for byte in put() + GET:
+        client.send(bytes([byte]))
+    assert [response.status for response in await client.responses("PUT", "GET")] == [201, 200]
+
+
+async def test_a_head_in_many_pieces_is_scanned_only_once(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    scanned = 0
+
+    def counting(buffer: bytearray, start: int, *, first: bool) -> int:
+        nonlocal scanned
+        scanned += len(buffer) - start
+        return find_head_end(buffer, start, first=first)
+
+    monkeypatch.setattr("vard_http._listener.connection.find_head_end", counting)
+    head = request_bytes("GET", KEY, {"X": "y" * 1_000_000})
+    for start in range(0, len(head), 1000):
+        client.send(head[start : start + 1000])
+    assert (await client.responses("GET"))[0].status == 404
+    assert scanned == len(head)
+
+
+async def test_reading_pauses_while_too_many_requests_are_pipelined(client: Client) -> None:
+    count = MAX_READ_AHEAD_BYTES // len(LARGE) + 1
+    client.send(put() + LARGE * count)
+    assert not client.transport.reading
+    responses = await client.responses("PUT", *["GET"] * count)
+    assert {response.status for response in responses} == {200, 201}
+    assert client.transport.reading
+
+
+async def test_a_client_that_does_not_read_gets_backpressure(
+    client: Client,
+) -> None:
+    client.connection.pause_writing()
+    count = MAX_READ_AHEAD_BYTES // len(LARGE) + 1
+    for _ in range(count):
+        client.send(LARGE)
+    assert client.transport.written == b""
+    assert not client.transport.reading
+    client.connection.resume_writing()
+    assert client.transport.reading
+    await client.responses(*["GET"] * count)
+
+
+async def test_a_partial_head_does_not_keep_reading_paused(client: Client) -> None:
+    client.connection.pause_writing()
+    head = request_bytes("GET", KEY, {"X": "y" * (MAX_READ_AHEAD_BYTES + 1)})
+    client.send(head[:-1])
+    client.connection.resume_writing()
+    assert client.transport.reading
+    client.send(head[-1:])
+    await client.responses("GET")
+
+
+async def test_a_long_pipeline_yields_to_other_connections(handler: ClientHandler) -> None:
+    busy = Client(handler)
+    other = Client(handler)
+    busy.send(GET * (3 * MAX_REQUESTS_PER_ITERATION))
+    assert busy.transport.written.count(b"HTTP/1.1 404") == MAX_REQUESTS_PER_ITERATION
+    other.send(GET)
+    await other.responses("GET")
+    await busy.responses(*["GET"] * (3 * MAX_REQUESTS_PER_ITERATION))
+
+
+async def test_pipelined_requests_to_other_endpoints_keep_their_order(client: Client) -> None:
+    client.send(put() + VERSION + GET + request_bytes("GET", "/v2/members/ü") + GET)
+    responses = await client.responses("PUT", "GET", "GET", "GET", "GET")
+    assert [response.status for response in responses] == [201, 200, 200, 404, 200]
+    assert responses[1].body.startswith(b'{"etcdserver"')
+
+
+async def test_an_exception_closes_the_connection_without_a_response(
+    client: Client, service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> None:
+        raise RuntimeError
+
+    monkeypatch.setattr(service, "handle_keys", fail)
+    client.send(GET)
+    assert client.transport.aborted
+    assert client.transport.written == b""
+
+
+# Half-close: the client has stopped sending.
+
+
+async def test_a_half_closed_idle_connection_is_closed(client: Client) -> None:
+    client.send(GET)
+    assert client.connection.eof_received() is False
+
+
+async def test_a_half_closed_connection_gets_its_pending_responses(client: Client) -> None:
+    client.send(put() + GET)
+    assert client.connection.eof_received() is True
+    assert [response.status for response in await client.responses("PUT", "GET")] == [201, 200]
+    assert client.transport.closed
+
+
+async def test_a_truncated_body_gives_a_400(client: Client) -> None:
+    client.send(put()[:-1])
+    client.connection.eof_received()
+    response = (await client.responses("PUT"))[0]
+    assert response.status == 400
+    assert b'"cause":"unexpected EOF"' in response.body
+
+
+async def test_a_truncated_request_line_after_the_first_request_gives_a_400(client: Client) -> None:
+    client.send(GET + b"GET")
+    await client.responses("GET")
+    client.connection.eof_received()
+    assert client.transport.take().startswith(b"HTTP/1.1 400 Bad Request\r\n")
+
+
+async def test_a_truncated_head_gives_a_400(client: Client) -> None:
+    client.send(b"GET /v2/keys HTTP/1.1\r\nHo")
+    client.connection.eof_received()
+    assert client.transport.take().startswith(b"HTTP/1.1 400 Bad Request\r\n")
+    assert client.transport.closed
+
+
+# Parse errors, and bodies that the handler does not need.
+
+
+@pytest.mark.parametrize(
+    ("data", "expected"),
+    [
+        (b"garbage\r\n\r\n", b""),
+        (GET.replace(b"Host", b"H st"), b"HTTP/1.1 400 Bad Request: invalid header name\r\n"),
+        (request_bytes("GET", "/%zz"), b"HTTP/1.1 400 Bad Request\r\n"),
+    ],
+)
+async def test_a_parse_error_closes_the_connection(
+    client: Client, data: bytes, expected: bytes
+) -> None:
+    client.send(data + GET)
+    written = client.transport.take()
+    assert written.startswith(expected)
+    assert b"404" not in written
+    assert client.transport.ended
+    client.send(GET)
+    assert client.transport.take() == b""
+
+
+async def test_the_connection_lingers_after_a_parse_error(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("vard_http._listener.connection.LINGER_SECONDS", 0)
+    client.send(request_bytes("GET", "/%zz"))
+    assert not client.transport.closed
+    await until(lambda: client.transport.closed)
+    assert not client.transport.aborted
+
+
+async def test_a_needed_body_gets_100_continue(client: Client) -> None:
+    head = put()[:-7]
+    body = put()[-7:]
+    client.send(head.replace(b"\r\n\r\n", b"\r\nExpect: 100-continue\r\n\r\n"))
+    assert client.transport.take() == b"HTTP/1.1 100 Continue\r\n\r\n"
+    client.send(body + GET)
+    assert [response.status for response in await client.responses("PUT", "GET")] == [201, 200]
+
+
+async def test_an_unneeded_body_gets_no_100_continue(client: Client) -> None:
+    client.send(request_bytes("DELETE", KEY, {"Expect": "100-continue", "Content-Length": "7"}))
+    response = (await client.responses("DELETE"))[0]
+    assert response.status == 404
+    assert response.head.get("Connection") == "close"
+    assert client.transport.ended
+
+
+@pytest.mark.parametrize(
+    ("size", "stays_open"), [(MAX_DISCARDED_BYTES - 1, True), (MAX_DISCARDED_BYTES, False)]
+)
+async def test_an_unneeded_body_is_discarded_only_up_to_a_limit(
+    client: Client, size: int, stays_open: bool
+) -> None:
+    request = request_bytes("GET", KEY, {}, b"x" * size)
+    client.send(request[: len(request) - size])
+    client.send(request[len(request) - size :] if stays_open else b"")
+    response = (await client.responses("GET"))[0]
+    assert (response.head.get("Connection") is None) is stays_open
+    assert client.transport.ended is not stays_open
+
+
+async def test_a_lost_connection_is_unregistered_and_gets_no_response(
+    client: Client, service: Service
+) -> None:
+    client.send(put())
+    client.connection.connection_lost(None)
+    await until(lambda: not list(client.limiter))
+    assert not len(service.replica.proposals.pending)
+    assert client.transport.written == b""
+
+
+async def test_a_connection_beyond_the_limit_is_aborted(handler: ClientHandler) -> None:
+    limiter = ConnectionLimiter(1)
+    transports = [Client(handler, limiter).transport for _ in range(2)]
+    assert [transport.aborted for transport in transports] == [False, True]
+
+
+# Limits on the memory that clients hold, and for how long.
+
+HALF_HEAD = GET[:-2] + b"X: " + b"y" * 1000
+HALF_BODY = request_bytes("PUT", KEY, {"Content-Type": FORM, "Content-Length": "2000"}) + HALF_HEAD
+
+
+@pytest.mark.parametrize("partial", [HALF_HEAD, HALF_BODY], ids=["head", "body"])
+async def test_a_client_that_stops_in_the_middle_of_a_request_times_out(
+    handler: ClientHandler, partial: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for seconds in (
+        "connection.HEAD_TIMEOUT_SECONDS",
+        "connection.BODY_TIMEOUT_SECONDS",
+        "memory.CHECK_INTERVAL_SECONDS",
+    ):
+        monkeypatch.setattr(f"vard_http._listener.{seconds}", 0)
+    idle, stuck = (Client(handler) for _ in range(2))
+    idle.send(GET)
+    stuck.send(partial)
+    await until(lambda: stuck.transport.aborted)
+    assert not idle.transport.aborted
+
+
+async def test_each_request_gets_a_new_deadline(client: Client) -> None:
+    usage = client.connection._limiter.memory._usage
+    client.send(GET[:-1])
+    first = usage[client.connection].deadline
+    client.send(GET[-1:] + GET[:-1])
+    second = usage[client.connection].deadline
+    assert first is not None
+    assert second is not None
+    assert second > first
+
+
+@pytest.mark.parametrize("partial", [HALF_HEAD, HALF_BODY], ids=["head", "body"])
+async def test_partial_requests_of_all_clients_share_one_memory_budget(
+    handler: ClientHandler, partial: bytes
+) -> None:
+    limiter = ConnectionLimiter(memory=MemoryBudget(limit=4500))
+    clients = [Client(handler, limiter) for _ in range(10)]
+    for client in clients:
+        client.send(partial)
+    kept = 4 if partial is HALF_HEAD else 2  # A parsed head takes more than its text.
+    assert [client.transport.aborted for client in clients] == [True] * (10 - kept) + [False] * kept
+    for client in clients:
+        client.connection.connection_lost(None)
+    assert limiter.memory.used_bytes == 0
+
+
+async def test_a_complete_request_holds_no_memory(client: Client) -> None:
+    for size in (1, 1000, 200_000):
+        client.send(put(b"x" * size)[:-1])
+        client.send(b"x")
+        await client.responses("PUT")
+    assert client.limiter.memory.used_bytes == 0

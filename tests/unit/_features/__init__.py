@@ -1,1 +1,0 @@
-"""Tests of vard_http/_features."""

@@ -1,1 +1,0 @@
-"""Unit tests of vard_http._features.resize."""

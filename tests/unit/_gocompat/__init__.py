@@ -1,0 +1,1 @@
+"""Tests of vard_http._gocompat, which parses and formats values as Go does."""

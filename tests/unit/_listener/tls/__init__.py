@@ -1,0 +1,1 @@
+"""Tests of vard_http._listener.tls: certificates, handshakes and TLS listeners."""

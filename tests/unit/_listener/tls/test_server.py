@@ -1,0 +1,146 @@
+"""Tests how a TLS port accepts and rejects connections, on real sockets."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import ssl
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import cast
+
+import pytest
+import trustme
+from structlog.testing import capture_logs
+
+from tests.harness.servers.certificates import CertificateFiles, issue, trusting_context
+from vard_http._listener.tls import TlsContexts, TlsServer, TlsSettings, server
+
+
+class Echo(asyncio.Protocol):
+    """Echoes the data it receives, and then hands the transport to a new protocol."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+
+    def data_received(self, data: bytes) -> None:
+        self.transport.write(data)
+        second = Echo()
+        self.transport.set_protocol(second)
+        second.connection_made(self.transport)
+
+
+@contextlib.asynccontextmanager
+async def serving(security: TlsContexts, *, plain: bool = False) -> AsyncIterator[int]:
+    """Runs an echo server and yields its port."""
+    listening = socket.create_server(("127.0.0.1", 0))
+    listening.setblocking(False)
+    port: int = listening.getsockname()[1]
+    running = TlsServer(listening, Echo, security, plain=plain)
+    try:
+        yield port
+    finally:
+        running.close()
+
+
+async def exchange(port: int, context: ssl.SSLContext | None, *pieces: bytes) -> bytes:
+    """Sends each piece, reads its echo, and returns all that was received."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
+    received = b""
+    try:
+        for piece in pieces:
+            writer.write(piece)
+            received += await reader.read(100)
+        return received
+    finally:
+        writer.transport.abort()
+
+
+@pytest.fixture
+def settings(pair: CertificateFiles) -> TlsSettings:
+    return TlsSettings(cert_file=pair.cert_file, key_file=pair.key_file)
+
+
+async def test_bytes_reach_the_protocol_and_its_successor(
+    settings: TlsSettings, ca: trustme.CA
+) -> None:
+    async with serving(TlsContexts(settings)) as port:
+        assert await exchange(port, trusting_context(ca), b"one", b"two") == b"onetwo"
+
+
+async def test_plain_http_is_closed_silently_and_logged_once(settings: TlsSettings) -> None:
+    with capture_logs() as lines:
+        async with serving(TlsContexts(settings)) as port:
+            assert await exchange(port, None, b"GET / HTTP/1.1\r\n\r\n") == b""
+    assert len(lines) == 1
+    assert '(error "plain HTTP on a TLS port; use https://' in lines[0]["event"]
+
+
+async def test_a_shared_port_accepts_plain_and_tls_connections(
+    settings: TlsSettings, ca: trustme.CA
+) -> None:
+    async with serving(TlsContexts(settings), plain=True) as port:
+        assert await exchange(port, None, b"plain", b"!") == b"plain!"
+        assert await exchange(port, trusting_context(ca), b"secret", b"!") == b"secret!"
+
+
+async def test_a_rejected_client_receives_the_alert(
+    pair: CertificateFiles, ca: trustme.CA, ca_file: str
+) -> None:
+    settings = TlsSettings(
+        cert_file=pair.cert_file, key_file=pair.key_file, trusted_ca_file=ca_file
+    )
+    with capture_logs() as lines:
+        async with serving(TlsContexts(settings)) as port:
+            with pytest.raises(ssl.SSLError, match="certificate required"):
+                await exchange(port, trusting_context(ca), b"hello")
+    assert len(lines) == 1
+    assert '(error "no certificate was presented; give' in lines[0]["event"]
+
+
+async def test_a_silent_client_times_out(
+    settings: TlsSettings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(server, "HANDSHAKE_TIMEOUT_SECONDS", 0.05)
+    with capture_logs() as lines:
+        async with serving(TlsContexts(settings)) as port:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            assert await reader.read() == b""
+            writer.close()
+    assert len(lines) == 1
+    assert lines[0]["event"].endswith('(error "no handshake within 0.05 s")')
+
+
+async def test_a_disconnect_during_the_handshake_is_logged_once(
+    settings: TlsSettings,
+) -> None:
+    with capture_logs() as lines:
+        async with serving(TlsContexts(settings)) as port:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(b"\x16\x03\x01")
+            writer.write_eof()
+            await reader.read()
+            writer.close()
+    assert len(lines) == 1
+    assert lines[0]["event"].endswith('(error "connection closed during the handshake")')
+
+
+@pytest.mark.parametrize(("host", "allowed"), [("127.0.0.1", True), ("127.0.0.9", False)])
+async def test_a_peer_must_connect_from_an_address_in_its_certificate(
+    host: str, allowed: bool, pair: CertificateFiles, ca: trustme.CA, ca_file: str, tmp_path: Path
+) -> None:
+    settings = TlsSettings(
+        cert_file=pair.cert_file,
+        key_file=pair.key_file,
+        trusted_ca_file=ca_file,
+        check_address=True,
+    )
+    client = trusting_context(ca, issue(ca, tmp_path, "peer", host))
+    with capture_logs() as lines:
+        async with serving(TlsContexts(settings)) as port:
+            received = b""
+            with contextlib.suppress(OSError):
+                received = await exchange(port, client, b"hello")
+    assert received == (b"hello" if allowed else b"")
+    assert len(lines) == (0 if allowed else 1)

@@ -1,1 +1,0 @@
-"""The SQLite storage in vard_http/_member/storage."""

@@ -1,0 +1,1 @@
+"""Unit tests of vard_http._resize."""

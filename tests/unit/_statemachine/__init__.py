@@ -1,0 +1,1 @@
+"""Tests of vard_http._statemachine, without Raft or a network."""

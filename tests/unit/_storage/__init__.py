@@ -1,0 +1,1 @@
+"""The SQLite storage in vard_http/_storage."""

@@ -1,0 +1,1 @@
+"""Tests of vard_http/_undo."""

@@ -1,0 +1,89 @@
+"""Every reference to the manual in the product can be followed, and nothing else can be read."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+import vard_http
+from tests.harness.clients.vardctl import run_with_environment
+from vard_http._monitoring.diagnosis import runbooks
+from vard_http._util import manual
+from vard_http.embed import Server
+from vard_http.httpapi import create_app
+
+PACKAGE = Path(vard_http.__file__).parent
+
+
+def test_each_reference_in_the_product_leads_to_its_text():
+    sources = [*PACKAGE.rglob("*.py"), PACKAGE.parent / "config" / "prometheus" / "alerts.yml"]
+    references = {
+        *(runbooks.runbook(check) for check in runbooks._SECTIONS),
+        *(
+            reference
+            for source in sources
+            for reference in re.findall(r"docs/[a-z/-]+\.md(?:#[\w-]+)?", source.read_text())
+        ),
+    }
+    assert len(references) > 30
+    for reference in references:
+        assert manual.read(reference).startswith("#"), reference
+
+
+def test_each_reference_in_a_message_of_a_release_leads_to_its_text():
+    """This list may only grow. The sections of troubleshooting.md are in `runbooks`."""
+    helm_sections = (
+        "change-one-pod-first",
+        "change-the-peers-ca",
+        "larger-volumes",
+        "without-helms-hooks",
+    )
+    for reference in (
+        "docs/gateway.md",
+        "docs/helm.md",
+        "docs/operations.md#members-whose-data-differ",
+        "docs/operations.md#new-addresses",
+        "docs/tools.md",
+        "docs/troubleshooting.md",
+        *(f"docs/helm.md#{section}" for section in helm_sections),
+        *(f"docs/helm-reference.md#{section}" for section in helm_sections),
+    ):
+        assert (manual.directory().parent / reference.partition("#")[0]).exists()
+        assert manual.read(reference).startswith("#"), reference
+
+
+def test_a_page_is_found_without_its_folder():
+    assert manual.read("quota") == manual.read("docs/guides/quota.md")
+
+
+def test_a_section_has_its_subsections_and_no_more(tmp_path, monkeypatch):
+    section = "## First, b\n\n```sh\n# a comment\n```\n\n### Below\n\ntext\n"
+    (tmp_path / "page.md").write_text(f"# Page\n\n{section}\n## Second\n")
+    monkeypatch.setattr(manual, "directory", lambda: tmp_path)
+    assert manual.read("page#first-b") == section
+    assert manual.read("docs/page.md#second") == "## Second\n"
+    with pytest.raises(manual.NotInManual, match="no section 'a-comment'"):
+        manual.read("page#a-comment")
+
+
+@pytest.mark.parametrize("name", ["../README.md", str(PACKAGE.parent / "README.md"), "", "\0"])
+def test_vardctl_prints_no_file_outside_the_manual(name):
+    result = run_with_environment(["docs", name], {})
+    assert result.status == 1
+    assert "`vardctl docs` lists the pages" in result.err
+
+
+def test_vardctl_prints_each_page_that_it_lists():
+    listed = run_with_environment(["docs"], {}).out.split()
+    assert "docs/troubleshooting.md" in listed
+    for page in listed:
+        assert run_with_environment(["docs", page], {}).out == manual.read(page)
+
+
+async def test_the_web_ui_serves_a_section_as_text(aiohttp_client):
+    async with Server(shared_loop=True) as server:
+        client = await aiohttp_client(create_app(server.member))
+        response = await client.get("/ui/docs/troubleshooting.md?a-slow-disk")
+        assert response.content_type == "text/plain"
+        assert await response.text() == manual.read("troubleshooting#a-slow-disk")
+        assert (await client.get("/ui/docs/none.md")).status == 404

@@ -1,0 +1,114 @@
+"""Reads large parts of a member's state in slices, while the member keeps serving.
+
+Snapshots, backups, hashes and history queries use it. A scan sees the state at its start, or fails.
+"""
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from functools import partial
+from typing import Final, TypeVar
+
+from vard_http._replica import ServerReplica, await_callback
+from vard_http._statemachine.mvcc.errors import UNAVAILABLE, Status
+from vard_http._statemachine.mvcc.keys.readers import Offload, Pause
+from vard_http._statemachine.mvcc.store import MvccStore
+from vard_http._storage import StorageFull
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+REPLACED: Final = Status(UNAVAILABLE, "the leader has replaced this member's data")
+
+DOWNLOAD_BYTES_PER_SECOND: Final = 1 << 20
+
+
+def download_timeout_seconds(replica: ServerReplica, size: int) -> float:
+    """Returns how long a client may take to download `size` bytes.
+
+    The time is limited because compacted rows cannot be deleted during a download.
+    """
+    return replica.settings.download_timeout + size / DOWNLOAD_BYTES_PER_SECOND
+
+
+@contextmanager
+def pinned(store: MvccStore) -> Iterator[MvccStore]:
+    """Keeps all current revisions readable. Only later compactions wait for the block to end."""
+    reader = store.revisions.readers.open(store.revisions.compacted)
+    reader.evictable = False
+    with closing(reader):
+        yield store
+
+
+def unless_replaced(replica: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
+    """Yields `slices`, which read the current v3 store and must not contain None.
+
+    Raises StatusError once a snapshot from the leader has replaced that store, because further
+    slices would read the rows of the new one.
+    """
+    store = replica.mvcc
+
+    def step() -> T | None:
+        if replica.mvcc is not store:
+            raise REPLACED.error()
+        return next(slices, None)
+
+    return iter(step, None)
+
+
+async def scan(replica: ServerReplica, slices: Iterator[T | Pause]) -> AsyncIterator[T]:
+    """Yields `unless_replaced(replica, slices)`, in turn with the other long reads."""
+    items = unless_replaced(replica, slices)
+    while (item := await replica.slices.next_part(items)) is not None:
+        yield item
+
+
+def timed(
+    slices: Iterator[T | Pause], clock: Callable[[], float]
+) -> Iterator[tuple[T, float] | Pause]:
+    """Pairs each item with the seconds of work that it took in any thread, without the waits."""
+    seconds = 0.0
+
+    def measure(work: Callable[[], R]) -> R:
+        nonlocal seconds
+        began = clock()
+        result = work()
+        seconds += clock() - began
+        return result
+
+    while (item := measure(lambda: next(slices, None))) is not None:
+        if isinstance(item, Offload):
+            yield Offload(partial(measure, item.run))
+        elif isinstance(item, Pause):
+            yield item
+        else:
+            yield item, seconds
+            seconds = 0.0
+
+
+async def flush_history(replica: ServerReplica) -> bool:
+    """Waits until all recorded key history is on disk. Returns False if it cannot be written."""
+    # Entries are applied during writes, so under load there would always be more.
+    with replica.applying_paused():
+        with suppress(StorageFull):
+            while replica.key_history.has_pending and not replica.are_files_gone:
+                await replica.write_pending_slice()
+        return not replica.key_history.has_pending
+
+
+async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) -> T:
+    """Calls `read` when no other thread is using the storage, and returns its result.
+
+    v2's key history needs this. The call comes before the next write, so writes cannot starve it.
+    """
+
+    def attempt(callback: Callable[[T | Exception], None]) -> None:
+        if replica.is_storage_busy:
+            replica.when_free(lambda _: attempt(callback))
+            return
+        try:
+            callback(read())
+        except Exception as error:
+            callback(error)
+
+    result: T = await await_callback(attempt)
+    return result

@@ -1,9 +1,0 @@
-"""Serves the wire protocol of vard, Verdi's key-value store, on the v2 keys.
-
-It lets vard's own clients and benchmark use this server (docs/internals/vard-protocol.md).
-
-The package may import `web`, `_member` and the layers below that, but not aiohttp. Start with
-session.py.
-"""
-
-from vard_http._apis.vard.session import VardServer as VardServer

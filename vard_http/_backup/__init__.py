@@ -1,0 +1,11 @@
+"""Backs up, restores and imports the data of a cluster.
+
+command.py defines `vard-http backup`, `restore`, `inspect` and `import`. archive.py is the backup
+file format, etcd/ reads etcd's own files, and new_cluster.py turns either into a data directory.
+places/ stores and encrypts files, continuous/ ships the log, and recovery/ finds a state in them.
+online.py copies between running servers, with copy_v2.py (its rule is in ledger.py) and copy_v3.py.
+
+Start with archive.py.
+"""
+
+from vard_http._backup.errors import TransferError as TransferError

@@ -1,0 +1,72 @@
+"""Serves GET /vard/backup, which streams this member's whole state as a backup file."""
+
+from collections.abc import Generator, Iterator
+from itertools import chain
+
+from vard_http._api.common.request import Request, Response, message_response, without_cors
+from vard_http._api.common.scans import download_timeout_seconds, flush_history, unless_replaced
+from vard_http._api.http.service import Service
+from vard_http._api.v2.admin_access import require_administrator
+from vard_http._backup.archive import VERSIONS, Header, write_archive
+from vard_http._backup.locations.times import truncate_time
+from vard_http._backup.scheduled.preconditions import history_tag
+from vard_http._replica import ReplicaError, ServerReplica
+
+
+async def authorize(service: Service, request: Request) -> Response | None:
+    """Guards the backup, and waits until it will include every write acknowledged so far.
+
+    A backup contains password hashes. Once an API has users, the caller must therefore have its
+    root role, even if auth is off.
+    """
+    try:
+        # Such a member runs on only for this backup, and may have no quorum to ask.
+        if not service.replica.are_files_gone:
+            await service.replica.read_barrier()
+    except ReplicaError as error:
+        return without_cors(message_response(503, error.cause, service.v2_api.cluster_id))
+    # Check after the read barrier, when this member knows every user that the backup will contain.
+    rejection = await require_administrator(service.v2_api, request, even_with_auth_off=True)
+    return None if rejection is None else without_cors(rejection)
+
+
+async def backup(service: Service, _: Request) -> Response:
+    """Streams a consistent backup. It has no CORS headers, so that no web page can read it."""
+    parts = await backup_parts(service.replica)
+    content_type = (b"Content-Type", b"application/octet-stream")
+    return Response(200, (content_type, service.v2_api.cluster_id), parts=parts, cors=False)
+
+
+async def backup_parts(
+    replica: ServerReplica, previous_ns: int = 0
+) -> Generator[bytes, None, None]:
+    """Returns the parts of a backup file of the current state. Each step needs the storage idle."""
+    await flush_history(replica)
+    machine = replica.machine
+    version = VERSIONS[machine.has_applier_state]
+    header = Header(
+        version,
+        replica.cluster_id,
+        replica.applied,
+        replica.term,
+        machine.store.index,
+        revision=replica.mvcc.revisions.revision,
+        time_ns=truncate_time(replica.clock.time_ns()),
+        timeline=machine.backup.progress.timeline,
+        estimated_bytes=machine.snapshot_bytes,
+        history_tag=history_tag(replica),
+        previous_ns=previous_ns,
+    )
+    chunks = unless_replaced(replica, chain(machine.freeze(), machine.freeze_persistent()))
+    deadline = replica.clock.monotonic() + download_timeout_seconds(replica, machine.snapshot_bytes)
+    return write_archive(header, _with_deadline(deadline, replica, chunks))
+
+
+def _with_deadline(
+    deadline: float, replica: ServerReplica, chunks: Iterator[bytes]
+) -> Iterator[bytes]:
+    """Yields `chunks`, or raises TimeoutError, so that no client delays compaction forever."""
+    for chunk in chunks:
+        if replica.clock.monotonic() > deadline:
+            raise TimeoutError("the client read the backup too slowly")
+        yield chunk

@@ -1,0 +1,189 @@
+"""Creates the data directory for a member of a new cluster from restored content.
+
+Every member gets the same snapshot at the same log position, so all agree from the start. The
+membership records in that snapshot are replaced with those of the new cluster.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
+from dataclasses import replace
+from itertools import chain
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from vard_http._backup.archive import Content
+from vard_http._backup.errors import TransferError
+from vard_http._backup.etcd import read_data_directory
+from vard_http._backup.status import progress_bar
+from vard_http._backup.stopped_member import read_member
+from vard_http._backup.target_directory import scratch_parent, staged_directory
+from vard_http._config import Config, ConfigError, check_bootstrap, load
+from vard_http._config.identity import cluster_id, format_id, member_id
+from vard_http._replica.start import resolve_address
+from vard_http._statemachine import incarnation
+from vard_http._statemachine.appliers import chunk_kind, decode_chunk, encode_chunk
+from vard_http._statemachine.members import raft_attributes
+from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.mvcc.snapshot import as_ordinary, continue_ordinary
+from vard_http._statemachine.v2 import (
+    CommandError,
+    Directory,
+    Node,
+    Store,
+    StoreSnapshot,
+    StoreSnapshotError,
+    encode_store_snapshot,
+)
+from vard_http._storage import Identity, StorageError, open_storage
+from vard_http._util.randomness import secure_rng
+from vard_http.raft import Configuration, HardState, SnapshotMeta
+
+_DEFAULT_PEER_URL: Final = "http://localhost:2380"
+"""A single-member cluster gets this peer URL."""
+
+
+class ClusterPlan(msgspec.Struct, frozen=True):
+    """Holds one new member's identity, and the peer URLs of all members by ID."""
+
+    identity: Identity
+    members: Mapping[int, Sequence[str]]
+
+
+def plan_cluster(
+    name: str, initial_cluster: str, token: str, content: Content, peer_urls: str = ""
+) -> ClusterPlan:
+    """Derives new IDs for the members in `initial_cluster` (`n1=url,n2=url`) and their cluster.
+
+    An empty `token` is derived from the content, so it is the same for every member. `peer_urls`
+    are this member's, and must agree with `initial_cluster` if both are given. Raises TransferError
+    if the settings are invalid, or would reproduce the old cluster's ID.
+    """
+    # With the same token, members that hold different data must still reject each other.
+    salt = [member_id((), content.seed)] if token else []
+    token = token or f"restored-{format_id(content.cluster_id)}-{content.seed}"
+    config = _config(name, initial_cluster, token, peer_urls)
+    members = {member_id(urls, token): urls for urls in config.initial_cluster.values()}
+    cluster = cluster_id([*members, *salt])
+    if cluster == content.cluster_id:
+        raise TransferError(
+            f"with --initial-cluster-token {token} the new cluster would have the id of the old"
+            f" one, {format_id(cluster)}, and members of both could meet; give another token"
+        )
+    own_id = member_id(config.initial_cluster[name], token)
+    return ClusterPlan(Identity(cluster, own_id, name), members)
+
+
+def _config(name: str, initial_cluster: str, token: str, peer_urls: str) -> Config:
+    """Validates the settings with the rules that apply when a member starts."""
+    if not initial_cluster:
+        urls = (peer_urls or _DEFAULT_PEER_URL).split(",")
+        initial_cluster = ",".join(f"{name}={url}" for url in urls)
+    argv = ["--name", name, "--initial-cluster", initial_cluster, "--initial-cluster-token", token]
+    if peer_urls:
+        argv += ["--initial-advertise-peer-urls", peer_urls]
+    try:
+        config = load(argv, {})
+        if not peer_urls:
+            own = config.initial_cluster.get(name, ())
+            config = replace(config, initial_advertise_peer_urls=own)
+        check_bootstrap(config, resolve=resolve_address)
+    except ConfigError as error:
+        raise TransferError(str(error)) from error
+    return config
+
+
+def with_new_members(image: StoreSnapshot, members: Mapping[int, Sequence[str]]) -> StoreSnapshot:
+    """Returns the v2 snapshot with unstarted `members` as its membership records (below /0).
+
+    The index, the event history, the sessions of vard clients and all other nodes are unchanged.
+    """
+    index = image.index
+    member_directories: dict[bytes, Node | Directory] = {}
+    for member, urls in sorted(members.items()):
+        attributes = Node(raft_attributes(urls), index, index, 0)
+        directory = Directory(Node(None, index, index, 0), {b"raftAttributes": attributes}, 0)
+        member_directories[format_id(member).encode()] = directory
+    members_directory = Directory(Node(None, index, index, 0), member_directories, 0)
+    system_directory = Directory(Node(None, 0, 0, 0), {b"members": members_directory}, 0)
+    root = Directory(image.root.node, {**image.root.children, b"0": system_directory}, 0)
+    return StoreSnapshot(index, image.stats, image.history, root, image.clients)
+
+
+def make_data_directory(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
+    """Creates the data of the member in `plan` in `data_dir`, which must be missing or empty.
+
+    The data appears there only when it is durable. Raises TransferError, StorageError and OSError.
+    """
+    with staged_directory(data_dir) as staging:
+        _fill(staging, plan, content)
+
+
+def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
+    """Installs the content as the member's first Raft snapshot."""
+    configuration = Configuration(tuple(sorted(plan.members)))
+    # The v3 store skips the entries that it has applied, so the new log must start after them.
+    index = max(content.index, content.v3_index)
+    meta = SnapshotMeta(index, content.term, configuration)
+    with closing(open_storage(data_dir, plan.identity)) as storage:
+        image = with_new_members(content.machine.image(), plan.members)
+        # The first leader gives the new incarnation an ID of its own.
+        kept = (chunk for chunk in content.applier_chunks if chunk_kind(chunk) != incarnation.KIND)
+        all_chunks = chain(encode_store_snapshot(image), _as_ordinary(kept))
+        with progress_bar(
+            "writing", len(content.applier_chunks) or None, in_bytes=False
+        ) as advance:
+            for number, chunk in enumerate(all_chunks):
+                storage.receive_chunk(meta, number, chunk)
+                if storage.checkpoint_due:
+                    storage.checkpoint()
+                advance(bool(chunk_kind(chunk)))
+        storage.install_snapshot(meta, HardState(content.term, 0, index))
+        # Read the snapshot back, so that an unusable one fails now and not at the first start.
+        chunks = storage.read_snapshot(meta)
+        Store().restore(chunk for chunk in chunks if not chunk_kind(chunk))
+
+
+def _as_ordinary(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Yields the chunks without the state that makes a cluster a standby.
+
+    A cluster that is restored from a standby's backup serves clients, and follows nothing.
+    """
+    kind = V3Applier.kinds[0]
+    remaining = iter(chunks)
+    for chunk in remaining:
+        if chunk_kind(chunk) == kind:
+            yield encode_chunk(kind, as_ordinary(decode_chunk(chunk)))
+            break
+        yield chunk
+    # Many leases or users push the alarms out of the first chunk.
+    for chunk in remaining:
+        if chunk_kind(chunk) != kind or not (ordinary := continue_ordinary(decode_chunk(chunk))):
+            yield chunk
+            break
+        yield encode_chunk(kind, ordinary)
+    yield from remaining
+
+
+def describe_position(content: Content) -> str:
+    return f"at revision {content.revision}, v2 index {content.store.index}"
+
+
+def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence[str]:
+    """Copies `source` to `target`, as the data directory of a new single-member cluster.
+
+    The new IDs are random. `source` is a data directory of vard_http or of etcd, whose WAL may be
+    in `wal_dir`. Returns notes for the operator. Raises TransferError and OSError.
+    """
+    try:
+        is_etcd = (source / "member").is_dir() or wal_dir is not None
+        if is_etcd:
+            content = read_data_directory(source, wal_dir, target)
+        else:
+            content = read_member(source, scratch=scratch_parent(target))
+        plan = plan_cluster("default", "", f"backup-{secure_rng.randbytes(8).hex()}", content)
+        make_data_directory(target, plan, content)
+    except (StorageError, StoreSnapshotError, CommandError) as error:
+        raise TransferError(str(error)) from error
+    return [*content.notes, f"{target}: {plan.identity}, {describe_position(content)}"]

@@ -1,0 +1,38 @@
+"""Keeps snapshot chunks on disk, so that a restore of any size needs little memory."""
+
+import os
+import tempfile
+import weakref
+from collections.abc import Iterable, Iterator
+from itertools import pairwise
+from pathlib import Path
+
+from vard_http._backup.target_directory import scratch_parent
+
+
+class Spool:
+    """Holds chunks in a file without a name, which ends with the object or the process."""
+
+    def __init__(self, data_dir: Path | None, chunks: Iterable[bytes] = ()) -> None:
+        """Creates the file and appends `chunks`.
+
+        The file is on the disk of `data_dir`, or else in the system's temporary directory.
+        """
+        self._file = tempfile.TemporaryFile(dir=scratch_parent(data_dir), buffering=0)  # noqa: SIM115
+        weakref.finalize(self, self._file.close)
+        self._offsets = [0]
+        for chunk in chunks:
+            self.append(chunk)
+
+    def append(self, chunk: bytes) -> None:
+        rest = memoryview(chunk)
+        while rest:
+            rest = rest[self._file.write(rest) :]
+        self._offsets.append(self._offsets[-1] + len(chunk))
+
+    def __len__(self) -> int:
+        return len(self._offsets) - 1
+
+    def __iter__(self) -> Iterator[bytes]:
+        for start, end in pairwise(self._offsets):
+            yield os.pread(self._file.fileno(), end - start, start)

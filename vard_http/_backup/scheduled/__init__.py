@@ -1,0 +1,4 @@
+"""Holds what scheduled and continuous backups share inside a member.
+
+Start with directory.py.
+"""

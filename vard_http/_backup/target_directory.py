@@ -1,0 +1,124 @@
+"""Fills the data directory of a restore or an import, completely or not at all.
+
+The directory may be missing, or empty as a new volume is. An existing one is written only from the
+inside, because a mount point cannot be replaced and its parent may be read-only.
+"""
+
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from vard_http._backup.errors import TransferError
+from vard_http._storage.files import wal_path
+from vard_http._storage.opening import DATABASE
+from vard_http._storage.sql import require_sqlite
+from vard_http._util.files import create_directory, fsync_directory
+from vard_http._util.formatting import summarize_paths
+from vard_http._util.system import may_manage_all_files
+
+_LOST_AND_FOUND: Final = "lost+found"
+"""mkfs.ext4 creates this directory at the root of a file system."""
+
+_SCRATCH_PREFIX: Final = ".vard-http."
+_SCRATCH_SUFFIX: Final = ".partial"
+
+
+def prepare_target(data_dir: Path) -> None:
+    """Raises TransferError unless `data_dir` is missing or empty.
+
+    The temporary directories of a command that was killed do not count, and are deleted. Raises
+    StorageError if SQLite is too old to create a database there.
+    """
+    require_sqlite()
+    _require_vacant(data_dir)
+    if data_dir.is_dir():
+        for leftover in filter(_is_scratch, list(data_dir.iterdir())):
+            shutil.rmtree(leftover)
+
+
+def scratch_parent(data_dir: Path | None) -> Path | None:
+    """Returns `data_dir` or its nearest existing parent, which may be the only writable place."""
+    if data_dir is None:
+        return None
+    return next(path for path in (data_dir, *data_dir.absolute().parents) if path.is_dir())
+
+
+def scratch_directory(data_dir: Path | None) -> tempfile.TemporaryDirectory[str]:
+    return tempfile.TemporaryDirectory(_SCRATCH_SUFFIX, _SCRATCH_PREFIX, scratch_parent(data_dir))
+
+
+@contextmanager
+def staged_directory(data_dir: Path) -> Iterator[Path]:
+    """Yields an empty directory, whose database becomes that of `data_dir` when the block ends.
+
+    The block must close the database, which empties its WAL unless the disk is full. If the block
+    raises, `data_dir` is left as it was. Raises TransferError and OSError.
+    """
+    _require_vacant(data_dir)
+    existed = data_dir.is_dir()
+    if existed:
+        staging = Path(tempfile.mkdtemp(_SCRATCH_SUFFIX, _SCRATCH_PREFIX, data_dir))
+    else:
+        create_directory(data_dir.parent, 0o777)
+        staging = Path(tempfile.mkdtemp(_SCRATCH_SUFFIX, f".{data_dir.name}.", data_dir.parent))
+    try:
+        yield staging
+        wal = wal_path(staging / DATABASE)
+        if wal.exists() and wal.stat().st_size:
+            raise TransferError(f"the disk of {data_dir} is full; free some space, and try again")
+        _chown_to_parent_owner(staging)
+        fsync_directory(staging)
+        _require_vacant(data_dir)
+        if existed:
+            # Moving the lock file too would take a second step, at which a failure could leave a
+            # directory that is neither empty nor a member's.
+            (staging / DATABASE).rename(data_dir / DATABASE)
+            fsync_directory(data_dir)
+        else:
+            staging.rename(data_dir)
+            fsync_directory(data_dir.parent)
+    finally:
+        shutil.rmtree(staging, ignore_errors=True)
+
+
+def _require_vacant(data_dir: Path) -> None:
+    if not data_dir.is_dir():
+        if data_dir.exists() or data_dir.is_symlink():
+            raise TransferError(f"{data_dir} exists and is not a directory")
+        return
+    names = sorted(
+        os.fsencode(path.name)
+        for path in data_dir.iterdir()
+        if path.name != _LOST_AND_FOUND and not _is_scratch(path)
+    )
+    if names:
+        # Runbooks for etcd empty a data directory by removing member/.
+        has_database = os.fsencode(DATABASE) in names
+        note = f"; a member's data is in {DATABASE}*, not in member/" if has_database else ""
+        raise TransferError(
+            f"{data_dir} exists and is not empty (it has {summarize_paths(names)}); give an empty"
+            f" directory, or a path that does not exist yet{note}"
+        )
+
+
+def _is_scratch(path: Path) -> bool:
+    return path.name.startswith(_SCRATCH_PREFIX) and path.name.endswith(_SCRATCH_SUFFIX)
+
+
+def _chown_to_parent_owner(directory: Path) -> None:
+    """When run as root, gives `directory` to its parent's owner, as which the service will run."""
+    if not may_manage_all_files():
+        return
+    owner = directory.parent.stat()
+    # Use a descriptor, because the parent's owner could replace the directory with a symlink.
+    opened = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        for name in os.listdir(opened):
+            os.chown(name, owner.st_uid, owner.st_gid, dir_fd=opened, follow_symlinks=False)
+        os.fchown(opened, owner.st_uid, owner.st_gid)
+    finally:
+        os.close(opened)

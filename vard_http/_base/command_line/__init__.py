@@ -1,6 +1,0 @@
-"""Holds the conventions that the commands of `vard-http` and `vardctl` share.
-
-They are `--json`, durations, and spellings that are kept without being shown.
-
-The package may import `gocompat` and `util`. Start with json_output.py.
-"""

@@ -1,6 +1,0 @@
-"""Makes outgoing connections, for members and clients alike: dialing, TLS, HTTP/1.1 and gRPC.
-
-The Python client needs only the standard library, so nothing outside `grpc` may import more.
-
-Of this project, it may import `pb`, `gocompat`, `undo` and `util`. Start with dialing.py.
-"""

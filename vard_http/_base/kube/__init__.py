@@ -1,7 +1,0 @@
-"""Understands what a Kubernetes API server stores. It never talks to one, nor to the store.
-
-`decoding`, `display` and `managers` make a value readable. `undelete` and `export` work on the
-`objects` of a namespace. pb/kubernetes.py only names the object in a value, which is far cheaper.
-
-The package may import `dial`, `pb`, `gocompat`, `undo` and `util`. Start with objects.py.
-"""

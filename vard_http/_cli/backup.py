@@ -1,0 +1,404 @@
+"""The commands `vard-http backup`, `salvage`, `restore`, `inspect` and `import`."""
+
+import json
+import sys
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import click
+import msgspec
+
+from vard_http._backup import archive, options
+from vard_http._backup.alarms import alarms_in, describe_alarm
+from vard_http._backup.bump import bump_above_location
+from vard_http._backup.download import download_backup
+from vard_http._backup.errors import SeveralStates, TransferError
+from vard_http._backup.etcd import read_data_directory
+from vard_http._backup.etcd.apply_rules import Release, parse_release
+from vard_http._backup.locations.address import is_url, locate, require_no_hidden_place
+from vard_http._backup.locations.encryption import Identities, Recipients
+from vard_http._backup.locations.location import Place, StoredFile
+from vard_http._backup.locations.saving import file_address, save_backup
+from vard_http._backup.locations.transfer import Source
+from vard_http._backup.new_cluster import (
+    ClusterPlan,
+    describe_position,
+    make_data_directory,
+    plan_cluster,
+)
+from vard_http._backup.options import ConnectionOptions, read_password
+from vard_http._backup.recovery.inspection import inspect_file, inspect_place
+from vard_http._backup.recovery.report_text import render_report
+from vard_http._backup.recovery.restore import read_file, read_place
+from vard_http._backup.recovery.target import Target, describe_state
+from vard_http._backup.restore_options import restore_options
+from vard_http._backup.salvage import salvage_member
+from vard_http._backup.status import print_status
+from vard_http._backup.stopped_member import read_member
+from vard_http._backup.target_directory import prepare_target
+from vard_http._command_line.json_output import json_option
+from vard_http._command_line.spellings import connection_option, option_with_kept
+from vard_http._config.identity import format_id
+from vard_http._migration.online import import_online
+from vard_http._statemachine import UnknownCommand
+from vard_http._statemachine.v2 import CommandError, StoreSnapshotError
+from vard_http._storage import StorageError
+from vard_http._util import terminal
+from vard_http._util.output import is_closed_output
+from vard_http.client import Client, ClientError
+
+_DEFAULT_ENDPOINT: Final = "http://127.0.0.1:2379"
+_EXIT_SEVERAL_STATES: Final = 4
+_EXIT_INTERRUPTED: Final = 130
+_EXPECTED_ERRORS: Final = (
+    TransferError,
+    ClientError,
+    StorageError,
+    StoreSnapshotError,
+    CommandError,
+    UnknownCommand,
+    OSError,
+)
+"""These errors are reported in one line, without a traceback."""
+
+
+def run_command(command: click.Command, arguments: Sequence[str]) -> int:
+    """Runs a command and returns its exit status.
+
+    The status is 0 on success, 1 on failure, 2 for invalid arguments and 130 after Ctrl-C. As in
+    vardctl, it is 4 if a time can stand for several states.
+    """
+    name = f"vard-http {command.name}"
+    try:
+        options.check_arguments(arguments)
+        # Command.main would turn Ctrl-C into click.Abort and print an extra line.
+        with command.make_context(name, list(arguments)) as context:
+            command.invoke(context)
+    except click.exceptions.Exit as finished:
+        return finished.exit_code
+    except click.ClickException as error:
+        error.show()
+        return error.exit_code
+    except _EXPECTED_ERRORS as error:
+        if not is_closed_output(error):
+            print_status(f"{name}: {error}")
+        return _EXIT_SEVERAL_STATES if isinstance(error, SeveralStates) else 1
+    except KeyboardInterrupt:
+        print_status(f"{name}: interrupted")
+        return _EXIT_INTERRUPTED
+    return 0
+
+
+@click.command("backup", context_settings=options.HELP_LAYOUT)
+@click.argument("file")
+@connection_option(
+    "endpoints",
+    "endpoint",
+    metavar="URL,...",
+    help=f"Client URLs. The first that works sends the backup (default: {_DEFAULT_ENDPOINT}).",
+)
+@click.option(
+    "--data-dir",
+    type=options.parse_path,
+    metavar="DIR",
+    help="Read the directory of a stopped member instead, without changing it.",
+)
+@click.option(
+    "--reset-root",
+    is_flag=True,
+    help="Prompt for a new root password and store it in the backup. Needs --data-dir.",
+)
+@option_with_kept(
+    "--recipient",
+    "--backup-recipient",
+    "recipient_keys",
+    kept=["--backup-recipient"],
+    multiple=True,
+    metavar="age1...",
+    help="Encrypt to this public key. May be repeated.",
+)
+@options.connection_options("connection")
+@options.help_option
+@json_option
+def backup(
+    file: str,
+    recipient_keys: Sequence[str],
+    endpoint: str | None,
+    data_dir: Path | None,
+    reset_root: bool,
+    connection: ConnectionOptions,
+) -> dict[str, object]:
+    """Write a consistent backup of all of a member's data to FILE.
+
+    FILE may be s3://BUCKET/KEY. In a directory, or below s3://BUCKET/PREFIX/, it gets a new name.
+    """
+    if endpoint == "" and data_dir is None:  # The default may be a member of another cluster.
+        raise click.UsageError("--endpoints is empty")
+    if endpoint and data_dir:
+        raise click.UsageError("--endpoints is not allowed with --data-dir")
+    recipients = Recipients(recipient_keys)
+    address = file_address(file, recipients)
+    save = partial(save_backup, address, recipients)
+    password = ""
+    if reset_root:
+        if data_dir is None:
+            raise TransferError("--reset-root needs access to the member's disk: give --data-dir")
+        password = read_password("New password for root")
+        if sys.stdin.isatty() and read_password("Repeat the new password") != password:
+            raise TransferError("the passwords differ")
+    if data_dir is not None:
+        # The location of an encrypted backup must not see plaintext, even for a moment.
+        scratch = None if is_url(address) or recipients.suffix else Path(address).parent
+        content = read_member(data_dir, password.encode(), scratch=scratch)
+        parts = archive.write_archive(content.header, content.chunks())
+        saved = save(parts)
+    else:
+        urls = (endpoint or _DEFAULT_ENDPOINT).split(",")
+        client = connection.make_client(Client, urls, connection.read_login())
+        saved = download_backup(client, save)
+    print_status(str(saved))
+    return saved.to_json()
+
+
+@click.command("salvage", context_settings=options.HELP_LAYOUT)
+@click.argument("file", type=options.parse_path)
+@click.option(
+    "--data-dir",
+    type=options.parse_path,
+    required=True,
+    metavar="DIR",
+    help="Directory of a stopped member.",
+)
+@click.option(
+    "--allow-gaps",
+    is_flag=True,
+    help="Save everything that is intact, even if earlier writes are lost.",
+)
+@options.help_option
+@json_option
+def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> dict[str, object]:
+    """Write what is consistent in a damaged data directory to the new backup FILE.
+
+    The command says what may be missing, and does not change the directory. It needs twice the
+    directory's size beside FILE. `vard-http restore` creates a new cluster from FILE.
+    """
+    if file.exists():
+        raise TransferError(f"{file} exists, and may be the better backup; give another name")
+    if not file.parent.is_dir() or file.resolve().is_relative_to(data_dir.resolve()):
+        raise TransferError(f"{file} must be in an existing directory outside of {data_dir}")
+    content = salvage_member(data_dir, file.parent, allow_gaps=allow_gaps)
+    for note in content.notes:
+        print_status(note)
+    parts = archive.write_archive(content.header, content.chunks())
+    saved = save_backup(str(file), Recipients(), parts)
+    print_status(str(saved))
+    return saved.to_json()
+
+
+@click.command("restore", cls=options.GoFlagsCommand, context_settings=options.HELP_LAYOUT)
+@restore_options
+def restore(
+    *,
+    file: str,
+    to_revision: int | None,
+    to_time: int | None,
+    identity_files: Sequence[Path],
+    cluster: str,
+    data_dir: Path | None,
+    name: str,
+    initial_cluster: str,
+    initial_cluster_token: str,
+    peer_urls: str,
+    bump: int,
+    mark_compacted: bool,
+    skip_hash_check: bool,
+    wal_dir: str | None,
+) -> dict[str, object]:
+    """Create the data directory for one member of a new cluster from the backup in FILE.
+
+    FILE is a backup of vard-http, or was written by `etcdctl snapshot save`. It may also be a
+    backup location, a directory or s3://BUCKET/PREFIX/, whose newest state is the default.
+
+    It takes the options of `etcdutl snapshot restore`, and is also `vard-http snapshot restore`.
+    """
+    if bool(bump) != mark_compacted:
+        raise click.UsageError("--bump-revision needs --mark-compacted, and the other way round")
+    if to_revision is not None and to_time is not None:
+        raise click.UsageError("--to-revision is not allowed with --to-time")
+    if wal_dir:
+        print_status("--wal-dir has no effect: the log is in the data directory")
+    data_dir = data_dir or Path(f"{name}.vard")
+    prepare_target(data_dir)
+    identities = Identities(identity_files)
+    place, stored = _locate(file)
+    source = Source(place, identities)
+    if stored is None:
+        target = Target(to_revision, to_time)
+        print_status(f"looking for {target} in {place.path()}")
+        content = read_place(source, target, cluster, data_dir)
+    elif to_time is not None or cluster:
+        raise TransferError(
+            f"--to-time and --cluster need a backup location, but {file} is a single file"
+        )
+    else:
+        content = read_file(source, stored, data_dir, skip_hash_check=skip_hash_check)
+        if to_revision not in (None, content.revision):
+            raise TransferError(
+                f"{file} holds only revision {content.revision}; other revisions need the location"
+                " of a continuous backup"
+            )
+        if content.time_ns:
+            print_status(
+                f"restoring {describe_state(content.revision, content.time_ns)}, in {file}"
+            )
+    if bump:
+        content = bump_above_location(content, bump, source, stored)
+    plan = plan_cluster(name, initial_cluster, initial_cluster_token, content, peer_urls)
+    return _create_member(data_dir, plan, content)
+
+
+@click.command("inspect", context_settings=options.HELP_LAYOUT)
+@click.argument("address", metavar="FILE|LOCATION")
+@options.identity_option
+@options.cluster_option
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@click.option(
+    "-w",
+    "--write-out",
+    "-o",
+    "--output",
+    type=click.Choice(["simple", "table", "fields", "json"]),
+    hidden=True,  # json is the same as --json, and the others are the default format.
+)
+@options.help_option
+def inspect(
+    address: str, identity_files: Sequence[Path], cluster: str, as_json: bool, write_out: str | None
+) -> None:
+    """Verify and describe a backup, a snapshot of etcd, or all backups in a location.
+
+    A location is a directory or s3://BUCKET/PREFIX/. The exit status is 1 if anything is damaged or
+    missing. The newest state is rebuilt in $TMPDIR. `vard-http snapshot status` does the same.
+    """
+    identities = Identities(identity_files)
+    place, stored = _locate(address)
+    source = Source(place, identities)
+    reports = [inspect_file(source, stored)] if stored else inspect_place(source, cluster)
+    problems = [problem for report in reports for problem in report.problems]
+    if as_json or write_out == "json":
+        document = msgspec.to_builtins(reports[0] if stored else {"backups": reports})
+        # orjson rejects file names that are not UTF-8.
+        terminal.write(json.dumps(document, indent=2))
+    else:
+        terminal.write("\n\n".join(map(render_report, reports)))
+    for problem in problems:
+        print_status(f"vard-http inspect: {problem}")
+    if problems:
+        raise click.exceptions.Exit(1)
+
+
+@click.command("import", context_settings=options.HELP_LAYOUT)
+@click.option("--from", "source_url", metavar="URL", help="Client URL to read from.")
+@click.option("--to", "target_url", metavar="URL", help="Client URL to write to.")
+@options.hidden_option
+@options.overwrite_option
+@click.option("--follow", is_flag=True, help="Keep copying changes of v2 keys until interrupted.")
+@options.connection_options("source_options", "from-")
+@options.connection_options("target_options", "to-")
+@click.option(
+    "--data-dir",
+    type=options.parse_path,
+    metavar="DIR",
+    help="etcd's data directory, which is not modified.",
+)
+@click.option(
+    "--wal-dir", type=options.parse_path, metavar="DIR", help="etcd's WAL directory, if it had one."
+)
+@click.option(
+    "--etcd-version",
+    type=parse_release,
+    metavar="X.Y.Z",
+    help="Version of that etcd. Without it, the command warns if the result depends on it.",
+)
+@click.option("--into", type=options.parse_path, metavar="DIR", help="Data directory to create.")
+@options.name_option
+@options.initial_cluster_option
+@options.initial_cluster_token_option
+@options.help_option
+@json_option
+def import_(
+    *,
+    source_url: str | None,
+    target_url: str | None,
+    hidden: Sequence[str],
+    overwrite: bool,
+    follow: bool,
+    source_options: ConnectionOptions,
+    target_options: ConnectionOptions,
+    data_dir: Path | None,
+    wal_dir: Path | None,
+    etcd_version: Release | None,
+    into: Path | None,
+    name: str,
+    initial_cluster: str,
+    initial_cluster_token: str,
+) -> dict[str, object]:
+    """Import the v2 and v3 data of an etcd.
+
+    --from and --to copy from a running etcd into a running cluster. --data-dir and --into convert
+    the directory of a stopped etcd; the options from --data-dir on apply only to that.
+    """
+    if source_url and target_url and not (data_dir or into):
+        import_online(
+            source_url,
+            source_options,
+            target_url,
+            target_options,
+            hidden=hidden,
+            overwrite=overwrite,
+            follow=follow,
+        )
+        return {}
+    if data_dir and into and not (source_url or target_url):
+        prepare_target(into)
+        content = read_data_directory(data_dir, wal_dir, into, etcd_version)
+        plan = plan_cluster(name, initial_cluster, initial_cluster_token, content)
+        return _create_member(into, plan, content)
+    raise click.UsageError("give --from and --to, or --data-dir and --into")
+
+
+def _locate(address: str) -> tuple[Place, StoredFile | None]:
+    place, stored = locate(address)
+    if stored is not None:
+        require_no_hidden_place(address)
+    return place, stored
+
+
+def _create_member(
+    data_dir: Path, plan: ClusterPlan, content: archive.Content
+) -> dict[str, object]:
+    """Creates the data directory of a new cluster's member, reports it, and returns the JSON."""
+    for note in content.notes:
+        print_status(note)
+    make_data_directory(data_dir, plan, content)
+    print_status(
+        f"{data_dir}: {plan.identity}, one of {len(plan.members)}, {describe_position(content)}"
+    )
+    for alarm in alarms_in(content.applier_chunks):
+        print_status(f"warning: the data has the {describe_alarm(alarm)}")
+    return {
+        "data_dir": str(data_dir),
+        "cluster": format_id(plan.identity.cluster_id),
+        "member_id": format_id(plan.identity.node_id),
+        "revision": content.revision,
+    }
+
+
+COMMANDS: Final = {
+    "backup": backup,
+    "salvage": salvage,
+    "restore": restore,
+    "inspect": inspect,
+    "import": import_,
+}

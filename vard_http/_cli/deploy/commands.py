@@ -1,0 +1,214 @@
+"""The command lines of `vard-http init`, `issue`, `add-member`, `renew` and `install`."""
+
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import click
+
+from vard_http._backup.options import check_arguments, parse_path
+from vard_http._cli.deploy.certificates import CA_DAYS, MAX_SERVER_DAYS
+from vard_http._cli.deploy.plan import Application, DeployError, PlannedMember
+from vard_http._cli.deploy.service import Installer
+from vard_http._cli.deploy.site import changing_site, create_site
+from vard_http._command_line.json_output import json_option
+from vard_http._util.formatting import pluralize
+from vard_http._util.output import is_closed_output
+from vard_http._util.terminal import write
+
+_commands: Final = click.Group(
+    context_settings={
+        "help_option_names": ["-h", "--help"],
+        "max_content_width": 100,
+        "show_default": True,
+    }
+)
+_days_option: Final = click.option(
+    "--days",
+    type=click.IntRange(1, CA_DAYS),
+    default=365,
+    metavar="N",
+    help="Days until the certificates expire.",
+)
+_site_option: Final = click.option(
+    "--site",
+    "path",
+    type=parse_path,
+    default="site",
+    metavar="DIR",
+    help="What `vard-http init` wrote.",
+)
+
+
+def main(argv: Sequence[str]) -> int:
+    """Runs the command that `argv` begins with, and returns its exit status."""
+    try:
+        check_arguments(argv[1:])
+        with _commands.make_context("vard-http", list(argv)) as context:
+            _commands.invoke(context)
+    except click.exceptions.Exit as finished:
+        return finished.exit_code
+    except click.ClickException as error:
+        error.show()
+        return error.exit_code
+    except (DeployError, OSError, UnicodeError) as error:
+        if not is_closed_output(error):
+            write(f"vard-http {argv[0]}: {error}", err=True)
+        return 1
+    return 0
+
+
+def _warn_of_long_validity(days: int) -> None:
+    if days > MAX_SERVER_DAYS:
+        write(
+            "Warning: macOS and iOS will reject the members' certificates, which last too long."
+            f" For clients there, run `vard-http renew --days {MAX_SERVER_DAYS}`.",
+            err=True,
+        )
+
+
+@_commands.command()
+@click.option(
+    "--member",
+    "members",
+    multiple=True,
+    required=True,
+    metavar="NAME=HOST",
+    help="A member and its IP address or host name. Repeat it for each.",
+)
+@click.option(
+    "--out", type=parse_path, default="site", metavar="DIR", help="A new or empty directory."
+)
+@_days_option
+@json_option
+def init(members: Sequence[str], out: Path, days: int) -> None:
+    """Write the certificates and configuration files of a new cluster.
+
+    A member's full form is NAME=HOST[:PORT][,ALIAS...]. Clients use PORT (2379), peers the next
+    port, and metrics the one after that. An ALIAS is a further name or address for its
+    certificates, such as a load balancer's.
+
+    \b
+    Example:
+      vard-http init --member node1=10.0.0.1 --member node2=10.0.0.2 --member node3=10.0.0.3
+    """
+    parsed = [PlannedMember.parse(text) for text in members]
+    create_site(out, parsed, days)
+    write(
+        f"Wrote {out}. Its certificates expire in {pluralize(days, 'day', 'days')}."
+        f" Keep {out / 'ca'} secret."
+    )
+    _warn_of_long_validity(days)
+    if len(parsed) % 2 == 0:
+        write(f"Note: {len(parsed)} members tolerate no more failures than {len(parsed) - 1}.")
+    write("Copy each member's folder to its machine, and run there as root:")
+    for member in parsed:
+        write(f"    vard-http install {member.name}    # on {member.host}")
+    write("When all members run, turn on users from here:")
+    write(f"    . {shlex.quote(str(out / 'admin' / 'env'))}\n    vardctl auth setup")
+
+
+@_commands.command()
+@click.argument("name")
+@click.option(
+    "--no-user",
+    is_flag=True,
+    help="Omit the common name, for a client of v3's JSON gateway that logs in with a password.",
+)
+@_site_option
+@_days_option
+@json_option
+def issue(name: str, no_user: bool, path: Path, days: int) -> None:
+    """Issue a client certificate for the user NAME, in the site's folder NAME."""
+    with changing_site(path, days) as site:
+        site.add_application(Application(name, "" if no_user else name))
+    write(f"Wrote {path / name}. To create its user, with access to its own keys:")
+    write(f"    vardctl auth setup --grant '{name}=/{name}/*'")
+    if no_user:
+        write(f"    vardctl user passwd {name}")
+
+
+@_commands.command("add-member")
+@click.argument("text", metavar="NAME=HOST[:PORT][,ALIAS...]")
+@_site_option
+@_days_option
+@json_option
+def add_member(text: str, path: Path, days: int) -> None:
+    """Write the folder of a member that will join the running cluster.
+
+    It also adds the member to the lists in the site's other configuration and env files.
+    """
+    member = PlannedMember.parse(text)
+    with changing_site(path, days) as site:
+        edited = site.add_member(member)
+    _warn_of_long_validity(days)
+    for name in (f"{member.name}.pem", f"{member.name}-peer.pem"):
+        if not (path / member.name / name).exists():
+            write(f"Note: the cluster uses your own CA; issue {path / member.name / name} with it.")
+    for file in edited:
+        write(f"Note: the list of members in {file} was edited; add {member.name} yourself.")
+    write(f"Wrote {path / member.name}. Copy it to {member.host}, and run there as root:")
+    write(f"    vard-http install {member.name}\nThen admit it from here:")
+    write(
+        f"    vardctl member add --learner --promote {member.name} {shlex.quote(member.peer_url)}"
+    )
+    write("Finally, copy its line initial-cluster to the other members' configuration files.")
+    write("If you have changed their settings, such as for backups, change its settings too.")
+
+
+@_commands.command()
+@click.option(
+    "--drop-names", is_flag=True, help="Renew even a certificate that loses a host or its user."
+)
+@_site_option
+@_days_option
+@json_option
+def renew(path: Path, days: int, drop_names: bool = False) -> None:
+    """Renew the certificates of the CAs, all members and all clients, even if they have expired.
+
+    Old and new certificates work together, so install them in any order. Keys are kept, and a
+    missing one is created.
+    """
+    with changing_site(path, days) as site:
+        renewed = site.renew()
+        losses = site.lost_names()
+        for file, names in losses.items():
+            write(f"{file} loses {', '.join(names)}.", err=True)
+        if losses and not drop_names:
+            raise DeployError(
+                f"nothing was renewed; correct {path / 'ca' / 'site.yaml'}, or give --drop-names"
+                " if these names are no longer used"
+            )
+    for file in site.kept_authorities():
+        write(f"Note: {file} is your own CA. It has signed, but was not renewed itself.")
+    _warn_of_long_validity(days)
+    for name, is_renewed in renewed.items():
+        if is_renewed:
+            valid_days = site.valid_days(name)
+            limit = ", until its CA expires" if valid_days < days else ""
+            write(f"Renewed {path / name} for {pluralize(valid_days, 'day', 'days')}{limit}.")
+        else:
+            remedy = "If it is in use, put it back, or create it empty for new keys, and repeat."
+            write(f"Not renewed: {path / name} is missing. {remedy}", err=True)
+    write("Copy each folder to its machine. For a member, repeat `vard-http install` there.")
+
+
+@_commands.command()
+@click.argument("folder", type=parse_path, default=".")
+@click.option("--replace-config", is_flag=True, help="Also replace the installed vard-http.yaml.")
+@click.option(
+    "--root",
+    type=parse_path,
+    default="/",
+    metavar="DIR",
+    help="Install into another root directory, such as an image, and start nothing.",
+)
+@json_option
+def install(folder: Path, replace_config: bool, root: Path) -> None:
+    """Install the member in FOLDER as the systemd service vard-http, and start it.
+
+    FOLDER has a vard-http.yaml and the certificates that it names. If the member is already
+    installed, this replaces only its certificates, without a restart.
+    """
+    Installer(root, write).install(folder, replace_config=replace_config)

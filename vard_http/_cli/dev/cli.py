@@ -1,0 +1,114 @@
+"""Parses the arguments of `vard-http dev`, reserves ports and runs a DevSession."""
+
+import asyncio
+import contextlib
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+import msgspec
+
+from vard_http._cli.dev.commands import LEVELS
+from vard_http._cli.dev.plan import MAX_NODES, PORTS_PER_NODE, PlanError, reserve
+from vard_http._cli.dev.session import DevSession, on_signals
+from vard_http._util.terminal import write
+
+
+@click.command(
+    context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
+    epilog="Ctrl-C, SIGTERM, SIGHUP and `quit` stop all nodes. See docs/tools.md.",
+)
+@click.option(
+    "--nodes", type=click.IntRange(1, MAX_NODES), metavar="N", help="Number of nodes (default: 3)."
+)
+@click.option(
+    "--base-port",
+    type=click.IntRange(1, 65535),
+    metavar="PORT",
+    help="Client port of node1, which also uses the next three (default: 12379, if it is free).",
+)
+@click.option(
+    "--port-step",
+    "step",
+    type=click.IntRange(PORTS_PER_NODE, 30000),
+    metavar="N",
+    help="Offset between the ports of consecutive nodes (default: 10).",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="DIR",
+    help="Store data and logs in DIR, and reuse an existing cluster there (default: a temporary"
+    " directory).",
+)
+@click.option(
+    "--plain",
+    is_flag=True,
+    help="Report resumed and restarted nodes with the messages of release 0.1, for old scripts.",
+)
+@click.option(
+    "--logs",
+    type=click.Choice(LEVELS),
+    default="info",
+    show_default=True,
+    help="Which lines of the nodes' logs to show.",
+)
+@click.option("--standby", is_flag=True, help="Add a one-member standby that follows the cluster.")
+@click.argument("flags", nargs=-1, type=click.UNPROCESSED, metavar="[-- FLAGS]...")
+def _dev(
+    data_dir: Path | None,
+    logs: str,
+    standby: bool,
+    plain: bool,
+    flags: tuple[str, ...],
+    **plan_options: int | None,
+) -> int:
+    """Run a local cluster to experiment with and to inject faults into.
+
+    Each node is a separate process that listens on 127.0.0.1. Commands on stdin (`help` lists them)
+    kill, pause, restart and partition nodes. FLAGS are passed to each node, for example --
+    --election-timeout 500.
+    """
+    requested = {field: value for field, value in plan_options.items() if value is not None}
+    return asyncio.run(_run(requested, data_dir, logs, flags, plain, standby))
+
+
+async def _run(
+    requested: dict[str, int],
+    data_dir: Path | None,
+    level: str,
+    flags: tuple[str, ...],
+    plain: bool,
+    standby: bool,
+) -> int:
+    stop = asyncio.Event()
+    on_signals(stop.set)
+    with contextlib.ExitStack() as cleanup:
+        if data_dir is None:
+            temporary = tempfile.TemporaryDirectory(prefix="vard-http-dev-")
+            data_dir = Path(cleanup.enter_context(temporary))
+        data_dir.mkdir(parents=True, exist_ok=True)
+        plan, sockets = reserve(requested, data_dir)
+        session = DevSession(plan, data_dir, level, flags, stop, plain)
+        if standby:
+            session.add_standby(flags)
+        return await session.run(sockets)
+
+
+def main(argv: Sequence[str]) -> int:
+    """Runs the command, whose name is `argv[0]`, and returns the exit status.
+
+    The status is 0 after a requested stop, 1 if a node failed to start, and 2 for invalid
+    arguments.
+    """
+    name = "vard-http dev"
+    try:
+        status: int = _dev.main(list(argv[1:]), prog_name=name, standalone_mode=False)
+    except click.ClickException as error:
+        error.show()
+        return error.exit_code
+    except (PlanError, msgspec.DecodeError, OSError) as error:
+        write(f"{name}: {error}", err=True)
+        return 1 if isinstance(error, OSError) else 2
+    return status

@@ -1,0 +1,179 @@
+"""The `vard-http` command: it runs a subcommand, or else a member or a proxy.
+
+Subcommands and the proxy are imported only when they are used, so that a member starts sooner.
+The server's own flags have etcd's syntax and are parsed in config/.
+"""
+
+import os
+import signal
+import sys
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import uvloop
+
+from vard_http._config import Config, ConfigError, InformationRequested, load
+from vard_http._config.log import setup as logs
+from vard_http._config.setting import verification_error
+from vard_http._gocompat.govalues import quote
+from vard_http._listener.tls import TlsError
+from vard_http._replica import StartError
+from vard_http._server import process
+from vard_http._server.discovery.common import ClusterFull, DiscoveryError
+from vard_http._server.proxy import PROXY_DIRECTORY
+from vard_http._server.standalone import run_member
+from vard_http._statemachine import UnknownCommand
+from vard_http._storage import StorageError, StorageFailed, exists
+from vard_http._util.logger import Logger
+from vard_http._util.output import run_reporting_errors
+
+log = Logger("main")
+
+_Server = Coroutine[Any, Any, signal.Signals | None]
+
+_FATAL_ERRORS: Final = (
+    ConfigError,
+    DiscoveryError,
+    OSError,
+    StartError,
+    StorageError,
+    StorageFailed,
+    TlsError,
+    UnknownCommand,
+)
+"""These errors stop the server with one log line instead of a traceback."""
+
+_SNAPSHOT_USAGE: Final = (
+    "Usage: vard-http snapshot restore [OPTIONS] FILE\n"
+    "       vard-http snapshot status [OPTIONS] FILE\n"
+    "`vard-http backup` and `etcdctl snapshot save` write such a file."
+)
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Runs the subcommand that the first argument names, or a server. Returns the exit status."""
+    argv = sys.argv[1:] if argv is None else argv
+    return run_reporting_errors(partial(_dispatch, argv), "vard-http: ")
+
+
+def _dispatch(argv: Sequence[str]) -> int:
+    argv = _with_command_first(argv)
+    match _without_etcdutl_spelling(argv):
+        case ["backup" | "salvage" | "restore" | "inspect" | "import" as name, *arguments]:
+            from vard_http._cli.backup import COMMANDS, run_command
+
+            return run_command(COMMANDS[name], arguments)
+        case ["snapshot", *_]:
+            print(_SNAPSHOT_USAGE, file=sys.stderr)
+            return 2
+        case ["move", *arguments]:
+            from vard_http._cli.backup import run_command
+            from vard_http._cli.gateway import move
+
+            return run_command(move, arguments)
+        case ["resize", *arguments]:
+            from vard_http._cli.backup import run_command
+            from vard_http._cli.resize import resize
+
+            return run_command(resize, arguments)
+        case ["init" | "issue" | "add-member" | "renew" | "install", *_]:
+            from vard_http._cli.deploy import commands as deploy
+
+            return deploy.main(argv)
+        case ["dev", *_]:
+            from vard_http._cli.dev import cli as dev
+
+            return dev.main(argv)
+        case ["gateway", *arguments]:
+            from vard_http._cli.gateway import read_gateway_options
+            from vard_http._server.gateway import run_gateway
+
+            upstream, flags = read_gateway_options(arguments)
+            return _serve(flags, lambda config: run_gateway(config, upstream))
+        case _:
+            return _serve(argv, _member_or_proxy)
+
+
+def _with_command_first(argv: Sequence[str]) -> Sequence[str]:
+    """Moves a leading `--json` behind the command, which is where its options are."""
+    match argv:
+        case ["--json", name, *arguments] if name != "snapshot" and not name.startswith("-"):
+            return [name, "--json", *arguments]
+        case _:
+            return argv
+
+
+def _without_etcdutl_spelling(argv: Sequence[str]) -> Sequence[str]:
+    """Translates `snapshot restore` and `snapshot status`. As with etcdutl, flags may precede."""
+    for at in range(len(argv)):
+        if tuple(argv[at : at + 2]) == ("snapshot", "restore"):
+            return ["restore", *argv[:at], *argv[at + 2 :]]
+        if tuple(argv[at : at + 2]) == ("snapshot", "status"):
+            return ["inspect", *argv[:at], *argv[at + 2 :]]
+    return argv
+
+
+def _serve(flags: Sequence[str], run: Callable[[Config], _Server]) -> int:
+    """Runs a server with the configuration that `flags` give. Returns the exit status."""
+    try:
+        config = load(flags, os.environ)
+    except InformationRequested as information:
+        print(information.text, flush=True)
+        return 0
+    except ConfigError as error:
+        print(f"{error}\n{error.usage}".rstrip(), file=sys.stderr)
+        return error.exit_code
+    try:
+        logs.configure(config)
+    except OSError as error:
+        path = error.filename
+        reason = (error.strerror or str(error)).lower()
+        message = verification_error(f"open sink {quote(path)}: open {path}: {reason}")
+        print(message, file=sys.stderr)
+        return 1
+    for warning in config.warnings:
+        log.warning(warning)
+    return _run(run(config))
+
+
+def _run(server: _Server) -> int:
+    """Runs `server` until it stops. If a signal stopped it, the process exits by that signal."""
+    try:
+        received = uvloop.run(server)
+    except process.Stopped as stopped:  # the signal arrived during startup
+        received = stopped.signal
+    except _FATAL_ERRORS as error:
+        log.critical(str(error))
+        return 1
+    return process.exit_by_signal(received) if received is not None else 0
+
+
+async def _member_or_proxy(config: Config) -> signal.Signals | None:
+    """Runs a member or a proxy. An existing data directory decides which; otherwise --proxy does.
+
+    Raises the errors of `run_member` and `run_proxy`, and StartError if the directory has both.
+    """
+    data_dir = Path(config.data_dir)
+    was_member = exists(data_dir)
+    was_proxy = (data_dir / PROXY_DIRECTORY).exists()
+    if was_member and was_proxy:
+        raise StartError("invalid datadir. Both member and proxy directories exist.")
+    if was_member and config.proxy != "off":
+        log.warning("--proxy ignored: the data directory is that of a member")
+    if was_proxy or (config.proxy != "off" and not was_member):
+        return await _run_proxy(config)
+    try:
+        return await run_member(config)
+    except ClusterFull:
+        if config.discovery_fallback != "proxy":
+            raise
+    log.info("discovery cluster full, falling back to proxy", notice=True)
+    return await _run_proxy(config)
+
+
+async def _run_proxy(config: Config) -> signal.Signals:
+    from vard_http._server.proxy.main import run_proxy
+
+    return await run_proxy(config)

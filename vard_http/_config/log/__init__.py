@@ -1,0 +1,4 @@
+"""Puts the logging flags into effect. Components log through `util.logger`.
+
+Start with setup.py.
+"""

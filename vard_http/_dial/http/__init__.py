@@ -1,0 +1,13 @@
+"""Implements the HTTP/1.1 client of members, the proxy, `vardctl` and the Python client.
+
+The standard library has none for asyncio. Importing aiohttp takes longer than most runs of
+`vardctl` do, and would stall a member that is already serving for a quarter of a second.
+
+Start with client.py.
+"""
+
+from vard_http._dial.http.client import HttpClient as HttpClient
+from vard_http._dial.http.client import RequestFailed as RequestFailed
+from vard_http._dial.http.client import Timeouts as Timeouts
+from vard_http._dial.http.request import Request as Request
+from vard_http._dial.http.response import Response as Response

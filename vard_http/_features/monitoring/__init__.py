@@ -1,8 +1,0 @@
-"""Tells an operator how a cluster is doing.
-
-`reports` runs in a member and says what its clients do and what fills its store. `diagnosis` polls
-the members from outside and finds problems.
-
-It may import `_apis` and the layers below that, but no other feature. Start with diagnosis/poll.py
-or reports/endpoints.py.
-"""

@@ -1,0 +1,4 @@
+"""Keeps one client's flood of requests from delaying the others (docs/internals/fairness.md).
+
+Start with scheduler.py.
+"""

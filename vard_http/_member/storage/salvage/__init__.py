@@ -1,7 +1,0 @@
-"""Reads what is intact in a data directory that a start rejects, without changing it.
-
-pages.py combines the main file with its WAL, and records.py finds the table rows in those pages.
-rebuild.py copies them into a new database, from which remains.py takes what passes its checksums.
-
-The package may import the rest of `storage`, and what that may import. Start with remains.py.
-"""

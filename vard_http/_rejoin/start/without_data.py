@@ -1,0 +1,178 @@
+"""Decides for a member whose directory is empty, damaged or outdated."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from vard_http._rejoin.report import Report, Reports, responses
+from vard_http._rejoin.start.facts import Flags, NoData, NoNewerBackup
+from vard_http._rejoin.start.outcomes import (
+    Bootstrap,
+    Cause,
+    Exit,
+    FollowFlags,
+    Join,
+    Outcome,
+    Replace,
+    Wait,
+)
+
+
+def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
+    peers = responses(reports)
+    silent = tuple(url for url in reports if url not in peers)
+    if not flags.auto_rejoin:
+        return _without_repair(local, peers)
+    if rejecting := tuple(url for url, report in peers.items() if report.is_duplicate):
+        return Exit(Cause.DUPLICATE, rejecting)
+    if foreign := _of_other_incarnation(local, peers):
+        return Exit(Cause.OTHER_HISTORY, foreign)
+    for report in peers.values():
+        if report.is_confirmed:
+            return _follow_leader(local, report)
+    if local.new_cluster_id is not None and all(report.is_pristine for report in peers.values()):
+        # A majority is not enough: the one that is silent may have the only copy of the data.
+        return Wait(Cause.FOUNDERS_SILENT, silent) if silent else _found(local, flags, peers)
+    return _without_leader(local, peers, silent) if reports else Wait(Cause.NO_PEERS)
+
+
+def _without_repair(local: NoData, peers: Mapping[str, Report]) -> FollowFlags | Wait:
+    """Decides without --auto-rejoin: the flags apply, unless a new cluster would ignore backups.
+
+    A founder that starts late finds the backups that the others have written meanwhile.
+    """
+    is_founded = any(
+        report.is_leader or (report.members and report.cluster_id == local.new_cluster_id)
+        for report in peers.values()
+    )
+    if is_founded or local.new_cluster_id is None or isinstance(local.backups, NoNewerBackup):
+        return FollowFlags()
+    return Wait(Cause.BACKUPS)
+
+
+def _of_other_incarnation(local: NoData, peers: Mapping[str, Report]) -> tuple[str, ...]:
+    """Returns the URLs of the peers that show the old files to be of another incarnation.
+
+    Even a damaged database may be all that is left of its incarnation.
+    """
+    leaders = {url: report.claim.history for url, report in peers.items() if report.is_confirmed}
+    known = {url: report.claim.history for url, report in peers.items() if report.claim.history}
+    deciding = leaders or known
+    return () if local.history in (None, *deciding.values()) else tuple(deciding)
+
+
+def _follow_leader(local: NoData, leader: Report) -> Join | Replace | Wait:
+    match [member for member in leader.members if member.peer_urls in local.own_urls]:
+        case []:
+            # An operator's removal must hold, and an unknown server must not admit itself.
+            return Wait(Cause.NOT_ADDED)
+        case [me] if not me.has_taken_part:
+            return Join(leader.cluster_id, me.id)
+        case [me] if leader.replaces_members:
+            return Replace(me.id)
+        case [_]:
+            return Wait(Cause.LEADER_DOES_NOT_REPAIR)
+        case _:
+            return Wait(Cause.OLD_ID_LISTED)
+
+
+def _found(local: NoData, flags: Flags, peers: Mapping[str, Report]) -> Bootstrap | Wait:
+    """Decides whether this member founds a new cluster now.
+
+    Applies once all of --initial-cluster have responded, and none has data.
+    """
+    if any(report.cluster_id != local.new_cluster_id for report in peers.values()):
+        return Wait(Cause.FOUNDERS_DIFFER)
+    # A founder that has passed this check dials the others too.
+    is_first = not any(report.members for report in peers.values())
+    if is_first and local.is_dialed is None:
+        return Wait(Cause.UNDECIDED)
+    if is_first and local.is_dialed:
+        return Wait(Cause.UNLISTED_MEMBER)
+    if not isinstance(local.backups, NoNewerBackup):
+        return Wait(Cause.BACKUPS)
+    if waiting := tuple(url for url, report in peers.items() if report.waits_for_backups):
+        return Wait(Cause.BACKUPS_OF_PEER, waiting)
+    if flags.restorer not in ("", flags.name):
+        return Wait(Cause.NOT_RESTORED_YET)
+    return Bootstrap()
+
+
+def _without_leader(
+    local: NoData, peers: Mapping[str, Report], silent: tuple[str, ...]
+) -> Join | Wait:
+    voters = _count_voters(local, peers)
+    if voters and (join := _complete_quorum(voters, trusts_minority=local.trusts_minority)):
+        return join
+    if silent:
+        # The cluster may be healthy, and forcing a new one would then split it.
+        return Wait(Cause.LEADER_SILENT, silent)
+    if voters is None:
+        return Wait(Cause.ALL_DATA_LOST)
+    if 2 * voters.lost < voters.total:
+        return Wait(Cause.ELECTION)
+    return Wait(Cause.QUORUM_LOST, (voters.source,))
+
+
+@dataclass
+class _Voters:
+    """Counts the voters of the most recent log, which is at `source`. The rest are silent."""
+
+    source: str
+    total: int
+    intact: int
+    lost: int = 0
+    """These run without data, and have taken part."""
+    new: int = 0
+    """These run without data, and no report says that they have taken part."""
+    own: Join | None = None
+    """Is set if this member is one of the `new`."""
+
+
+def _count_voters(local: NoData, peers: Mapping[str, Report]) -> _Voters | None:
+    """Counts the voters of the latest log by whether they still have their data.
+
+    Returns None if no member with a log has responded.
+    """
+    with_log = [url for url, report in peers.items() if report.members]
+    if not with_log:
+        return None
+    source = max(with_log, key=lambda url: peers[url].last_entry)
+    latest = peers[source]
+    listed = {member.id: member for member in latest.members if member.is_voter}
+    intact = set()
+    used = set()
+    for url, report in peers.items():
+        used |= {member.id for member in report.members if member.has_taken_part} | report.removed
+        if report.cluster_id != latest.cluster_id or report.claim.conflicts_with(latest.claim):
+            continue
+        # A member of 0.8 does not report its own ID.
+        if report.member_id in listed or (report.member_id is None and report.members):
+            intact.add(report.member_id or url)
+    voters = _Voters(source, len(listed), len(intact))
+    waiting = {url for url, peer in peers.items() if not peer.has_directory}
+    for member in listed.values():
+        is_own = member.peer_urls in local.own_urls
+        if not is_own and waiting.isdisjoint(member.peer_urls):
+            continue
+        if member.id in used:
+            voters.lost += 1
+        else:
+            voters.new += 1
+            if is_own:
+                voters.own = Join(latest.cluster_id, member.id)
+    return voters
+
+
+def _complete_quorum(voters: _Voters, *, trusts_minority: bool) -> Join | None:
+    """Lets a new voter join without a leader, if there can be none without new voters.
+
+    Every quorum overlaps half of the voters, so half would know if this member had ever published
+    itself. Fewer may all have missed that, and it may have lost its data since. They cannot tell
+    this from a first start, so the caller `trusts_minority` only after it has waited for the rest.
+    """
+    has_quorum = 2 * voters.intact > voters.total
+    would_have_quorum = 2 * (voters.intact + voters.new) > voters.total
+    is_proven = 2 * voters.intact == voters.total
+    if not has_quorum and would_have_quorum and (is_proven or trusts_minority):
+        return voters.own
+    return None

@@ -1,0 +1,102 @@
+"""Compares this member's clock with its peers', so that a change records when they disagree.
+
+A wrong clock can be corrected, or its member be gone, long before somebody asks for a time. So the
+doubt is stored with each change. No clock is taken for the right one, as even most can be wrong.
+"""
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Collection
+from itertools import compress
+from typing import Final, NamedTuple
+
+from vard_http._replica.clock import Clock
+from vard_http._undo.moments import DOUBT_DIGITS, MAX_DISORDER_NANOSECONDS, with_doubt
+from vard_http._util.units import NANOSECONDS_PER_MILLISECOND, NANOSECONDS_PER_SECOND
+
+INTERVAL_SECONDS: Final = 5.0
+"""Peers are asked this often. A member notices a jump of its own clock at once."""
+
+_MIN_DOUBT: Final = min(DOUBT_DIGITS)
+_MAX_DOUBT: Final = max(DOUBT_DIGITS)
+
+ReadClock = Callable[[int], Awaitable[int | None]]
+"""Returns a member's time in whole seconds since 1970, or None if it does not respond."""
+
+
+class _Bounds(NamedTuple):
+    low_ns: float
+    high_ns: float
+
+
+_ANY: Final = _Bounds(-math.inf, math.inf)
+
+
+class PeerClocks:
+    """Knows each peer's wall clock by its *origin*, its time when our monotonic clock was 0.
+
+    An origin stays valid when this member's own wall clock jumps.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self.compared = asyncio.Event()
+        """Is set once a peer has answered, or all have been asked."""
+        self._clock = clock
+        self._origins: dict[int, _Bounds] = {}
+        self._agreed_low_ns, self._agreed_high_ns = _ANY
+        """An origin within these bounds agrees with those of all peers."""
+
+    def stamp(self, now_ns: int) -> int:
+        """Returns the time to store with a change, given the one that was just read.
+
+        Every write calls this, so it uses only simple operations unless the clocks disagree.
+        """
+        if self._agreed_high_ns != math.inf:  # Otherwise there is no clock to compare with.
+            origin_ns = now_ns - self._clock.monotonic() * NANOSECONDS_PER_SECOND
+            if not self._agreed_low_ns <= origin_ns <= self._agreed_high_ns:
+                return with_doubt(now_ns, self._largest_error_ns(origin_ns))
+        if _MIN_DOUBT <= now_ns % NANOSECONDS_PER_MILLISECOND <= _MAX_DOUBT:
+            return now_ns + len(DOUBT_DIGITS)  # These digits would keep it from expiring.
+        return now_ns
+
+    def _largest_error_ns(self, origin_ns: float) -> float:
+        errors_ns = (abs(bound - origin_ns) for each in self._origins.values() for bound in each)
+        return max(errors_ns, default=math.inf)
+
+    def offsets(self, now_ns: int) -> list[tuple[int, int]]:
+        """Returns for each peer the least and the most by which its clock is ahead of `now_ns`."""
+        origin_ns = now_ns - self._monotonic_ns()
+        return [
+            (int(low - origin_ns), int(high - origin_ns)) for low, high in self._origins.values()
+        ]
+
+    async def compare(self, peers: Collection[int], read: ReadClock, *, is_alone: bool) -> None:
+        """Asks all `peers`. A member that `is_alone` is the only voter, and needs no answer."""
+        answered = await asyncio.gather(*(self._ask(peer, read) for peer in peers))
+        # A silent peer stamps nothing. But while all are silent, the last result is the best.
+        if any(answered) or is_alone:
+            self._set_origins({peer: self._origins[peer] for peer in compress(peers, answered)})
+        elif not self.compared.is_set():
+            self._agreed_low_ns, self._agreed_high_ns = math.inf, -math.inf
+        self.compared.set()
+
+    async def _ask(self, peer: int, read: ReadClock) -> bool:
+        sent_ns = self._monotonic_ns()
+        seconds = await read(peer)
+        if seconds is None:
+            return False
+        earliest_ns = seconds * NANOSECONDS_PER_SECOND
+        latest_ns = earliest_ns + NANOSECONDS_PER_SECOND
+        origin = _Bounds(earliest_ns - self._monotonic_ns(), latest_ns - sent_ns)
+        self._set_origins({**self._origins, peer: origin})
+        self.compared.set()
+        return True
+
+    def _set_origins(self, origins: dict[int, _Bounds]) -> None:
+        self._origins = origins
+        lows_ns, highs_ns = zip(_ANY, *origins.values(), strict=True)
+        self._agreed_low_ns = max(lows_ns) - MAX_DISORDER_NANOSECONDS
+        self._agreed_high_ns = min(highs_ns) + MAX_DISORDER_NANOSECONDS
+
+    def _monotonic_ns(self) -> float:
+        return self._clock.monotonic() * NANOSECONDS_PER_SECOND

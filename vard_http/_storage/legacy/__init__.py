@@ -1,0 +1,4 @@
+"""Converts the files of earlier releases.
+
+Start with old_rows.py.
+"""

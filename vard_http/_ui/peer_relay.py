@@ -1,0 +1,131 @@
+"""Reaches the other members for the web UI through their peer ports.
+
+A member may lack a certificate that their client ports accept, but it can always reach its peers.
+
+    POST /vard/ui   PeerQuery as JSON  ->  the response to that path on the client port
+
+No credentials are passed on, so only paths that need none can be read. A leadership transfer is
+authorized by the member that the browser has called. The peer port may be open to clients, so the
+leader asks that member to confirm it. Status 404 comes from a version before 0.8.0.
+"""
+
+import asyncio
+import contextlib
+from http import HTTPStatus
+from typing import Final
+
+import msgspec
+
+from vard_http._api.common.request import Request, Response, message_response, not_found
+from vard_http._api.http.service import Service
+from vard_http._config.identity import format_id
+from vard_http._dial import http
+from vard_http._replica import ServerReplica
+from vard_http._replica.peer_calls import (
+    PeerMethod,
+    Unreachable,
+    new_nonce,
+)
+from vard_http._ui.access import uncached_json
+from vard_http._util.logger import Logger
+
+log = Logger("ui")
+
+PATH: Final = b"/vard/ui"
+LEADER_PATH: Final = "/ui/leader"
+
+_CONFIRM_PATH: Final = "/ui/leader/confirm"
+"""Version 0.8 sends no nonce, and confirms a transfer with a query for this path."""
+
+_CONFIRM_TIMEOUT_SECONDS: Final = 5.0
+_READABLE: Final = frozenset(
+    {"/ui/status", "/ui/figures", "/debug/vars", "/metrics", "/health", "/v2/members"}
+)
+_MAX_RESPONSE_BYTES: Final = 4 << 20
+
+
+class PeerQuery(msgspec.Struct, frozen=True):
+    cluster: int
+    member: int
+    path: str
+    new_leader: int | None = None
+    sender: int = 0
+    nonce: str = ""
+
+
+RELAY: Final = PeerMethod(PATH, PeerQuery, bytes, _MAX_RESPONSE_BYTES, is_confirmed=True)
+
+
+class PeerRelay:
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._forwarded: list[int | None] = []
+        """Holds the new leader of each transfer that this member is waiting for."""
+
+    async def query(
+        self, member_id: int, path: str, new_leader: int | None = None
+    ) -> tuple[http.Response, bytes] | None:
+        """Returns a member's response and its body, or None. The caller limits the time."""
+        replica = self._service.replica
+        query = PeerQuery(replica.cluster_id, member_id, path, new_leader, replica.me, new_nonce())
+        try:
+            response, body = await replica.calls.exchange(member_id, RELAY, query)
+        except Unreachable:
+            return None
+        return None if response.status == HTTPStatus.NOT_FOUND else (response, body)
+
+    async def forward_transfer(self, to: int | None) -> tuple[http.Response, bytes] | None:
+        """Queries the leader for a transfer that the caller has authorized."""
+        self._forwarded.append(to)
+        try:
+            return await self.query(self._service.replica.leader, LEADER_PATH, to)
+        finally:
+            self._forwarded.remove(to)
+
+    async def handle(self, body: bytes) -> Response:
+        """Serves a query that was posted to PATH."""
+        if (query := RELAY.decode_query(body)) is None:
+            return message_response(400, "Bad Request")
+        replica = self._service.replica
+        if (query.cluster, query.member) != (replica.cluster_id, replica.me):
+            return not_found()
+        if query.path == _CONFIRM_PATH:
+            return uncached_json({}) if query.new_leader in self._forwarded else not_found()
+        if query.path == LEADER_PATH:
+            if not await self._is_confirmed(query, body):
+                return message_response(403, "No member has confirmed the leadership transfer")
+            return await transfer_leadership(replica, query.new_leader)
+        if query.path not in _READABLE:
+            return not_found()
+        return await read_locally(self._service, query.path)
+
+    async def _is_confirmed(self, query: PeerQuery, body: bytes) -> bool:
+        if query.nonce:
+            return await self._service.replica.calls.is_confirmed_by(query.sender, body)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_CONFIRM_TIMEOUT_SECONDS):
+                if reply := await self.query(query.sender, _CONFIRM_PATH, query.new_leader):
+                    response, _ = reply
+                    return response.status == HTTPStatus.OK
+        return False
+
+
+async def read_locally(service: Service, path: str) -> Response:
+    """Returns this member's response to a GET without credentials."""
+    route = service.internal_routes.find(b"GET", path.encode())
+    assert route is not None
+    return await route.call(service, Request(b"GET", path.encode(), b"", {}, b""))
+
+
+async def transfer_leadership(replica: ServerReplica, to: int | None) -> Response:
+    """Transfers the leadership.
+
+    Returns 200 with the new leader, 409 if this member is not the leader, 503 on a timeout.
+    """
+    if not replica.is_leader:
+        return message_response(409, "This member is not the leader")
+    if to != replica.me and not await replica.transfer_leadership(to):
+        return message_response(503, "The leadership transfer timed out")
+    leader = format_id(replica.leader)
+    log.info("leadership transferred at a client's request", to=leader)
+    return uncached_json({"leader": leader})

@@ -1,0 +1,65 @@
+"""Loads the web UI's files from `static/` and adds their security headers."""
+
+from collections.abc import Iterable
+from html import escape
+from importlib.resources import files
+from typing import Final
+
+from vard_http._api.common.request import (
+    Headers,
+    Response,
+)
+from vard_http._gocompat.urls import escape_path
+
+_CONTENT_TYPES: Final = {
+    ".html": b"text/html; charset=utf-8",
+    ".css": b"text/css; charset=utf-8",
+    ".js": b"text/javascript; charset=utf-8",
+    ".svg": b"image/svg+xml",
+}
+_INDEX: Final = b"index.html"
+_MEMBERS_PLACEHOLDER: Final = b"{{members}}"
+
+_CONTENT_SECURITY_POLICY: Final = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self';"
+    " connect-src {}; base-uri 'none'; form-action 'none'; frame-ancestors 'none';"
+    " require-trusted-types-for 'script'; trusted-types 'none'"
+)
+
+
+def index_page(members: Iterable[str], prefix: bytes = b"") -> Response:
+    """Returns index.html with a policy that lets it connect to its origin and to `members`.
+
+    `prefix` is the path at which the API is mounted in another application.
+    """
+    urls = " ".join(members)
+    policy = _CONTENT_SECURITY_POLICY.format(f"'self' {urls}".strip())
+    body = _SOURCES[_INDEX].replace(_MEMBERS_PLACEHOLDER, escape(urls).encode())
+    body = body.replace(b'="/ui/', b'="%b/ui/' % escape(escape_path(prefix).decode()).encode())
+    return Response(200, _headers(_INDEX, (b"Content-Security-Policy", policy.encode())), body)
+
+
+def _headers(name: bytes, *more: tuple[bytes, bytes]) -> Headers:
+    suffix = name[name.rindex(b".") :].decode()
+    return (
+        (b"Cache-Control", b"no-cache"),
+        *more,
+        (b"Content-Type", _CONTENT_TYPES[suffix]),
+        (b"Cross-Origin-Resource-Policy", b"same-origin"),
+        (b"Referrer-Policy", b"no-referrer"),
+        (b"X-Content-Type-Options", b"nosniff"),
+        (b"X-Frame-Options", b"DENY"),
+    )
+
+
+_SOURCES: Final = {
+    file.name.encode(): file.read_bytes()
+    for file in files(__package__).joinpath("static").iterdir()
+}
+
+FILES: Final = {
+    name: Response(200, _headers(name), source)
+    for name, source in _SOURCES.items()
+    if name != _INDEX
+}
+"""Maps the name of each static file except index.html to its response."""

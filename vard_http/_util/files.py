@@ -1,0 +1,118 @@
+"""Writes files atomically and durably, and reads text as editors save it."""
+
+import codecs
+import contextlib
+import os
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import BinaryIO
+
+from vard_http._util import system
+
+
+def to_utf8(content: bytes) -> bytes:
+    """Returns a text file's content as UTF-8 without a byte order mark.
+
+    Notepad may write such a mark, and PowerShell's `>` writes UTF-16 with one. Raises
+    UnicodeDecodeError for invalid UTF-16.
+    """
+    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return content.decode("utf-16").encode()
+    return content.removeprefix(codecs.BOM_UTF8)
+
+
+def fsync_directory(directory: Path) -> None:
+    """Makes the creation, renaming and removal of files in a directory durable."""
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        system.fsync(fd)
+    finally:
+        os.close(fd)
+
+
+def inherit_owner(descriptor: int, directory: Path) -> None:
+    """As root, gives a file that was just created in `directory` to that directory's owner.
+
+    Otherwise one start with sudo would leave files that keep the service from starting. A root
+    that could not use the file afterwards keeps it.
+    """
+    if system.may_manage_all_files():
+        # The file system may refuse, as NFS does. The file is usable anyway.
+        with contextlib.suppress(OSError):
+            owner = directory.stat()
+            if owner.st_uid != 0:
+                os.fchown(descriptor, owner.st_uid, owner.st_gid)
+
+
+def open_or_create(path: str | Path, flags: int, mode: int = 0o600) -> int:
+    """Works like `os.open` with O_CREAT, and applies `inherit_owner` if the file is new.
+
+    An existing name keeps its owner, because it may be a link to any file of root's.
+    """
+    try:
+        descriptor = os.open(path, flags | os.O_CREAT | os.O_EXCL, mode)
+    except FileExistsError:
+        return os.open(path, flags | os.O_CREAT, mode)
+    inherit_owner(descriptor, Path(path).parent)
+    return descriptor
+
+
+def create_file(path: Path) -> None:
+    """Creates an empty file as `open_or_create` does. Raises OSError."""
+    os.close(open_or_create(path, os.O_WRONLY))
+
+
+def create_directory(path: Path, mode: int = 0o700, *, parents_mode: int = 0o777) -> None:
+    """Durably creates what is missing of `path`, with `inherit_owner`. Raises OSError."""
+    if path.is_dir():
+        return
+    if not path.parent.exists():
+        create_directory(path.parent, parents_mode, parents_mode=parents_mode)
+    try:
+        path.mkdir(mode)
+    except FileExistsError:
+        if path.is_dir():  # Another member that shares this parent was faster.
+            return
+        raise
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        inherit_owner(descriptor, path.parent)
+    finally:
+        os.close(descriptor)
+    fsync_directory(path.parent)
+
+
+@contextlib.contextmanager
+def atomic_write(path: Path, *, inherits_owner: bool = True) -> Iterator[BinaryIO]:
+    """Yields a temporary file with mode 0600, which replaces `path` when the block ends.
+
+    If the block raises, `path` is left unchanged. A secret that the directory's owner may not be
+    entitled to needs `inherits_owner=False`. Raises OSError.
+    """
+    handle, name = tempfile.mkstemp(".partial", f".{path.name}.", path.parent)
+    partial = Path(name)
+    try:
+        with open(handle, "w+b") as file:
+            if inherits_owner:
+                inherit_owner(handle, path.parent)
+            yield file
+            file.flush()
+            system.fsync(file.fileno())
+        partial.replace(path)
+    except BaseException:
+        partial.unlink(missing_ok=True)
+        raise
+    fsync_directory(path.parent)
+
+
+def is_present(path: Path) -> bool:
+    """Returns whether `path` exists.
+
+    Raises OSError if it cannot tell. From Python 3.14 on, `Path.exists` then returns False.
+    """
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True

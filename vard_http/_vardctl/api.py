@@ -1,0 +1,75 @@
+"""The flags `--v2` and `--v3`, which choose the API that a command uses.
+
+A command that works with both APIs is written against an interface, such as `Keyspace`. The
+packages `v2` and `v3` implement the interfaces, and `pass_backend` passes the chosen one.
+"""
+
+import functools
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, Final, TypeVar
+
+import click
+
+from vard_http._vardctl.output.console import CommandError, ExitCode, command_error
+from vard_http._vardctl.session import V2, V3, Session
+
+F = TypeVar("F", bound=Callable[..., Any])
+Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
+
+_CHOICE: Final = "vardctl.api"
+"""In click's `meta`, this maps to the context that has the last flag, and that flag's API."""
+
+
+def flagged_api(ctx: click.Context) -> str:
+    """Returns the API of the last `--v2` or `--v3` on the command line, or an empty string."""
+    return str(ctx.meta[_CHOICE][1]) if _CHOICE in ctx.meta else ""
+
+
+def _choose(api: str, ctx: click.Context, _parameter: click.Parameter, given: bool) -> None:
+    if not given:
+        return
+    if _CHOICE in ctx.meta and ctx.meta[_CHOICE][0] is ctx:
+        raise click.UsageError("--v2 and --v3 exclude each other", ctx)
+    ctx.meta[_CHOICE] = (ctx, api)
+    # The session does not exist yet while the global options are parsed.
+    if session := ctx.find_object(Session):
+        session.options = replace(session.options, api=api)
+
+
+def api_flag(api: str, description: str) -> Callable[[F], F]:
+    """Declares the flag that chooses one API. The command finds the choice in its session."""
+    callback = functools.partial(_choose, api)
+    return click.option(
+        f"--v{api}", is_flag=True, expose_value=False, callback=callback, help=description
+    )
+
+
+def api_flags(function: F) -> F:
+    """Declares `--v2` and `--v3`."""
+    function = api_flag(V2, "Use the v2 API, even if v3 is the default.")(function)
+    return api_flag(V3, "Use the v3 API.")(function)
+
+
+v3_only = api_flag(V3, "Has no effect: this command always uses the v3 API.")
+"""Lets a script pass `--v3` to every command."""
+
+
+def pass_backend(v2: Callable[[Session], object], v3: Callable[[Session], object]) -> Decorator:
+    """Declares `--v2` and `--v3`, and passes the chosen backend as the first argument."""
+
+    def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(function)
+        def call(*arguments: Any, **options: Any) -> Any:
+            session = click.get_current_context().find_object(Session)
+            assert session is not None
+            return function(session.select(v2, v3)(session), *arguments, **options)
+
+        return api_flags(call)
+
+    return decorate
+
+
+def needs_api(api: str, feature: str) -> CommandError:
+    """Returns the error for a feature that only one API has."""
+    return command_error(ExitCode.BAD_ARGUMENTS, f"{feature} needs the v{api} API: use --v{api}")

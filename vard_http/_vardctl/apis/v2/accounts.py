@@ -1,0 +1,140 @@
+"""`Accounts` with the v2 API, with the requests and messages of etcdctl."""
+
+from collections.abc import Callable, Container, Sequence
+from http import HTTPStatus
+from typing import Literal, TypeVar
+
+from vard_http._vardctl.apis.accounts import Accounts, Grant
+from vard_http._vardctl.apis.hints import v3_account_hint, v3_auth_hint
+from vard_http._vardctl.output.console import CommandError, ExitCode
+from vard_http.client import ApiError, Response, Role, accounts
+from vard_http.client._tree import path_of, text_of
+from vard_http.client.model import raise_for_status
+from vard_http.client.requests import Call
+
+T = TypeVar("T")
+
+
+class V2Accounts(Accounts):
+    """Manages v2's users and roles. The role guest applies to clients without credentials."""
+
+    name = "v2"
+
+    def is_enabled(self) -> bool:
+        return self._session.admin_call(accounts.auth_enabled())
+
+    def absence_hint(self, kind: Literal["user", "role", "auth"]) -> str:
+        if kind == "auth":
+            return v3_auth_hint(self._session)
+        return v3_account_hint(self._session, kind)
+
+    def namesake_hint(self, user: str) -> str:
+        return v3_account_hint(self._session, "user", user)
+
+    def enable(self) -> None:
+        self._session.admin_call(accounts.enable_auth())
+
+    def disable(self) -> None:
+        self._session.admin_call(accounts.disable_auth())
+
+    def users(self) -> Sequence[str]:
+        return [user.name for user in self._session.admin_call(accounts.users())]
+
+    def roles_by_user(self, only: Container[str] | None = None) -> dict[str, Sequence[str]]:
+        """Reads the list of users, because reading one fails if a role of it has been removed."""
+        users = self._session.admin_call(accounts.users())
+        return {user.name: user.roles for user in users if only is None or user.name in only}
+
+    def roles_of(self, user: str) -> Sequence[str]:
+        return self._call_about("user", user, accounts.user(user)).roles
+
+    def add_user(self, name: str, password: str) -> None:
+        self._session.admin_call(accounts.add_user(name, password))
+
+    def remove_user(self, name: str) -> None:
+        self._call_about("user", name, accounts.remove_user(name))
+
+    def change_password(self, name: str, password: str) -> None:
+        request = accounts.change_password(name, password).request
+        if not self._session.admin_call(Call(request, _user_existed, final=True)):
+            # The request has created the user. etcdctl then fails with an empty message.
+            raise CommandError(ExitCode.BAD_ARGUMENTS, "")
+
+    def grant_roles(self, user: str, roles: Sequence[str]) -> None:
+        self._call_about("user", user, accounts.grant_roles(user, roles))
+
+    def revoke_roles(self, user: str, roles: Sequence[str]) -> None:
+        self._call_about("user", user, accounts.revoke_roles(user, roles))
+
+    def roles(self) -> Sequence[str]:
+        listed = self._session.admin_call(accounts.roles(), detailed_statuses=())
+        return [role.name for role in listed]
+
+    def role(self, name: str) -> Role:
+        return self._call_about("role", name, accounts.role(name))
+
+    def add_role(self, name: str) -> None:
+        if any(existing.name == name for existing in self._session.admin_call(accounts.roles())):
+            raise CommandError(ExitCode.BAD_ARGUMENTS, f"Role {name} already exists")
+        self._session.admin_call(accounts.add_role(name))
+
+    def remove_role(self, name: str) -> None:
+        self._call_about("role", name, accounts.remove_role(name))
+
+    def _call_about(self, kind: Literal["user", "role"], name: str, call: Call[T]) -> T:
+        """Adds a hint to the error for a user or role that only v3 has."""
+        try:
+            return self._session.admin_call(call)
+        except CommandError as error:
+            cause = error.__cause__
+            is_missing = isinstance(cause, ApiError) and cause.status == HTTPStatus.NOT_FOUND
+            if is_missing and (hint := v3_account_hint(self._session, kind, name)):
+                error.message = f"{error.message}\n{hint}"
+            raise
+
+    def check_pattern(self, pattern: str) -> None:
+        canonical = text_of(path_of(pattern))
+        if pattern.endswith("/") and canonical != "/":
+            canonical += "/"
+        if canonical != pattern:
+            reason = f"Not canonical path; please use `--path={canonical}`"
+            raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
+
+    def grant(self, role: str, pattern: str, *, read: bool, write: bool) -> bool:
+        return self._change(accounts.grant_permissions, role, pattern, read, write)
+
+    def revoke(self, role: str, pattern: str, *, read: bool, write: bool) -> bool:
+        return self._change(accounts.revoke_permissions, role, pattern, read, write)
+
+    def access(self, user: str, key: str) -> tuple[Sequence[str], list[Grant]] | None:
+        client = self._session.client
+        if not client.auth_enabled():
+            return None
+        path = text_of(path_of(key))
+        roles = client.user(user).roles if user else ("guest",)
+        grants = []
+        for role in map(client.role, roles):
+            for operation, patterns in (("read", role.read), ("write", role.write)):
+                for pattern in patterns:
+                    is_prefix = pattern.endswith("*")
+                    matches = path.startswith(pattern[:-1]) if is_prefix else path == pattern
+                    grants.append(Grant(role.name, [operation], pattern, matches))
+        return roles, grants
+
+    def _change(
+        self,
+        build_call: Callable[..., Call[Role]],
+        role: str,
+        pattern: str,
+        read: bool,
+        write: bool,
+    ) -> bool:
+        before = self.role(role)
+        call = build_call(role, read=[pattern] if read else [], write=[pattern] if write else [])
+        return self._session.admin_call(call) != before
+
+
+def _user_existed(response: Response) -> bool:
+    """Returns whether the request updated a user instead of creating one. Raises ApiError."""
+    raise_for_status(response)
+    return response.status == HTTPStatus.OK

@@ -1,0 +1,250 @@
+"""`Keyspace` with the v2 API, sending the same requests as etcdctl."""
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from http import HTTPStatus
+
+from vard_http._undo.plan import Past
+from vard_http._vardctl.api import needs_api
+from vard_http._vardctl.apis.events import KeyEvent, Node
+from vard_http._vardctl.apis.hints import v3_key_hint
+from vard_http._vardctl.apis.keyspace import (
+    Conditions,
+    Keyspace,
+    KeyState,
+    Moment,
+    Outline,
+    Scope,
+)
+from vard_http._vardctl.apis.recent_writes import v3_history_hint
+from vard_http._vardctl.apis.times import read_past_at
+from vard_http._vardctl.apis.v2.history import past_of_subtree
+from vard_http._vardctl.apis.v2.trailing_slash import call_for_key
+from vard_http._vardctl.apis.v2.watching import watch_events
+from vard_http._vardctl.output.console import (
+    CommandError,
+    ExitCode,
+    command_error,
+    echo_error,
+    explain,
+    from_client_error,
+)
+from vard_http._vardctl.session import V3, Session
+from vard_http.client import ApiError, ClientError, KeyNotFound, Response, Result, history, keys
+from vard_http.client._tree import REPLACEMENT_CHARACTER, path_of, text_of, tree_of
+from vard_http.client.model import raise_for_status
+from vard_http.client.requests import Call, raw
+
+
+class EmptyResponse(CommandError):
+    """The response has no body."""
+
+
+@contextmanager
+def hinting_at_v3(session: Session, key: str) -> Iterator[None]:
+    """Adds a hint to the error for a missing key, or for a server without v2, if v3 has the key."""
+    try:
+        yield
+    except (KeyNotFound, ApiError) as error:
+        if isinstance(error, ApiError) and error.status != HTTPStatus.NOT_FOUND:
+            raise
+        hint = v3_key_hint(session, key)
+        reason = f"{error}{hint}" if hint else explain(error)
+        raise command_error(ExitCode.SERVER_ERROR, reason) from error
+
+
+class V2Keyspace(Keyspace):
+    """Presents a tree of directories and keys, in which each node can have a TTL."""
+
+    name = "v2"
+
+    def check_arguments(self, arguments: Sequence[str], count: int) -> None:
+        """Accepts extra arguments, because etcdctl ignores them."""
+
+    def normalize(self, key: str) -> str:
+        """Resolves `.`, `..` and repeated slashes, as Go's `path.Clean` does."""
+        return text_of(path_of(key))
+
+    def miss_hint(self, key: str) -> str:
+        return v3_key_hint(self._session, key)
+
+    def history_hint(self, key: str, since: Moment) -> str:
+        return v3_history_hint(self._session, key, since)
+
+    def get(self, key: str, *, quorum: bool, sort: bool) -> KeyEvent:
+        event = self.listing(key, recursive=False, sort=sort, quorum=quorum)
+        if event.node.get("dir"):
+            reason = f"{event.node.get('key', '')}: is a directory"
+            raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
+        return event
+
+    def get_prefix(self, prefix: str) -> Iterator[KeyEvent]:
+        raise needs_api(V3, "--prefix")
+
+    def listing(self, key: str, *, recursive: bool, sort: bool, quorum: bool) -> KeyEvent:
+        call = keys.get(self.normalize(key), recursive=recursive, sorted=sort, quorum=quorum)
+        return self.send(key, call)
+
+    def list_names(
+        self, key: str, *, recursive: bool, sort: bool, quorum: bool, slash: bool
+    ) -> Iterator[str]:
+        node = self.listing(key, recursive=recursive, sort=sort, quorum=quorum).node
+        return _names_below(node, slash) if node.get("dir") else iter([node["key"]])
+
+    def complete(self, incomplete: str) -> list[str]:
+        prefix = "/" + incomplete.lstrip("/")
+        directory = prefix.rpartition("/")[0] + "/"
+        nodes = self._read(directory, keys.get(directory, sorted=True)).node.nodes
+        names = (f"{node.key}/" if node.dir else node.key for node in nodes)
+        matches = [name for name in names if name.startswith(prefix)]
+        with_leading_slash = not incomplete or incomplete.startswith("/")
+        return matches if with_leading_slash else [name[1:] for name in matches]
+
+    def outline(self, key: str, *, values: bool, quorum: bool) -> Outline:
+        root = path_of(key)
+        with hinting_at_v3(self._session, key):
+            result = self._read(key, keys.get(text_of(root), recursive=True, quorum=quorum))
+        return Outline(root, tree_of(result.node))
+
+    def with_objects(self, names: Iterator[str]) -> Iterator[tuple[str, str]]:
+        raise needs_api(V3, "-l")
+
+    def scan(self, under: str, text: str) -> Iterator[tuple[bytes, bytes]]:
+        tree = tree_of(self._read(under, keys.get(self.normalize(under), recursive=True)).node)
+        for path, entry in sorted(tree.items()):
+            if entry.value is not None:
+                yield path, entry.value
+
+    def put(
+        self, key: str, value: str, conditions: Conditions, *, ttl: int | None, lease: int = 0
+    ) -> KeyEvent:
+        if lease:
+            raise needs_api(V3, "--lease")
+        call = keys.set(
+            self.normalize(key),
+            value,
+            ttl=ttl,
+            prev_value=conditions.value,
+            prev_index=conditions.modified_index,
+            prev_exist=conditions.exists,
+        )
+        return self.send(key, call)
+
+    def append(self, directory: str, value: str, ttl: int | None) -> KeyEvent:
+        return self.send(directory, keys.create_in_order(self.normalize(directory), value, ttl=ttl))
+
+    def delete(
+        self, key: str, scope: Scope, conditions: Conditions, *, directory: bool
+    ) -> KeyEvent:
+        call = keys.delete(
+            self.normalize(key),
+            recursive=_is_recursive(scope),
+            dir=directory,
+            prev_value=conditions.value,
+            prev_index=conditions.modified_index,
+        )
+        return self.send(key, call)
+
+    def watch(self, key: str, scope: Scope, after_index: int) -> Iterator[KeyEvent]:
+        recursive = _is_recursive(scope)
+        if (hint := self.miss_hint(key)) and self._has_nothing_at(key):
+            echo_error(f"There are no keys here in v2{hint}")
+        with self._errors_of_etcdctl(key):
+            yield from watch_events(
+                self._session,
+                self.normalize(key),
+                recursive=recursive,
+                after_index=max(after_index, 0),
+                may_add_slash=key.endswith("/"),
+            )
+
+    def _has_nothing_at(self, key: str) -> bool:
+        try:
+            node = self._session.client.get(self.normalize(key)).node
+        except ClientError as error:
+            return isinstance(error, KeyNotFound)
+        return node.dir and not node.nodes
+
+    def read(self, key: str) -> KeyState:
+        read_at = time.monotonic()
+        try:
+            node = self._session.client.get(self.normalize(key), quorum=True).node
+        except KeyNotFound:
+            return KeyState()
+        if node.dir:
+            return KeyState(None, node.modified_index, node.ttl, read_at, is_directory=True)
+        value = raw(node.value or "")
+        is_exact = REPLACEMENT_CHARACTER not in value
+        return KeyState(value, node.modified_index, node.ttl, read_at, is_exact=is_exact)
+
+    def compare_and_swap(self, key: str, expected: KeyState, value: bytes, ttl: int | None) -> int:
+        result = self._session.client.set(
+            self.normalize(key),
+            text_of(value),
+            ttl=ttl or _remaining_ttl(expected),
+            prev_index=expected.index or None,
+            prev_exist=None if expected.index else False,
+        )
+        return result.node.modified_index
+
+    def compare_and_delete(self, key: str, expected: KeyState) -> None:
+        self._session.client.delete(self.normalize(key), prev_index=expected.index)
+
+    def changes(self, key: str, before: int | None) -> list[history.Change]:
+        # The member needs the slash for a permission such as /shop/*.
+        name = self.normalize(key).rstrip("/") + "/" if key.endswith("/") else self.normalize(key)
+        return self._session.client.call(history.changes(name, before=before))
+
+    def past(self, key: str, moment: Moment, scope: Scope = Scope.KEY) -> Past:
+        if scope is Scope.PREFIX:
+            raise needs_api(V3, "--prefix")
+        path = self.normalize(key)
+        read = partial(past_of_subtree, self._session, path)
+        return read_past_at(self._session.client.call, 2, raw(path), moment, read)
+
+    def _read(self, key: str, call: Call[Result]) -> Result:
+        return call_for_key(self._session.client.call, call, key)
+
+    def _exchange(self, call: Call[Result]) -> Response:
+        """Returns the raw response, whose JSON is needed to print the same fields as etcdctl."""
+        response = self._session.cluster.call(Call(call.request, lambda response: response))
+        raise_for_status(response)
+        return response
+
+    def send(self, key: str, call: Call[Result]) -> KeyEvent:
+        """Sends a request about `key` and returns the event. Raises CommandError."""
+        with self._errors_of_etcdctl(key):
+            response = call_for_key(self._exchange, call, key)
+            if not response.body.strip():
+                raise EmptyResponse(ExitCode.SERVER_ERROR, "Error:  the response is empty")
+            return KeyEvent.from_response(response)
+
+    @contextmanager
+    def _errors_of_etcdctl(self, key: str) -> Iterator[None]:
+        """Turns a ClientError into a CommandError with status 4, even if no member responds."""
+        try:
+            with hinting_at_v3(self._session, key):
+                yield
+        except ClientError as error:
+            raise from_client_error(error, unavailable_status=ExitCode.SERVER_ERROR) from error
+
+
+def _is_recursive(scope: Scope) -> bool:
+    if scope is Scope.PREFIX:
+        raise needs_api(V3, "--prefix")
+    return scope is Scope.SUBTREE
+
+
+def _names_below(directory: Node, slash: bool) -> Iterator[str]:
+    for node in directory.get("nodes") or ():
+        yield node["key"] + ("/" if slash and node.get("dir") else "")
+        yield from _names_below(node, slash)
+
+
+def _remaining_ttl(state: KeyState) -> int | None:
+    """Returns the TTL that is left now. A write without a TTL would make the key permanent."""
+    if state.ttl is None:
+        return None
+    return max(1, round(state.ttl - (time.monotonic() - state.read_at)))

@@ -1,0 +1,4 @@
+"""Defines the commands that administer members, users and storage.
+
+Start with members.py.
+"""

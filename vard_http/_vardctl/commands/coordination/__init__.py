@@ -1,0 +1,4 @@
+"""Defines the commands for locks, elections and leases.
+
+Start with lock.py.
+"""

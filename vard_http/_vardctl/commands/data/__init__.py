@@ -1,0 +1,4 @@
+"""Defines the commands on keys, subtrees and their history.
+
+Start with keys.py.
+"""

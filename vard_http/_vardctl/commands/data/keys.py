@@ -1,0 +1,267 @@
+"""The commands that read and write keys, such as `get` and `set`.
+
+With the v2 API they behave as etcdctl's commands do.
+"""
+
+from collections.abc import Sequence
+from itertools import repeat
+from typing import Final
+
+import click
+
+from vard_http._util.formatting import pluralize, printable_path
+from vard_http._vardctl.apis.backends import pass_keyspace
+from vard_http._vardctl.apis.events import print_event
+from vard_http._vardctl.apis.keyspace import Conditions, Keyspace
+from vard_http._vardctl.apis.v3.keyspace import V3Keyspace
+from vard_http._vardctl.goflags import GO_INT, GoCommand
+from vard_http._vardctl.options import (
+    LEASE_ID,
+    first_key,
+    positional,
+    prefix_option,
+    read_value,
+    scope_of,
+    show_secrets_option,
+    ttl_option,
+)
+from vard_http._vardctl.output.console import ExitCode, command_error, echo, echo_error
+from vard_http._vardctl.session import Session, pass_session
+from vard_http.client.requests import raw
+
+_UINT64_MODULUS: Final = 1 << 64
+
+_sort_option = click.option("--sort", is_flag=True, help="Sort the result by key.")
+_quorum_option = click.option(
+    "--quorum", "-q", is_flag=True, help="Read through a quorum, so that the result is not stale."
+)
+
+
+@click.command(cls=GoCommand)
+@_sort_option
+@_quorum_option
+@prefix_option
+@click.option("--decode", is_flag=True, help="Show Kubernetes objects as YAML. It implies --v3.")
+@show_secrets_option
+@positional("KEY")
+@pass_keyspace
+@pass_session
+def get(
+    session: Session,
+    keyspace: Keyspace,
+    sort: bool,
+    quorum: bool,
+    prefix: bool,
+    decode: bool,
+    show_secrets: bool,
+    arguments: Sequence[str],
+) -> None:
+    """Show the value of a key.
+
+    With --prefix, each key is printed on the line before its value. On a terminal, a Kubernetes
+    object in protobuf is shown by its kind, namespace and name.
+    """
+    keyspace.check_arguments(arguments, 1)
+    key = first_key(arguments)
+    if decode:
+        _print_decoded(session, key, prefix=prefix, show_secrets=show_secrets)
+        return
+    if not prefix:
+        print_event(session, keyspace.get(key, quorum=quorum, sort=sort))
+        return
+    for event in keyspace.get_prefix(key):
+        if session.options.output == "simple":
+            echo(event.node["key"])
+        print_event(session, event)
+
+
+def _print_decoded(session: Session, key: str, *, prefix: bool, show_secrets: bool) -> None:
+    from vard_http._kubernetes.display import render  # this is slow to import
+
+    if session.options.output != "simple":
+        other = "--json" if session.options.json else f"--output {session.options.output}"
+        reason = f"--decode prints YAML, so it excludes {other}"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+    keyspace = V3Keyspace(session)
+    events = keyspace.get_prefix(key) if prefix else [keyspace.get(key, quorum=True, sort=False)]
+    for event in events:
+        node = event.node
+        if prefix:
+            echo(f"--- # {printable_path(raw(node['key']))}")
+        if "object" in node:
+            echo(
+                render(raw(node["value"]), node["modifiedIndex"], show_secrets=show_secrets), end=""
+            )
+        else:
+            print_event(session, event)
+
+
+@click.command(cls=GoCommand)
+@_sort_option
+@click.option("--recursive", "-r", is_flag=True, help="List subdirectories too.")
+@click.option("-p", "slash", is_flag=True, help="Append a slash to directories.")
+@click.option("-l", "long", is_flag=True, help="Name the Kubernetes object in each key (v3 only).")
+@_quorum_option
+@positional("[KEY]")
+@pass_keyspace
+@pass_session
+def ls(
+    session: Session,
+    keyspace: Keyspace,
+    sort: bool,
+    recursive: bool,
+    slash: bool,
+    long: bool,
+    quorum: bool,
+    arguments: Sequence[str],
+) -> None:
+    """List a directory.
+
+    In v3, the slashes in keys are shown as directories.
+    """
+    keyspace.check_arguments(arguments, 1)
+    key = arguments[0] if arguments else ""
+    if session.options.output != "simple":
+        event = keyspace.listing(key, recursive=recursive, sort=sort, quorum=quorum)
+        print_event(session, event)
+        if event.node.get("dir") and not event.node.get("nodes"):
+            keyspace.explain_empty_result(key)
+        return
+    is_empty = True
+    names = keyspace.list_names(key, recursive=recursive, sort=sort, quorum=quorum, slash=slash)
+    for name, summary in keyspace.with_objects(names) if long else zip(names, repeat("")):
+        is_empty = False
+        echo(f"{name}  {printable_path(raw(summary))}" if summary else name)
+    if is_empty:
+        keyspace.explain_empty_result(key)
+
+
+@click.command("set", cls=GoCommand)
+@ttl_option
+@click.option("--lease", type=LEASE_ID, metavar="ID", help="Attach the key to a lease (v3 only).")
+@click.option(
+    "--swap-with-value",
+    "prev_value",
+    metavar="VALUE",
+    default="",
+    help="Write only if this is the current value.",
+)
+@click.option(
+    "--swap-with-index",
+    "prev_index",
+    type=GO_INT,
+    metavar="INDEX",
+    default=0,
+    help="Write only if this is the key's modified index.",
+)
+@positional("KEY [VALUE]")
+@pass_keyspace
+@pass_session
+def set_key(
+    session: Session,
+    keyspace: Keyspace,
+    ttl: int | None,
+    lease: int | None,
+    prev_value: str,
+    prev_index: int,
+    arguments: Sequence[str],
+) -> None:
+    """Set the value of a key.
+
+    If VALUE is omitted, it is read from standard input. Use `set -- KEY VALUE` if VALUE starts with
+    a dash.
+    """
+    if ttl and lease:
+        raise command_error(ExitCode.BAD_ARGUMENTS, "give either --ttl or --lease")
+    key, value = _key_and_value(keyspace, arguments)
+    conditions = _conditions(prev_value, prev_index)
+    print_event(session, keyspace.put(key, value, conditions, ttl=ttl, lease=lease or 0))
+
+
+@click.command(cls=GoCommand)
+@click.option(
+    "--in-order", is_flag=True, help="Create an in-order key in the directory KEY (v2 only)."
+)
+@ttl_option
+@positional("KEY [VALUE]")
+@pass_keyspace
+@pass_session
+def mk(
+    session: Session, keyspace: Keyspace, in_order: bool, ttl: int | None, arguments: Sequence[str]
+) -> None:
+    """Create a key that does not exist yet.
+
+    If VALUE is omitted, it is read from standard input.
+    """
+    key, value = _key_and_value(keyspace, arguments)
+    if in_order:
+        print_event(session, keyspace.append(key, value, ttl))
+    else:
+        print_event(session, keyspace.put(key, value, Conditions(exists=False), ttl=ttl))
+
+
+@click.command(cls=GoCommand)
+@ttl_option
+@positional("KEY [VALUE]")
+@pass_keyspace
+@pass_session
+def update(session: Session, keyspace: Keyspace, ttl: int | None, arguments: Sequence[str]) -> None:
+    """Set the value of an existing key.
+
+    If VALUE is omitted, it is read from standard input.
+    """
+    key, value = _key_and_value(keyspace, arguments)
+    print_event(session, keyspace.put(key, value, Conditions(exists=True), ttl=ttl))
+
+
+@click.command(cls=GoCommand)
+@click.option("--dir", "directory", is_flag=True, help="Also remove an empty directory.")
+@click.option("--recursive", "-r", is_flag=True, help="Also remove a directory and its contents.")
+@click.option(
+    "--with-value",
+    "prev_value",
+    metavar="VALUE",
+    default="",
+    help="Remove only if this is the current value.",
+)
+@click.option(
+    "--with-index",
+    "prev_index",
+    type=GO_INT,
+    metavar="INDEX",
+    default=0,
+    help="Remove only if this is the key's modified index.",
+)
+@prefix_option
+@positional("KEY")
+@pass_keyspace
+@pass_session
+def rm(
+    session: Session,
+    keyspace: Keyspace,
+    directory: bool,
+    recursive: bool,
+    prev_value: str,
+    prev_index: int,
+    prefix: bool,
+    arguments: Sequence[str],
+) -> None:
+    """Remove a key or a directory."""
+    keyspace.check_arguments(arguments, 1)
+    scope = scope_of(recursive=recursive, prefix=prefix)
+    conditions = _conditions(prev_value, prev_index)
+    event = keyspace.delete(first_key(arguments), scope, conditions, directory=directory)
+    print_event(session, event)
+    if "deleted" in event.node and not session.wants_json():
+        echo_error(f"{pluralize(event.node['deleted'], 'key', 'keys')} deleted")
+
+
+def _key_and_value(keyspace: Keyspace, arguments: Sequence[str]) -> tuple[str, str]:
+    keyspace.check_arguments(arguments, 2)
+    return first_key(arguments), read_value(arguments)
+
+
+def _conditions(value: str, index: int) -> Conditions:
+    """Converts the flags. etcdctl casts the index to uint64, and treats "" and 0 as no
+    condition."""
+    return Conditions(value or None, index % _UINT64_MODULUS or None)

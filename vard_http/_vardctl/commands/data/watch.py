@@ -1,0 +1,156 @@
+"""The commands `watch` and `exec-watch`."""
+
+import os
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+
+import click
+
+from vard_http._gocompat.govalues import quote
+from vard_http._vardctl.apis.backends import pass_keyspace
+from vard_http._vardctl.apis.events import KeyEvent, print_event
+from vard_http._vardctl.apis.keyspace import Keyspace
+from vard_http._vardctl.goflags import GO_INT, GoCommand
+from vard_http._vardctl.options import first_key, positional, prefix_option, scope_of
+from vard_http._vardctl.output.console import (
+    CommandError,
+    ExitCode,
+    command_error,
+    echo,
+    echo_error,
+    interruptible,
+)
+from vard_http._vardctl.output.objects import preview
+from vard_http._vardctl.session import Session, pass_session
+from vard_http.client.requests import raw
+
+_after_index_option = click.option(
+    "--after-index",
+    type=GO_INT,
+    metavar="INDEX",
+    default=0,
+    help="Start with the first change after this index or revision.",
+)
+_recursive_option = click.option(
+    "--recursive", "-r", is_flag=True, help="Also watch all keys below KEY."
+)
+
+
+@click.command(cls=GoCommand)
+@click.option("--forever", "-f", is_flag=True, help="Keep watching until Ctrl-C.")
+@_after_index_option
+@_recursive_option
+@prefix_option
+@positional("KEY")
+@pass_keyspace
+@pass_session
+def watch(
+    session: Session,
+    keyspace: Keyspace,
+    forever: bool,
+    after_index: int,
+    recursive: bool,
+    prefix: bool,
+    arguments: Sequence[str],
+) -> None:
+    """Wait for a key to change, and show the change.
+
+    On a terminal, each line also has the time and the previous value. In a pipe, or with an
+    `--output` other than simple, the output is the same as etcdctl's.
+    """
+    keyspace.check_arguments(arguments, 1)
+    key = first_key(arguments)
+    scope = scope_of(recursive=recursive, prefix=prefix)
+    interactive = sys.stdout.isatty() and session.options.output == "simple"
+    start_index = None
+    with interruptible():
+        for event in keyspace.watch(key, scope, after_index):
+            if start_index is None:
+                start_index = event.index
+            if interactive:
+                echo(_format_change(event, start_index))
+            if event.node.get("dir"):
+                continue  # etcdctl neither prints a change of a directory nor exits after one
+            if not interactive:
+                if (recursive or prefix) and not session.options.json:
+                    echo(f"[{event.action}] {event.node['key']}")
+                print_event(session, event)
+            if not forever:
+                return
+
+
+def _format_change(event: KeyEvent, start_index: int) -> str:
+    """Returns a change as one line. Changes up to `start_index` are replayed and have no time."""
+    node = event.node
+    when = time.strftime("%H:%M:%S") if node["modifiedIndex"] > start_index else "earlier "
+    value_width = shutil.get_terminal_size().columns // 3
+    line = f"{when}  {event.action:<6}  {node['key']}"
+    if node.get("dir"):
+        line += "/"
+    if node.get("value") is not None:
+        line += f" = {preview(raw(node['value']), value_width)}"
+    previous_value = (event.prev_node or {}).get("value")
+    if previous_value:
+        line += f"  (was {preview(raw(previous_value), value_width)})"
+    return line
+
+
+@click.command("exec-watch", cls=GoCommand)
+@_after_index_option
+@_recursive_option
+@prefix_option
+@positional("KEY -- COMMAND [ARGUMENT]...")
+@pass_keyspace
+def exec_watch(
+    keyspace: Keyspace, after_index: int, recursive: bool, prefix: bool, arguments: Sequence[str]
+) -> None:
+    """Run a command for every change of a key.
+
+    The command receives the change in ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and
+    ETCD_WATCH_MODIFIED_INDEX. Commands run concurrently. As with etcdctl, the key may also be the
+    last argument, without `--`.
+    """
+    if len(arguments) < 2:
+        raise command_error(ExitCode.BAD_ARGUMENTS, "key and command to exec required")
+    if "--" in arguments[1:]:
+        key = first_key(arguments)
+        command = arguments[2:]
+    else:
+        key = first_key(arguments[-1:])
+        command = arguments[:-1]
+    scope = scope_of(recursive=recursive, prefix=prefix)
+    running: list[subprocess.Popen[bytes]] = []
+    with interruptible():
+        for event in keyspace.watch(key, scope, after_index):
+            node = event.node
+            if node.get("dir"):
+                echo_error(f"Ignored dir {node.get('key', '')} change")
+                continue
+            if "\0" in node.get("key", "") + (node.get("value") or ""):
+                echo_error(f"Ignored change of {node['key']}: a variable cannot hold a zero byte")
+                continue
+            environment = {
+                **os.environ,
+                "ETCD_WATCH_ACTION": event.action,
+                "ETCD_WATCH_MODIFIED_INDEX": str(node.get("modifiedIndex", 0)),
+                "ETCD_WATCH_KEY": node.get("key", ""),
+                "ETCD_WATCH_VALUE": node.get("value") or "",
+            }
+            # Polling reaps the commands that have exited, so that no zombies accumulate.
+            running = [process for process in running if process.poll() is None]
+            running.append(_start_command(command, environment))
+
+
+def _start_command(command: Sequence[str], environment: dict[str, str]) -> subprocess.Popen[bytes]:
+    """Starts the command. Raises CommandError with the message of Go's os/exec."""
+    program = command[0]
+    try:
+        return subprocess.Popen(command, stdin=subprocess.DEVNULL, env=environment)
+    except OSError as error:
+        reason = f"fork/exec {program}: {(error.strerror or str(error)).lower()}"
+        if isinstance(error, FileNotFoundError) and "/" not in program:
+            reason = f"exec: {quote(program)}: executable file not found in $PATH"
+        raise CommandError(ExitCode.BAD_ARGUMENTS, reason) from error

@@ -1,0 +1,4 @@
+"""Defines the commands that observe or measure a cluster.
+
+Start with status.py.
+"""

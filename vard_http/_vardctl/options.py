@@ -1,0 +1,123 @@
+"""The options and positional arguments that several commands share."""
+
+import sys
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
+
+import click
+
+from vard_http._command_line.seconds import Seconds
+from vard_http._vardctl.apis.keyspace import Scope
+from vard_http._vardctl.apis.v3.leases import parse_lease
+from vard_http._vardctl.completion import complete_key
+from vard_http._vardctl.goflags import GO_INT, GoValue
+from vard_http._vardctl.output.console import CommandError, ExitCode, command_error
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+ArgumentParser = Callable[[Sequence[str]], Any]
+"""Validates all positional arguments of a command and returns the value that the command gets."""
+
+output_option = click.option("--output", "-o", metavar="FORMAT", hidden=True)
+"""Is kept for the commands that had it before there was `--json`."""
+
+yes_option = click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
+
+show_secrets_option = click.option(
+    "--show-secrets", is_flag=True, help="Show the content of Kubernetes Secrets."
+)
+
+# Like etcdctl, this treats zero and negative values as no TTL.
+ttl_option = click.option(
+    "--ttl",
+    type=Seconds(GO_INT),
+    metavar="SECONDS",
+    default=0,
+    callback=lambda _ctx, _parameter, ttl: ttl if ttl > 0 else None,
+    help="Time to live.",
+)
+
+prefix_option = click.option(
+    "--prefix", is_flag=True, help="Select all keys that begin with KEY (v3 only)."
+)
+
+subtree_option = click.option(
+    "--recursive",
+    "-r",
+    is_flag=True,
+    help="Select both KEY and the keys below it, as `rm -r` does.",
+)
+
+LEASE_ID = GoValue("lease", parse_lease)
+"""Accepts a lease ID in hexadecimal."""
+
+
+def scope_of(*, recursive: bool, prefix: bool) -> Scope:
+    """Returns the scope that the flags `--recursive` and `--prefix` select."""
+    if prefix:
+        return Scope.PREFIX
+    return Scope.SUBTREE if recursive else Scope.KEY
+
+
+def optional_value_option(*names: str, **settings: Any) -> Callable[[F], F]:
+    """Declares an option that has no effect if it is last or is followed by another option.
+
+    Scripts can therefore write `--timeout $SECONDS` with an empty variable. click behaves this way
+    for an option that has `is_flag=False` and no default.
+    """
+    return click.option(*names, is_flag=False, **settings)
+
+
+def positional(
+    metavar: str, parse: ArgumentParser = tuple, name: str = "arguments"
+) -> Callable[[F], F]:
+    """Declares the positional arguments of an etcdctl command.
+
+    click would report a wrong number of arguments in its own words. To keep etcdctl's messages,
+    one click argument collects them all, and the command receives `parse(arguments)` as `name`.
+    """
+    return click.argument(
+        name,
+        nargs=-1,
+        type=click.UNPROCESSED,
+        metavar=metavar,
+        shell_complete=complete_key if "KEY" in metavar else None,
+        expose_value=bool(metavar),
+        callback=lambda _ctx, _parameter, arguments: parse(arguments),
+    )
+
+
+def exact_arguments(message: str, count: int = 1) -> ArgumentParser:
+    """Returns a parser that fails with `message` unless there are exactly `count` arguments.
+
+    The parser returns a single argument as a string, and several as a sequence.
+    """
+
+    def parse(arguments: Sequence[str]) -> str | Sequence[str]:
+        if len(arguments) != count:
+            raise CommandError(ExitCode.BAD_ARGUMENTS, message)
+        return arguments[0] if count == 1 else arguments
+
+    return parse
+
+
+def no_arguments(function: F) -> F:
+    """Makes an etcdctl command reject positional arguments with etcdctl's message."""
+    return positional("", exact_arguments("No arguments accepted", count=0))(function)
+
+
+def first_key(arguments: Sequence[str]) -> str:
+    """Returns the first argument as the key. Raises CommandError if there is none."""
+    if not arguments:
+        raise command_error(ExitCode.BAD_ARGUMENTS, "key required")
+    return arguments[0]
+
+
+def read_value(arguments: Sequence[str]) -> str:
+    """Returns the argument after the key, or else all of standard input. Raises CommandError."""
+    if len(arguments) > 1:
+        return arguments[1]
+    value = sys.stdin.buffer.read().decode(errors="surrogateescape")
+    if not value:
+        raise command_error(ExitCode.BAD_ARGUMENTS, "value required")
+    return value
