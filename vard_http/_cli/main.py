@@ -1,7 +1,7 @@
 """The `vard-http` command: it runs a subcommand, or else a member or a proxy.
 
 Subcommands and the proxy are imported only when they are used, so that a member starts sooner.
-The server's own flags have etcd's syntax and are parsed in config/.
+The server's own flags have etcd's syntax and are parsed in _config/.
 """
 
 import os

@@ -1,6 +1,6 @@
 """Erases purged key history from this member's database file.
 
-A purge (statemachine/purges.py) only hides old values. Their bytes can remain in several places:
+A purge (_statemachine/purges.py) only hides old values. Their bytes can remain in several places:
 
 | place | how it is erased |
 | --- | --- |

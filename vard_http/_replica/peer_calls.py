@@ -1,7 +1,8 @@
 """Calls from member to member: a POST with JSON to the peer port.
 
 Every call names its cluster, its incarnation and its addressee in headers. A receiver that differs
-responds with 421 (`httpapi/peers.py`). Versions before 0.9.0 neither send nor check these headers.
+responds with 421 (`_api/http/peers.py`). Versions before 0.9.0 neither send nor check these
+headers.
 
 Without peer TLS, anyone may reach the peer port. A call that acts for an authorized client is
 therefore *confirmed*: the receiver posts its body back to the sender, at a peer URL from the log,

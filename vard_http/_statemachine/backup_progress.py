@@ -17,7 +17,7 @@ class Origin(NamedTuple):
 
 
 class BackupProgress(msgspec.Struct, frozen=True, kw_only=True):
-    """The body of the command. backup/continuous/pieces.py explains timelines and chains."""
+    """The body of the command. _backup/continuous/pieces.py explains timelines and chains."""
 
     cluster_id: int = 0
     """A restored cluster finds another ID than its own here, and starts a new timeline."""

@@ -1,6 +1,6 @@
 """`Machine`, the interface between the Raft loop and the replicated state.
 
-The loop (`replica/cycle/loop.py`) treats commands and outcomes as opaque. A command is anything
+The loop (`_replica/cycle/loop.py`) treats commands and outcomes as opaque. A command is anything
 that the machine can encode and apply, and an outcome is whatever the machine returns for the
 proposer.
 """

@@ -2,7 +2,7 @@
 
 Applying a purge hides the affected changes immediately. It also drops v2's recent events, which
 hold old values too. Each member then erases the bytes from its own file
-(replica/maintenance/history_erasure.py).
+(_history/erasure.py).
 
 Every snapshot includes the purges. So a member that was down receives them either way, from the log
 or from a snapshot.

@@ -1,4 +1,4 @@
-"""The Rows protocol of statemachine/mvcc/keys/rows.py: the v3 store's rows and metadata.
+"""The Rows protocol of _statemachine/mvcc/keys/rows.py: the v3 store's rows and metadata.
 
 A row is one change of one key. Rows and metadata are buffered in memory and written, a few hundred
 at a time, in the transaction of a log append, so they cost no fsync of their own. Whatever a crash

@@ -11,7 +11,7 @@ Rows that an earlier version wrote are in the table `change` (old_rows.py). `mig
 here, highest numbers first, so the old table always holds the lowest ones. A reader looks there
 first: a row that it does not find has been moved already.
 
-A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/rows.py).
+A row is the stored form of one change of one v3 key (_statemachine/mvcc/keys/rows.py).
 """
 
 import sqlite3

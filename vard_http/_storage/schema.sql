@@ -1,4 +1,4 @@
--- Generated from schema.py, whose CRC-32 was 70c635d2.
+-- Generated from schema.py, whose CRC-32 was 08adb02c.
 BEGIN;
 CREATE TABLE "_sqlite_migrations" (
    "id" INTEGER PRIMARY KEY,

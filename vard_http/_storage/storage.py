@@ -5,7 +5,7 @@
 rows share (values.py) and v2's key history (key_history.py). It runs the transactions that span
 several of them.
 
-A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/rows.py).
+A row is the stored form of one change of one v3 key (_statemachine/mvcc/keys/rows.py).
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence

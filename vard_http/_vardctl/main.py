@@ -64,7 +64,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "find": "commands.data.find:find",
         "history": "commands.data.history:history",
         "diff": "commands.data.diff:diff",
-        "undo": "commands.data.restore:restore",
+        "undo": "commands.data.undo:undo",
         "kubernetes": "commands.kubernetes.group:kubernetes",
     },
     "Cluster": {
@@ -113,7 +113,7 @@ SECOND_NAMES: Final = {"set": "put", "rm": "del"}
 """These commands have one name in etcdctl's v2 client, and another in its v3 client."""
 
 KEPT_COMMANDS: Final = {
-    "restore": "commands.data.restore:restore",  # `undo`
+    "restore": "commands.data.undo:undo",  # `undo`
     "defrag": "commands.cluster.maintenance:defragment",  # etcdctl's name
     "import": "commands.data.import_snapshot:import_snapshot",  # It reads only etcd 0.4's files.
 }

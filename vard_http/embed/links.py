@@ -7,12 +7,12 @@ directed link that ends at that member. A call between members, such as the rene
 names only its sender's ID, which the proxy knows from the handshakes. Cuts apply to calls too.
 
 Messages flow the other way in one case: a member that cannot confirm a peer's address replies on
-that peer's connection (see peer/transport.py). Those replies are subject to the cuts of the link
+that peer's connection (see _peer/transport.py). Those replies are subject to the cuts of the link
 that opened the connection, but not to delay or loss.
 
 Loss affects whole frames: TCP would retransmit packets, but Raft must tolerate messages that never
 arrive. The proxy never duplicates or reorders data within a connection. TCP guarantees that, and
-forwarded proposals rely on it. It keeps members from resuming a stream (peer/stream.py), which
+forwarded proposals rely on it. It keeps members from resuming a stream (_peer/stream.py), which
 would undo a loss.
 """
 

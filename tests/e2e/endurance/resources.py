@@ -12,9 +12,9 @@ from typing import Final
 
 import msgspec
 
-from tests.e2e.endurance.growth import ALLOWED_BYTES, directory_bytes, file_statuses, find_growth
 from tests.e2e.endurance.site import BACKUPS_KEPT, Site
 from tests.e2e.faults.checks import Verdict, expect_none
+from tests.harness.servers.growth import ALLOWED_BYTES, directory_bytes, file_statuses, find_growth
 from tests.harness.servers.process_stats import memory_bytes
 
 ALLOWED_GROWTH: Final = {"memory": ALLOWED_BYTES, "disk": ALLOWED_BYTES, "files": 10}

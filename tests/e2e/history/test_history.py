@@ -17,9 +17,9 @@ from tests.e2e.ui.steps import call_v3, put_v3
 from tests.harness.clients.rpc import Rpc
 from tests.harness.clients.v2 import write
 from tests.harness.servers.processes import Server, start_server
+from tests.harness.servers.transfers import run
 from tests.harness.waiting import wait_until
 from vard_http._backup.archive import read_backup
-from vard_http._backup.download import back_up_member
 from vard_http._protobuf.messages import CompactionRequest, Headed, PutRequest
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.mvcc.log.apply import V3Applier
@@ -126,7 +126,7 @@ def test_a_backup_taken_under_load_includes_the_history(
     with ThreadPoolExecutor() as pool:
         futures = [pool.submit(write) for _ in range(4)]
         try:
-            back_up_member(client, tmp_path / "backup", lambda _: None)
+            run("backup", f"--endpoints={server.endpoint.client_url}", tmp_path / "backup")
         finally:
             written.set()
         for future in futures:

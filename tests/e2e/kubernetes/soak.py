@@ -17,13 +17,13 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import NamedTuple
 
-from tests.e2e.endurance.growth import directory_bytes, find_growth
 from tests.e2e.kubernetes import workload
 from tests.e2e.kubernetes.apiserver import StoreAccess
 from tests.e2e.kubernetes.control_plane import ControlPlane
 from tests.e2e.kubernetes.process import Failure, step
 from tests.e2e.kubernetes.workload import Ledger, Object
 from tests.harness.clients.v3 import post_v3
+from tests.harness.servers.growth import directory_bytes, find_growth
 from tests.harness.servers.process_stats import memory_bytes
 from tests.harness.servers.processes import Server
 

@@ -148,7 +148,6 @@ async def server_of(replica):
     member.close()
     lessor.close()
     forwarder.close()
-    await peers.close()
 
 
 class FakeTransport(asyncio.Transport):

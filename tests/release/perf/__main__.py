@@ -17,7 +17,7 @@ def parse_arguments():
     parser = argparse.ArgumentParser(prog="python -m tests.release.perf", description=__doc__)
     parser.add_argument(
         "--release",
-        choices=list(filter(releases.has_v3, releases.VERSIONS)),
+        choices=releases.VERSIONS[-1:],
         help="measure this release instead of the working tree",
     )
     parser.add_argument("--members", type=int, choices=(1, 3), default=1, help="report their sum")

@@ -17,7 +17,7 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 
 SERVER = Path(__file__).with_name("stepped_server.py")
 SOCKET = "localhost:1"
-"""The name of a Unix socket's file. Release 0.5 accepts only this form."""
+"""The name of a Unix socket's file."""
 
 CALLGRIND = (
     "valgrind",

@@ -2,7 +2,7 @@
 
 Usage: stepped_server.py CONTROL_FD FLAG...
 
-This is a script, and uses only what every release since 0.5 has. Each line on the control socket
+This is a script, which also runs on the release before this one. Each line on the control socket
 is a command, and gets a line of JSON in reply. Between commands the event loop stands still.
 
 | command | effect | reply |
@@ -16,6 +16,7 @@ is a command, and gets a line of JSON in reply. Between commands the event loop 
 import asyncio
 import gc
 import heapq
+import importlib
 import itertools
 import json
 import operator
@@ -29,11 +30,22 @@ import time
 from collections import deque
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import uvloop
 
+import vard_http
+
 EPOCH_SECONDS = 1_750_000_000.123456
 INLINED_SINCE_3_12 = {"<listcomp>", "<dictcomp>", "<setcomp>"}
+TESTS = Path(__file__).parents[2]
+
+
+def server_module(path):
+    """Imports a module by its present path, from this source or from the release before."""
+    if Path(vard_http.__file__).parents[1] != TESTS.parent:
+        path = runpy.run_path(str(TESTS / "harness/previous_paths.py"))["previous_path"](path)
+    return importlib.import_module(f"vard_http.{path}")
 
 
 class Clock:
@@ -42,13 +54,10 @@ class Clock:
     def __init__(self):
         self._readings = {"monotonic": 1000.0, "process_time": 0.0}
         self.advance(0)
+        clocks = server_module("_util.clocks")
         for name in self._readings:
             setattr(time, name, partial(operator.getitem, self._readings, name))
-        with suppress(ImportError):  # Early releases have no such module.
-            from vard_http.util import clocks
-
-            for name in self._readings:
-                setattr(clocks, name, getattr(time, name))
+            setattr(clocks, name, getattr(time, name))
 
     def advance(self, seconds):
         now = self._readings["monotonic"] + seconds
@@ -171,9 +180,6 @@ class SteppedLoop(uvloop.Loop):
 
 
 def replace_threads(loop):
-    # This file also runs on earlier releases, so it uses their import paths.
-    from vard_http.storage.worker import Worker
-
     def run_job(job, callback):
         try:
             job()
@@ -183,17 +189,15 @@ def replace_threads(loop):
             callback(None)
 
     start = threading.Thread.start
-    Worker.run = lambda _, job, callback: loop.jobs.append(partial(run_job, job, callback))
+    worker = server_module("_storage.worker").Worker
+    worker.run = lambda _, job, callback: loop.jobs.append(partial(run_job, job, callback))
     # That thread wakes up in real time.
     threading.Thread.start = lambda thread: thread.name == "stalls" or start(thread)
 
 
 def allow_own_checkpoints():
     """The command `checkpoint` bypasses the member, which would take that for an overwrite."""
-    with suppress(ImportError):  # Early releases have no such module.
-        from vard_http.storage.mark import Mark
-
-        Mark.is_overwritten = lambda _: False
+    server_module("_storage.mark").Mark.is_overwritten = lambda _: False
 
 
 def seed_all_generators(text):
@@ -206,7 +210,6 @@ def main():
     loop = SteppedLoop(int(sys.argv.pop(1)))
     uvloop.run = partial(uvloop.run, loop_factory=lambda: loop)
     seed_all_generators(os.environ["ETCD_NAME"])
-    # Earlier releases bind the clocks when they are imported, so that must come last.
     replace_threads(loop)
     allow_own_checkpoints()
     runpy.run_module("vard_http", run_name="__main__")

@@ -6,7 +6,6 @@ import socket
 import pytest
 import uvloop
 
-from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._dial import dialing
 
 
@@ -76,12 +75,6 @@ async def test_ipv4_is_tried_while_the_first_ipv6_address_is_silent(
 async def test_the_error_names_the_cause(closed):
     with pytest.raises(ConnectionRefusedError, match="Connection refused"):
         await dialing.connect(*closed)
-
-
-async def test_a_blocking_connection_can_be_made_within_an_event_loop(resolve_to, closed, listener):
-    resolve_to(closed, listener)
-    with dialing.connect_blocking("member.test", 1, TIMEOUT_SECONDS) as connection:
-        assert (connection.getpeername(), connection.gettimeout()) == (listener, TIMEOUT_SECONDS)
 
 
 def test_uvloop_connects_to_a_link_local_address_within_its_zone(monkeypatch):

@@ -1,4 +1,4 @@
-"""The HTTP client against scripted servers. _api/v3/test_peer_http.py has invalid ones."""
+"""The HTTP client against scripted servers. _peer/test_http_client.py has invalid ones."""
 
 import asyncio
 import ssl

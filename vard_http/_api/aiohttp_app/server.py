@@ -1,8 +1,8 @@
 """Serves the application of app.py on a member's own ports (--http-server=aiohttp).
 
 The built-in listener accepts each connection, and passes its ordinary HTTP/1 requests to aiohttp's
-server (`net/http1_handover.py`). So gRPC shares the port, and TLS, the limits and the rules for
-unusual requests are the same with either server.
+server (`_listener/http1_handover.py`). So gRPC shares the port, and TLS, the limits and the rules
+for unusual requests are the same with either server.
 """
 
 import asyncio

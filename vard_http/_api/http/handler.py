@@ -1,4 +1,4 @@
-"""Serves the HTTP API through the default server, the built-in listener of net/.
+"""Serves the HTTP API through the default server, the built-in listener of _listener/.
 
 It applies the same rules (routing.py) and calls the same handlers as the aiohttp application in
 app.py. Requests for /v2/keys take a fast path that needs no task, because they are frequent.

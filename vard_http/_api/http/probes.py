@@ -121,7 +121,7 @@ async def health(service: Service, request: Request) -> Response:
 
 
 def answer_while_starting(target: bytes) -> tuple[int, bytes] | None:
-    """Serves the probes for net/gate.py. A member that loads or catches up is live, not ready."""
+    """Serves the probes for `Gate`. A member that loads or catches up is live, not ready."""
     path, _, query = target.partition(b"?")
     if path == b"/health":
         if b"serializable=true" in query.split(b"&"):

@@ -2,7 +2,7 @@
 
 A *piece* is a full backup, or a *segment* of the log. A *timeline* holds the pieces of one log. It
 has a random ID, because a cluster that is rolled back keeps all its other IDs. That ID begins with
-the tag of the incarnation (backup/incarnation_tag.py). A *chain* is a run of pieces without a gap,
+the tag of the incarnation (_backup/incarnation_tag.py). A *chain* is a run of pieces without a gap,
 and is identified by the index at which it began.
 
     CLUSTER-TIMELINE-KIND-INDEX-TIME-rREVISION-aAFTER-cCHAIN-CHECKSUM-pPARENT

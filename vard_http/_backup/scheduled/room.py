@@ -1,6 +1,6 @@
 """Deletes the oldest backups on the data's disk when writes or a new backup need their space.
 
-Deleted keys give way at the same point, but only after the backups (replica/disk/old_backups.py).
+Deleted keys give way at the same point, but only after the backups (_replica/disk/old_backups.py).
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Lets a starting member connect to members that its log does not name yet.
 
 It normally waits for the leader to connect. Behind NAT that never happens, and only its own
-connections can carry the log (peer/reverse.py), or show the leader what is wrong.
+connections can carry the log (_peer/reverse.py), or show the leader what is wrong.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """Tells the Raft core when forwarded proposals may be congesting the link to the leader.
 
-Two followers may each send a whole burst at the same moment (see peer/stream.py). If the link has
+Two followers may each send a whole burst at the same moment (see _peer/stream.py). If the link has
 become slow, their responses to heartbeats wait behind both. So do their TCP acknowledgements, and
 the leader's kernel then holds back its heartbeats too.
 """

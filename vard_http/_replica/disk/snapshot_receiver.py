@@ -1,7 +1,7 @@
 """Builds a follower's new state from the leader's snapshot, as each chunk is persisted.
 
 The chunks of the state in memory are stored, and so become a snapshot like the member's own. The
-v3 rows and the key history go to a staging area (storage/staging.py). The transaction of the last
+v3 rows and the key history go to a staging area (_storage/staging.py). The transaction of the last
 chunk switches to all of this, and the event loop then only exchanges a few references.
 """
 

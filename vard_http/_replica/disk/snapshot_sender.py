@@ -19,7 +19,7 @@ receives nothing for TRANSFER_IDLE_TIMEOUT_SECONDS.
 The follower then needs the log from the snapshot on, however much has been written meanwhile. The
 leader retains that log on disk for as long as the follower makes progress; see `entries_needed`.
 
-A row is the stored form of one change of one v3 key (statemachine/mvcc/keys/rows.py).
+A row is the stored form of one change of one v3 key (_statemachine/mvcc/keys/rows.py).
 """
 
 from collections import deque

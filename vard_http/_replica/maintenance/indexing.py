@@ -1,4 +1,4 @@
-"""Keeps the stored index (storage/stored_index.py) up to date in the background."""
+"""Keeps the stored index (_storage/stored_index.py) up to date in the background."""
 
 import asyncio
 from typing import Any, Final

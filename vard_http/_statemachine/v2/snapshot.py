@@ -36,7 +36,7 @@ class StoreSnapshot(msgspec.Struct):
     """The content of a store at one moment.
 
     `history` is in index order. `clients` holds the sessions of vard's protocol (see
-    statemachine/vard_sessions.py), which the format carries but the store does not interpret. For
+    _statemachine/vard_sessions.py), which the format carries but the store does not interpret. For
     encoding, each must have a `size` in bytes; after decoding, each is a plain list.
     """
 

@@ -58,7 +58,7 @@ async def test_the_application_has_a_route_for_each_endpoint():
 @every_server
 async def test_v2_long_polls_and_streams(kind, aiohttp_client):
     async with serving(kind, aiohttp_client) as api:
-        store = api.member.service.store
+        store = api.member.service.v2_api.store
         poll = await api.request("GET", f"{KEY}?wait=true")
         stream = await api.request("GET", f"{KEY}?wait=true&stream=true")
         assert store.watchers == 2
@@ -161,7 +161,7 @@ async def test_redirects_and_the_ui_stay_below_the_prefix(aiohttp_client):
 
 async def test_the_hosts_shutdown_does_not_wait_for_watches():
     async with Server(shared_loop=True, enable_v2=True) as server:
-        store = server.member.service.store
+        store = server.member.service.v2_api.store
         async with aiohttp.ClientSession() as session:
             async with asyncio.timeout(30), mounted(server.member) as origin:  # aiohttp waits 60 s.
                 await session.get(f"{origin}{PREFIX}{KEY}?wait=true")
@@ -183,13 +183,13 @@ async def test_a_stream_drops_the_watcher_of_a_client_that_does_not_read(aiohttp
         service = api.member.service
         watch = Request(b"GET", KEY.encode(), b"wait=true&stream=true", {}, b"")
         lines = (await keys(service, watch)).lines
-        service.store.set(b"/1/k", b"v", now=1)
+        service.v2_api.store.set(b"/1/k", b"v", now=1)
         await anext(lines)
         for _ in range(MAX_BACKLOG_EVENTS):
-            service.store.set(b"/1/k", b"v", now=1)
-        assert service.store.watchers == 1
+            service.v2_api.store.set(b"/1/k", b"v", now=1)
+        assert service.v2_api.store.watchers == 1
         assert service.memory.used_bytes > 0
-        service.store.set(b"/1/k", b"v", now=1)
-        assert service.store.watchers == 0
+        service.v2_api.store.set(b"/1/k", b"v", now=1)
+        assert service.v2_api.store.watchers == 0
         await lines.aclose()
         assert service.memory.used_bytes == 0

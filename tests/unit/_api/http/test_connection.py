@@ -41,7 +41,7 @@ async def test_pipelined_requests_get_responses_in_order(client: Client) -> None
 async def test_a_large_listing_yields_to_other_clients_and_is_consistent(
     service: Service, handler: ClientHandler, monkeypatch: pytest.MonkeyPatch, quorum: str
 ) -> None:
-    store = service.store
+    store = service.v2_api.store
     for number in range(5000):
         store.set(b"/1/d/%d" % number, b"v", now=1)
     expected = store.get(b"/1/d", recursive=True, now=1).to_json()
@@ -64,7 +64,7 @@ async def test_a_listing_is_freed_without_the_garbage_collector(
     service: Service, client: Client
 ) -> None:
     """Large listings would pile up, because the collector counts objects, not bytes."""
-    service.store.set(b"/1/d/k", b"v", now=1)
+    service.v2_api.store.set(b"/1/d/k", b"v", now=1)
     gc.collect()
     gc.disable()
     try:
@@ -78,7 +78,7 @@ async def test_a_listing_is_freed_without_the_garbage_collector(
 
 async def test_a_long_response_is_written_in_slices(service: Service, client: Client) -> None:
     value = b"v" * (5 * WRITE_SLICE_BYTES)
-    service.store.set(b"/1/k", value, now=1)
+    service.v2_api.store.set(b"/1/k", value, now=1)
     client.send(GET)
     sizes = [0, len(client.transport.written)]
     while sizes[-1] < len(value):
@@ -192,7 +192,7 @@ async def test_an_exception_closes_the_connection_without_a_response(
     def fail(*_: object) -> None:
         raise RuntimeError
 
-    monkeypatch.setattr(service, "handle_keys", fail)
+    monkeypatch.setattr(service.v2_api, "handle_keys", fail)
     client.send(GET)
     assert client.transport.aborted
     assert client.transport.written == b""

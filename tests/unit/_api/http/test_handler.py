@@ -68,9 +68,9 @@ async def test_a_watch_is_cancelled_when_its_client_disconnects(
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(request_bytes("GET", KEY + "?wait=true" + query))
         await reader.readuntil(b"\r\n\r\n")
-        assert service.store.watchers == 1
+        assert service.v2_api.store.watchers == 1
         writer.transport.abort()
-        await until(lambda: service.store.watchers == 0)
+        await until(lambda: service.v2_api.store.watchers == 0)
 
 
 async def test_stopping_the_server_aborts_open_watches(service: Service) -> None:
@@ -79,7 +79,7 @@ async def test_stopping_the_server_aborts_open_watches(service: Service) -> None
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(request_bytes("GET", KEY + "?wait=true"))
             await reader.readuntil(b"\r\n\r\n")
-        await until(lambda: service.store.watchers == 0)
+        await until(lambda: service.v2_api.store.watchers == 0)
         writer.close()
 
 
@@ -98,7 +98,7 @@ async def test_a_backup_requires_v3_root_once_v3_has_users(
 ) -> None:
     auth_store = service.replica.v3.store.auth
     for name in ("root", "u"):
-        password = (await service.authorizer.passwords.hash(b"secret")).decode()
+        password = (await service.v2_api.authorizer.passwords.hash(b"secret")).decode()
         auth_store.execute(AuthUserAddRequest(name=name, hashedPassword=password))
     auth_store.execute(AuthUserGrantRoleRequest(user="root", role="root"))
     expected = {"root:secret": 200, "root:x": 401, "u:secret": 401, "x:": 401, "": 401}
@@ -108,10 +108,3 @@ async def test_a_backup_requires_v3_root_once_v3_has_users(
         client.send(request_bytes("GET", "/vard/backup", headers))
         (response,) = await client.responses("GET")
         assert response.status == status, credentials
-
-
-async def test_the_attributes_that_a_service_inherited_until_0_8_remain(service: Service) -> None:
-    added_later = {"timeout_response", "too_many_watchers", "watch_shares"}
-    for name in set(dir(service.v2_api)) - added_later:
-        if not name.startswith("_"):
-            assert getattr(service, name) == getattr(service.v2_api, name)

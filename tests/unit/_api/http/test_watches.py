@@ -33,7 +33,7 @@ async def write(service: Service, value: bytes = b"v") -> None:
 
 
 def watchers(service: Service) -> int:
-    return orjson.loads(service.store.stats_json())["watchers"]
+    return orjson.loads(service.v2_api.store.stats_json())["watchers"]
 
 
 def values(data: bytes) -> list[bytes]:
@@ -65,7 +65,7 @@ async def test_a_watch_ends_without_an_event_if_a_snapshot_skips_its_events(
     ahead = Store()
     for _ in range(MAX_HISTORY_EVENTS + 10):
         ahead.set(b"/1/k", b"v", now=1)
-    service.store.restore(dump(ahead))
+    service.v2_api.store.restore(dump(ahead))
     assert client.transport.take() == LAST_CHUNK
     assert watchers(service) == 0
     client.send(request_bytes("GET", KEY))
@@ -167,7 +167,7 @@ async def test_a_lost_connection_ends_its_watch(
 async def test_a_watch_of_a_cleared_index_is_rejected_and_not_counted(
     client: Client, service: Service
 ) -> None:
-    store = service.store
+    store = service.v2_api.store
     for _ in range(1000):
         store.set(b"/1/other", b"", now=0)
     client.send(watch("&waitIndex=3") + request_bytes("GET", KEY))
@@ -184,7 +184,7 @@ async def test_a_client_that_does_not_read_silently_gets_no_more_events(
     client.send(watch("&stream=true"))
     client.transport.take()
     client.connection.pause_writing()
-    store = service.store
+    store = service.v2_api.store
     for number in range(3 * MAX_BACKLOG_EVENTS):
         store.set(b"/1/k", b"%d" % number, now=0)
     client.connection.resume_writing()
@@ -218,7 +218,7 @@ async def test_a_client_that_catches_up_in_time_misses_nothing(
 ) -> None:
     client.send(watch("&stream=true"))
     client.transport.take()
-    store = service.store
+    store = service.v2_api.store
     for number in range(3 * MAX_BACKLOG_EVENTS):
         if number % MAX_BACKLOG_EVENTS == 0:
             client.connection.resume_writing()
@@ -245,7 +245,7 @@ async def test_a_failing_watcher_is_logged_and_does_not_fail_the_write(service: 
     def fail(_: Event) -> bool:
         raise OSError("gone")
 
-    service.store.watch(b"/1/k", deliver=fail)
+    service.v2_api.store.watch(b"/1/k", deliver=fail)
     with capture_logs() as lines:
         await write(service)
     assert [(line["log_level"], line["event"]) for line in lines] == [("error", "a watcher failed")]

@@ -1,4 +1,4 @@
-"""Connects the v3 store to the replicated state machine (statemachine/appliers.py).
+"""Connects the v3 store to the replicated state machine (_statemachine/appliers.py).
 
 V3Applier applies committed v3 commands, publishes their events to watchers, and writes and restores
 the v3 section of a Raft snapshot.

@@ -25,7 +25,7 @@ _Ttl: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=MAX_TTL_SECONDS)]
 
 
 class Change(msgspec.Struct, gc=False, omit_defaults=True):
-    """A put, or with version 0 a deletion. storage/values.py finds `value` by its name."""
+    """A put, or with version 0 a deletion. _storage/values.py finds `value` by its name."""
 
     key: Annotated[bytes, msgspec.Meta(min_length=1)]
     revision: _Count

@@ -15,7 +15,7 @@ from vard_http._undo.plan import CurrentKey, SkipReason, UndoPlan, Write, plan_u
 from vard_http._util.formatting import pluralize, printable_path
 from vard_http._vardctl.apis.backends import pass_keyspace
 from vard_http._vardctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState, Moment, Scope
-from vard_http._vardctl.apis.v3 import undo
+from vard_http._vardctl.apis.v3 import undo as v3_undo
 from vard_http._vardctl.apis.v3.leases import format_lease
 from vard_http._vardctl.apis.v3.standby_history import (
     await_standby,
@@ -76,7 +76,7 @@ _FLAGS: Final = {Scope.KEY: "", Scope.SUBTREE: "-r ", Scope.PREFIX: "--prefix "}
 @show_secrets_option
 @pass_keyspace
 @pass_session
-def restore(
+def undo(
     session: Session,
     keyspace: Keyspace,
     key_at_time: str,
@@ -134,8 +134,8 @@ def restore(
     if (plan.writes or plan.directories) and not dry_run:
         argument = _arguments(key, scope, _fixed(moment))
         if is_v3:
-            undo.require_space(session, raw(key), moment, plan.writes, argument)
-            results = undo.write_all(session.v3, plan.writes)
+            v3_undo.require_space(session, raw(key), moment, plan.writes, argument)
+            results = v3_undo.write_all(session.v3, plan.writes)
         else:
             results = ((write, _try_write(keyspace, write, read_at)) for write in plan.writes)
         if not yes:
@@ -300,9 +300,9 @@ def _problem_of_one_key(error: ClientError) -> str:
         return "its directory is a key now"
     if ErrorText.TOO_LARGE.matches(error):
         return "too large for the members' --max-request-bytes"
-    if undo.has_lease_ended(error):
+    if v3_undo.has_lease_ended(error):
         return SkipReason.LEASE_ENDED
     if isinstance(error, v3.Refused) and ErrorText.NO_SPACE.matches(error):
-        reason = f"{error}. {undo.DO_NOT_COMPACT} Raise the quota, and disarm any alarm"
+        reason = f"{error}. {v3_undo.DO_NOT_COMPACT} Raise the quota, and disarm any alarm"
         raise command_error(ExitCode.SERVER_ERROR, reason)
     raise error
