@@ -31,13 +31,21 @@ def shorten(value: bytes, width: int) -> str:
 
 
 def column_widths(rows: Sequence[Sequence[str]]) -> list[int]:
-    """Returns the length of the longest cell in each column."""
-    return [max(map(len, column)) for column in zip(*rows, strict=True)]
+    """Returns the width of the widest cell in each column."""
+    return [max(map(_width, column)) for column in zip(*rows, strict=True)]
 
 
 def format_row(row: Sequence[str], widths: Sequence[int]) -> str:
     """Returns the cells left-aligned in their columns, two spaces apart."""
-    return "  ".join(map(str.ljust, row, widths)).rstrip()
+    padded = (cell + " " * (width - _width(cell)) for cell, width in zip(row, widths, strict=True))
+    return "  ".join(padded).rstrip()
+
+
+def _width(text: str) -> int:
+    """Returns how many columns of a terminal `text` takes. A wide character takes two."""
+    from rich.cells import cell_len  # Most commands print no table, and start faster without rich.
+
+    return cell_len(text)
 
 
 def format_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
