@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import os
 import ssl
 from collections.abc import Callable, Sequence
@@ -26,7 +27,6 @@ from vard_http.client.runtime.methods import (
 from vard_http.client.runtime.streams import EventSource, stream_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.transport._cluster_guard import ClusterGuard, OtherCluster, cluster_id_of
-from vard_http.client.transport.authorization import basic_auth_header
 from vard_http.client.transport.connections import Connections
 from vard_http.client.transport.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
 from vard_http.client.transport.exchange import BodyReader, Operation, exchange
@@ -84,7 +84,7 @@ class BaseClient(ClientResource):
         context = tls.context() if isinstance(tls, Tls) else tls
         self._connections = Connections(
             context,
-            basic_auth_header(username, password),
+            _basic_auth_header(username, password),
             timeout,
             connect_timeout,
             on_connection,
@@ -247,3 +247,17 @@ def _with_timeout(call: Call[T], timeout: float | None) -> Call[T]:
 def _has_one_started(members: Sequence[Member]) -> bool:
     """Returns whether a single member serves clients. One that has never started has no URL."""
     return sum(bool(member.client_urls) for member in members) == 1
+
+
+def _basic_auth_header(username: str | None, password: str | None) -> str | None:
+    """Returns the Authorization header for HTTP Basic authentication, or None without a user.
+
+    Raises ValueError for a password without a name, an empty name, or a name with a colon.
+    """
+    if username is None:
+        if password is not None:
+            raise ValueError("a password needs a username")
+        return None
+    if not username or ":" in username:
+        raise ValueError(f"a username must not be empty or contain a colon: {username!r}")
+    return "Basic " + base64.b64encode(f"{username}:{password or ''}".encode()).decode()

@@ -428,7 +428,7 @@ from vard_http._vardctl.commands.coordination import lock, processes
 from vard_http.client.runtime import sync
 
 # These imports would be repeated in each fork.
-import aiohttp, vard_http.client.exports
+import aiohttp, vard_http.client.operations
 
 def run(first):
     executed = itertools.count()

@@ -41,7 +41,7 @@ LAZY_IMPORTS = (
     "encodings.idna",
     "prometheus_client",
     "vard_http._server.own_backups",
-    "vard_http.client.exports",
+    "vard_http.client.operations",
 )
 """A member imports these on first use. Importing them in advance saves that time in every child."""
 
