@@ -1,7 +1,7 @@
 """Renders v2 nodes for the web UI, as text or in base64.
 
 v2's own JSON replaces bytes that are not UTF-8, so the page asks for base64. A response says
-`"base64": true` if it has that form, because releases before 0.12 ignore the parameter.
+`"base64": true` if it has that form.
 """
 
 import base64

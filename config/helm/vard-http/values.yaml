@@ -77,7 +77,7 @@ autoCompactionMode: ""
 autoCompactionRetention: 1h  # "" or 0 turns it off.
 initialClusterToken: ""
 logLevel: ""
-quotaMode: recover  # Or alarm. Set "" for an image before 0.10 whose tag is not its version.
+quotaMode: recover  # Or alarm.
 extraArgs: []  # Any flags, such as --quota-backend-bytes=8589934592.
 extraEnvVars: []
 extraEnvVarsCM: ""

@@ -93,16 +93,6 @@ def test_any_combination_of_features_gives_valid_commands_with_their_files(seed)
             assert path.startswith(tuple(mounts.values()))
 
 
-@pytest.mark.parametrize(
-    ("tag", "mode", "has_flag"),
-    [("0.10.0", "recover", True), ("0.9.0", "recover", False), ("stable", "", False)],
-)
-def test_an_earlier_image_gets_no_quota_mode(tag, mode, has_flag):
-    values = {"image": IMAGE.get("image", {}) | {"tag": tag}, "quotaMode": mode}
-    pod = pod_of(objects(NO_KEYS | values)["StatefulSet", "vard-http"])
-    assert ("--quota-mode" in str(pod)) == has_flag
-
-
 def test_a_service_mesh_is_told_that_the_peer_port_is_plain_tcp():
     ports = objects(NO_KEYS)["Service", "vard-http-headless"]["spec"]["ports"]
     assert {"name": "peer", "port": 2380, "appProtocol": "tcp"} in ports

@@ -1,4 +1,4 @@
-"""Browser tests that run the walkthroughs of tests/e2e/ui/jobs.py and a point-in-time restore."""
+"""Browser tests that run the walkthroughs of tests/e2e/ui/jobs.py and an undo."""
 
 from __future__ import annotations
 

@@ -60,6 +60,9 @@ class Member {
   get responding() {
     return this.status !== null && !this.lostAt;
   }
+  get isTooOld() {
+    return /^0\.(\d|1[0-2])\./.test(this.status?.version);
+  }
   get last() {
     return this.samples.last;
   }
@@ -154,7 +157,7 @@ export class Cluster extends EventTarget {
   get used() {
     const statuses = this.respondingMembers.map(({ status }) => status);
     return {
-      v2: statuses.some(({ v2, store }) => v2 && (store.has_keys ?? true)),
+      v2: statuses.some(({ v2, store }) => v2 && store.has_keys),
       v3: statuses.some(({ store_v3: store }) => store?.keys > 0 || store?.leases > 0),
     };
   }
@@ -407,16 +410,20 @@ export class Cluster extends EventTarget {
   }
 
   // Orders the members that the browser has reached. Those that respond and know a leader come
-  // first, and among them the one that served the page, or else the last request.
+  // first, and among them the one that served the page, or else the last request. Throws if the
+  // first is too old, because such a member ignores parameters that keep keys and values exact.
   #candidates() {
     const score = (member) =>
       (member.responding ? 8 : 0) +
       (member.status?.leader ? 4 : 0) +
       (member.id === this.home && !member.missedAt ? 2 : 0) +
       (member.id === this.current ? 1 : 0);
-    return this.list
+    const reached = this.list
       .filter((member) => member.url && (member.direct || member.id === this.home))
       .sort((a, b) => score(b) - score(a));
+    if (reached[0]?.isTooOld)
+      throw new Error(`${reached[0].label} is older than 0.13, and must be upgraded.`);
+    return reached.filter((member) => !member.isTooOld);
   }
 
   #fetch(base, path, options, timeout) {

@@ -15,9 +15,6 @@ import { isRemoval } from "./tree.js";
 import { planUndo, showPointInTime } from "./undo.js";
 import { Value } from "./value.js";
 
-const INEXACT =
-  "This member runs a version that may have replaced bytes of this key, so it cannot be changed here. Open the page on an upgraded member.";
-
 // An Editor shows one key, and saves or deletes it.
 export class Editor {
   // `api` is V2Keys or V3Keys. `go(key, dir)` opens another key, and `leave(key)` returns to the
@@ -229,7 +226,6 @@ export class Editor {
     if (!node.dir) {
       this.value.show(this.node);
       if (node.escaped) this.#showMessage("The value is not plain text: \\xNN stands for a byte.");
-      if (node.inexact) this.#showMessage(INEXACT, "warn");
       const owned = isOwned(this.node);
       if (owned) this.#showMessage(USE_KUBECTL);
       this.manifest.show(owned ? this.node : null);
@@ -294,7 +290,6 @@ export class Editor {
 
   edit() {
     if (!this.node || this.node.dir || this.value.editing || isOwned(this.node)) return;
-    if (this.node.inexact) return;
     this.value.edit();
     this.#updateControls();
     this.value.field.focus();
@@ -476,7 +471,6 @@ export class Editor {
   async save() {
     if (!this.node || this.node.dir || this.saving || (!this.dirty && !this.gone)) return;
     if (isOwned(this.node)) return this.#showMessage(USE_KUBECTL, "bad");
-    if (this.node.inexact) return this.#showMessage(INEXACT, "bad");
     let ttl;
     try {
       ttl = parseTtl(this.ttl.value);
@@ -587,7 +581,6 @@ export class Editor {
 
   async remove() {
     if (!this.node || !this.isDeletable) return;
-    if (this.node.inexact) return this.#showMessage(INEXACT, "bad");
     if (this.#isPrefix)
       return this.#removeFolder(this.node.key).catch(({ message, sent }) =>
         this.#showMessage(sent ? message : `Not deleted: ${message}`, "bad"),

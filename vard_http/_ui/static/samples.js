@@ -70,7 +70,7 @@ export class Samples {
   }
 
   // Appends a sample with the rates and percentiles since the earlier samples of the same process.
-  // v2's counters are at the top level. A member before version 0.7.0 has none for v3.
+  // v2's counters are at the top level.
   #add({ now, started, commit, received, seconds, fsync, v3 }, t) {
     const sample = { t, counts: { now, started, commit, received, seconds, fsync, v3 } };
     const recent = this.list
@@ -87,7 +87,7 @@ export class Samples {
         ...percentiles(of(sample.counts).seconds, of(old).seconds, this.bounds.seconds),
       });
       sample.v2 = requests((counts) => counts);
-      if (v3) sample.v3 = requests((counts) => counts.v3);
+      sample.v3 = requests((counts) => counts.v3);
       sample.fsync = percentiles(fsync, old.fsync, this.bounds.fsync);
       sample.commits = Math.max(0, commit - before.commit) / elapsed;
     }

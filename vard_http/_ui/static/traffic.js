@@ -150,8 +150,7 @@ class Rates {
   }
 
   draw(report) {
-    // The member that responds may be an older one.
-    const heldBack = report.held_back ?? [];
+    const heldBack = report.held_back;
     this.heldBack.update(heldBack, "");
     this.heldBackPanel.hidden = !heldBack.length;
     for (const [list, table] of Object.entries(this.tables))

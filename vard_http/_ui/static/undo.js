@@ -10,13 +10,9 @@ const USE_UNDELETE =
   "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners, addresses and volumes.";
 const TOO_SHORT = "the history does not go back that far";
 const EMPTY = "only `vardctl undo` brings back a directory without keys";
-const UNCHECKED =
-  "Keys may be missing: this member runs a version that cannot tell whether its history is complete.";
 
 // Returns a sentence for each way in which the history may be incomplete.
 function gapsOf(api, { expired, deletions_start: deletionsStart }) {
-  // v3 on an older member fails instead of leaving out keys.
-  if (!expired) return api.name === "v2" ? [UNCHECKED] : [];
   const further = `Keys that were deleted up to ${deletionsStart} may be missing: ${TOO_SHORT}.`;
   return [
     ...(deletionsStart ? [further] : []),
@@ -35,7 +31,6 @@ function describeUnknown(api, prefix) {
 // it is `wanted`, or null for no key. `omissions` has a sentence for all that stays as it is.
 export async function planUndo(api, key, query) {
   const plan = await api.undoPlan(key, { ...query, partial: true });
-  if (!plan.writes) throw new Error("This member runs a version that cannot plan an undo.");
   const node = (base64, fields) =>
     base64 === null ? null : Object.assign(api.value(atob(base64)), fields);
   const writes = plan.writes.map(({ key: name, value, lease, ttl, current, revision }) => ({
@@ -46,7 +41,7 @@ export async function planUndo(api, key, query) {
   const omissions = [
     ...gapsOf(api, plan),
     ...plan.unknown.map((prefix) => describeUnknown(api, atob(prefix))),
-    ...(plan.directories ?? []).map((key) => `${api.show(atob(key))}/ is left out: ${EMPTY}.`),
+    ...plan.directories.map((key) => `${api.show(atob(key))}/ is left out: ${EMPTY}.`),
     ...plan.skipped.map((each) => `${api.show(atob(each.key))} is skipped: ${each.reason}.`),
   ];
   return { writes, omissions };
@@ -61,7 +56,7 @@ async function applyWrites(api, writes) {
   const problem =
     (await forEachNode(api, deletions, ({ now }) => api.remove(now))) ??
     (await forEachNode(api, puts, put));
-  if (problem) throw new Error(`The restore is incomplete. ${problem}`);
+  if (problem) throw new Error(`The undo is incomplete. ${problem}`);
 }
 
 // Returns the part of a plan that creates keys again, and so loses no later write.

@@ -18,7 +18,7 @@ import { Tree } from "./tree.js";
 
 const API = "/ui/v2/keys";
 // These are etcd's error codes.
-const [NOT_FOUND, COMPARE_FAILED, NOT_A_DIRECTORY, EXISTS] = [100, 101, 104, 105];
+const [NOT_FOUND, COMPARE_FAILED, EXISTS] = [100, 101, 105];
 const UNREACHED_INDEX = Number.MAX_SAFE_INTEGER;
 const LONG_READ_TIMEOUT_MS = 60_000;
 // A page with more entries than this gets the long timeout.
@@ -39,15 +39,14 @@ function clean(key) {
   return `/${names.join("/")}`;
 }
 
-// Returns a function that converts the nodes of a response, so that keys and values are bytes. A
-// member before 0.12 sends text, in which U+FFFD may stand for other bytes: such a node is `inexact`.
+// Returns a function that converts the nodes of a response, so that keys and values are bytes.
+// The response to a write is v2's own JSON, which has text in place of base64.
 export function nodeReader({ value: { base64, index } }) {
   const bytesOf = base64 ? atob : encoded;
   return ({ key, value, bytes, nodes: _, ...rest }) =>
     Object.assign(value === undefined ? {} : valueFields(bytesOf(value), bytes), rest, {
       key: key ? bytesOf(key) : "/",
       counted: index,
-      inexact: !base64 && `${key}${value}`.includes("\ufffd"),
     });
 }
 
@@ -169,11 +168,7 @@ export class V2Keys {
   // Reads a key from one member, which may be stale, or with `sure` by a quorum read.
   async read(key, { sure = false } = {}) {
     const quorum = sure ? "&quorum=true" : "";
-    const response = await this.cluster.request(treeUrl(key, `limit=1${quorum}`));
-    // A member before 0.12 serves only directories there, and never by a quorum read.
-    const { base64, errorCode } = response.value;
-    if (base64 || !(sure || errorCode === NOT_A_DIRECTORY)) return toResult(response);
-    return toResult(await this.cluster.request(`${API}${path(key)}?${quorum}`));
+    return toResult(await this.cluster.request(treeUrl(key, `limit=1${quorum}`)));
   }
 
   // Returns { nodes, omission, writable } for a node and all its descendants, parents first. The
@@ -183,13 +178,9 @@ export class V2Keys {
       timeout: LONG_READ_TIMEOUT_MS,
       token: this.cluster.token,
     });
-    const { base64, errorCode, node, nodes, complete, writable } = response.value;
+    const { errorCode, node, nodes, complete, writable } = response.value;
     if (errorCode === NOT_FOUND) return { nodes: [] };
-    if (!response.ok && errorCode !== NOT_A_DIRECTORY) throw new Error(reason(response));
-    if (!base64)
-      throw new Error(
-        `${response.member.label} runs a version that cannot read keys exactly. Open the page on an upgraded member.`,
-      );
+    if (!response.ok) throw new Error(reason(response));
     return {
       nodes: [node, ...nodes].map(nodeReader(response)).filter((each) => each.key !== "/"),
       omission: complete ? "" : `${this.show(key)} has hidden keys, which only root may list.`,
@@ -262,7 +253,7 @@ export class V2Keys {
     );
     // The response has text, so the bytes come from the request.
     if (result.is === "ok")
-      result.node = { ...result.node, ...(value !== null && valueFields(value)), key, inexact: false };
+      result.node = { ...result.node, ...(value !== null && valueFields(value)), key };
     return result;
   }
 

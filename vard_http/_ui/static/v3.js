@@ -148,11 +148,7 @@ export class V3Keys {
     }
     signal?.throwIfAborted();
     if (response.ok) return response.value;
-    const problems = {
-      401: "Sign in to see this.",
-      404: `${response.member.label} runs a version that does not report this.`,
-    };
-    throw new Error(problems[response.status] ?? reason(response));
+    throw new Error(response.status === 401 ? "Sign in to see this." : reason(response));
   }
 
   // Searches the keys for `text`, and with `values` their values too. Returns { nodes, more }.
@@ -553,7 +549,6 @@ export class V3Keys {
     const render = revisions.map((revision) => revision ?? 0);
     const response = await this.call("history", { key: btoa(key), render, secrets: isRevealed(key) });
     if (!response.ok) throw new Error(reason(response));
-    if (!response.value.texts) throw new Error("This member's version cannot decode objects.");
     return response.value.texts.map((text) => text.replace(/\n$/, "") || undefined);
   }
 

@@ -33,10 +33,6 @@
   "quota-mode" .Values.quotaMode
   "watch-progress-notify-interval" "5s"
 }}
-{{- /* Versions before 0.10 exit on this flag. */}}
-{{- if regexMatch "^v?0[.][0-9]([^0-9]|$)" (toString .Values.image.tag) }}
-{{- $_ := unset $flags "quota-mode" }}
-{{- end }}
 {{- range .Values.extraEnvVars }}
 {{- if regexMatch "^(ETCD|VARD)_" .name }}
 {{- $_ := unset $flags (substr 5 -1 .name | lower | replace "_" "-" | trimPrefix "experimental-") }}
