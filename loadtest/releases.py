@@ -31,7 +31,12 @@ def unpack(version: str, directory: Path, part: str = "source") -> Path:
     The part "source" has `vard_http/`. "killed" and "stopped" have `data/`, the directory of a
     member that has ended so. "copies" has `copies/`, with a backup and dumps of the same content.
     """
-    with tarfile.open(ARCHIVES / version / f"{part}.tar.xz") as archive:
+    return extract(ARCHIVES / version / f"{part}.tar.xz", directory)
+
+
+def extract(path: Path, directory: Path) -> Path:
+    """Extracts an archive into `directory`, and returns that."""
+    with tarfile.open(path) as archive:
         # Python 3.11.2 has no filters, and later versions warn without one.
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(directory)

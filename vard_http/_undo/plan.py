@@ -32,8 +32,6 @@ class Past(NamedTuple):
 
     keys: Mapping[bytes, OldKey]
     unknown_prefixes: tuple[bytes, ...] = ()
-    has_leases: bool = True
-    """False if it comes from a version before 0.9, which reports neither leases nor TTLs."""
     latest_revision: int | None = None
     """The store's revision or v2 index when this was read, if the server reports it."""
     expired_keys: tuple[bytes, ...] = ()
@@ -42,8 +40,6 @@ class Past(NamedTuple):
     """If not 0, keys that were deleted up to this revision may be missing altogether."""
     next_key: bytes | None = None
     """If this is a page, the next one starts here."""
-    reports_gaps: bool = True
-    """False if the server was not asked what is missing, or is too old to say it."""
     directories: Mapping[bytes, int | None] = MappingProxyType({})
     """These v2 directories have been deleted since. Each has a `ttl` as in OldKey."""
     changed_at: tuple[int, ...] = ()
@@ -54,8 +50,7 @@ class Past(NamedTuple):
     @property
     def is_complete(self) -> bool:
         """Returns whether every key that has changed is known to be in `keys`."""
-        has_gaps = self.unknown_prefixes or self.expired_keys or self.deletions_start
-        return self.reports_gaps and not has_gaps
+        return not (self.unknown_prefixes or self.expired_keys or self.deletions_start)
 
     def values(self) -> dict[bytes, bytes | None]:
         return {key: old.value for key, old in self.keys.items()}
@@ -66,7 +61,6 @@ def join_pasts(parts: Sequence[Past]) -> Past:
     return Past(
         {key: old for part in parts for key, old in part.keys.items()},
         tuple(dict.fromkeys(prefix for part in parts for prefix in part.unknown_prefixes)),
-        all(part.has_leases for part in parts),
         parts[0].latest_revision,
         tuple(key for part in parts for key in part.expired_keys),
         max(part.deletions_start for part in parts),
@@ -146,8 +140,6 @@ def plan_undo(
     skipped = {}
     for key, old in sorted(past.keys.items()):
         current = present[key]
-        if not past.has_leases and old.value is not None:
-            old = old._replace(lease=current.lease, ttl=current.ttl)
         if _is_unchanged(old, current):
             continue
         reason = _reason_to_skip(key, old, current, live_leases)

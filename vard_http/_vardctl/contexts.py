@@ -23,7 +23,7 @@ _CHOOSING_OPTIONS: Final = ("context", "discovery_srv", "endpoints")
 """A flag or variable for any of these makes a command ignore the default context."""
 
 _SPARSE_OPTIONS: Final = ("api", "insecure_skip_tls_verify")
-"""These are saved only if they are set, because earlier releases reject a context that has them."""
+"""These are saved only if they are set, so that VARDCTL_API applies to a context without an API."""
 
 
 @dataclass

@@ -113,7 +113,6 @@ SECOND_NAMES: Final = {"set": "put", "rm": "del"}
 """These commands have one name in etcdctl's v2 client, and another in its v3 client."""
 
 KEPT_COMMANDS: Final = {
-    "restore": "commands.data.undo:undo",  # `undo`
     "defrag": "commands.cluster.maintenance:defragment",  # etcdctl's name
     "import": "commands.data.import_snapshot:import_snapshot",  # It reads only etcd 0.4's files.
 }
@@ -255,11 +254,10 @@ def _print_version(ctx: click.Context, _parameter: click.Parameter, given: bool)
 )
 @option_with_kept(
     "--endpoints",
-    "--cluster",
     "--endpoint",
     "--peers",
     "-C",
-    kept=["--cluster", "--endpoint", "--peers", "-C"],
+    kept=["--endpoint", "--peers", "-C"],
     metavar="URL,...",
     default=Options.endpoints,
     envvar=[

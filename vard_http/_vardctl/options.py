@@ -19,7 +19,7 @@ ArgumentParser = Callable[[Sequence[str]], Any]
 """Validates all positional arguments of a command and returns the value that the command gets."""
 
 output_option = click.option("--output", "-o", metavar="FORMAT", hidden=True)
-"""Is kept for the commands that had it before there was `--json`."""
+"""Accepts etcdctl's `-o json`. The help shows only `--json`."""
 
 yes_option = click.option("--yes", "-y", is_flag=True, help="Do not prompt for confirmation.")
 

@@ -7,6 +7,7 @@ from base64 import b64decode, b64encode
 from typing import Any, NamedTuple
 
 from vard_http._undo.plan import OldKey, Past
+from vard_http.client._member_version import require_field
 from vard_http.client.requests import Call, json_request, raw
 
 
@@ -60,19 +61,18 @@ def past(
     If clocks disagreed, `at` can stand for several states. The call fails if the keys differ
     between those. With `until`, the result says whether they differ from `revision` up to that one.
     """
-    page: dict[str, object] = {"partial": True} if partial else {}
-    if until:
-        page["until"] = until
+    # A member that is too old ignores `until`, so it is always sent. -1 compares nothing.
+    page: dict[str, object] = {"until": until or -1}
+    if partial:
+        page["partial"] = True
     if start is not None:
         page["start"] = b64encode(start).decode()
     moment = {"at": int(at * 1000)} if revision is None else {"then": revision}
     below = prefix or api == 2 or not key or raw(key).endswith(b"/")
-    checked = 0 if start else until
 
     def read(document: Any) -> Past:
-        # A member up to 0.12 ignores `until`, so the keys may differ.
-        changed_at = document.get("changed_at", [checked] if checked else [])
-        return _read_past(document)._replace(changed_at=tuple(changed_at))
+        require_field(document, "deletions_start" if start else "changed_at")
+        return _read_past(document)
 
     return _history_call(key, api, read, below=below, leases=True, **moment, **page)
 
@@ -91,16 +91,14 @@ def _read_changes(document: Any) -> list[Change]:
 
 
 def _read_past(document: Any) -> Past:
-    entries = document["keys"]
     return Past(
-        {b64decode(entry["key"]): _read_old_key(entry) for entry in entries},
+        {b64decode(entry["key"]): _read_old_key(entry) for entry in document["keys"]},
         tuple(map(b64decode, document.get("unknown", ()))),
-        has_leases=all("lease" in entry for entry in entries),
-        latest_revision=document.get("revision"),
+        latest_revision=document["revision"],
         expired_keys=tuple(map(b64decode, document.get("expired", ()))),
         deletions_start=document.get("deletions_start", 0),
         next_key=b64decode(document["next"]) if document.get("next") else None,
-        reports_gaps="deletions_start" in document,
+        changed_at=tuple(document.get("changed_at", ())),
         directories={
             b64decode(entry["key"]): entry["ttl"] for entry in document.get("directories", ())
         },
@@ -108,8 +106,8 @@ def _read_past(document: Any) -> Past:
 
 
 def _read_old_key(entry: Any) -> OldKey:
-    lease = int(entry.get("lease") or 0)
-    return OldKey(_value(entry), lease, entry.get("ttl"), entry.get("recreated", False))
+    lease = int(entry["lease"] or 0)
+    return OldKey(_value(entry), lease, entry["ttl"], entry["recreated"])
 
 
 def _value(entry: Any) -> bytes | None:

@@ -116,7 +116,7 @@ def test_the_history_lists_hidden_keys_only_to_root():
         assert not reveals_secret("/public/", whole=True)
         assert reveals_secret("/public/_SECRET", then=then), "its name is known"
 
-        result = run(server, "restore", "--v2", "--dry-run", "-r", f"/public/@{then}")
+        result = run(server, "undo", "--v2", "--dry-run", "-r", f"/public/@{then}")
         assert "/public/plain" in result.out
         assert "SECRET" not in result.out + result.err
         for prefix in ("/public/_", "/public/a/_"):

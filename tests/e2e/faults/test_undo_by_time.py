@@ -1,11 +1,10 @@
 """An undo by time on real processes, with a wrong clock or a standby that was down.
 
-Each case also runs with 0.12's members, and with 0.12's vardctl.
+Each case also runs with the members of the release before, and with its vardctl.
 """
 
 import re
 import subprocess
-import sys
 import time
 from contextlib import closing
 from datetime import UTC, datetime
@@ -13,9 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from loadtest.releases import source_of
+from loadtest.releases import VERSIONS, source_of
 from tests.e2e.faults.shim import MISSING, Shim, compiled
-from tests.harness.clients.vardctl import run
+from tests.harness.clients.vardctl import previous_vardctl, run
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import Server
 from tests.harness.servers.standby import await_equal, await_status, client, url_of
@@ -25,7 +24,6 @@ from vard_http._util import clocks
 from vard_http.embed import Server as EmbeddedServer
 
 DAY_NS = 24 * 3600 * 10**9
-OLD = "0.12.0"
 TIMEOUTS = (f"--timeout={TIMEOUT_SECONDS}s", f"--total-timeout={TIMEOUT_SECONDS}s")
 
 versions = pytest.mark.parametrize(
@@ -39,22 +37,12 @@ def vardctl(server, line):
     return result.out
 
 
-def restore(server, line, old=None):
+def undo(server, line, old=None):
     """Returns the exit status, and the revisions that the command offers."""
-    arguments = [*TIMEOUTS, "restore", "--yes", *line.split()]
+    arguments = [*TIMEOUTS, "undo", "--yes", *line.split()]
     if old == "vardctl":
-        command = [
-            sys.executable,
-            "-P",
-            "-m",
-            "vard_http._vardctl",
-            "--endpoints",
-            url_of(server),
-        ]
-        environment = {"PYTHONPATH": str(source_of(OLD)), "XDG_CONFIG_HOME": "/none"}
-        ended = subprocess.run(
-            [*command, *arguments], env=environment, capture_output=True, text=True, check=False
-        )
+        command = [*previous_vardctl(server), *arguments]
+        ended = subprocess.run(command, capture_output=True, text=True, check=False)
         status, message = ended.returncode, ended.stderr
     else:
         result = run(server, *arguments)
@@ -78,7 +66,7 @@ def start_with_shims(cluster, old=None):
         pytest.skip(MISSING)
     shims = {}
     for server in cluster.servers:
-        server.source = source_of(OLD) if old == "member" else None
+        server.source = source_of(VERSIONS[-1]) if old == "member" else None
         shim = shims[server] = Shim(
             library, server.directory / "data", server.directory / "control"
         )
@@ -102,11 +90,11 @@ def test_a_follower_whose_clock_is_behind_hides_no_bad_value(old):
             for number in range(4):
                 vardctl(follower, f"put {api} /other/{number} v")
             for server in (leader, follower):
-                status, choices = restore(server, f"{api} /app/@{moment}", old)
+                status, choices = undo(server, f"{api} /app/@{moment}", old)
                 assert (status, good in choices) == (4, True)
-                assert restore(server, f"{api} /unchanged/@{moment}", old) == (0, [])
+                assert undo(server, f"{api} /unchanged/@{moment}", old) == (0, [])
             assert vardctl(leader, f"get {api} /app/flag") == "bad\n"
-            assert restore(leader, f"{api} /app/@{good}", old) == (0, [])
+            assert undo(leader, f"{api} /app/@{good}", old) == (0, [])
             assert vardctl(leader, f"get {api} /app/flag") == "good\n"
 
 
@@ -119,7 +107,7 @@ def test_a_wrong_clock_that_has_stamped_all_changes_is_noticed(error_ns):
         moment = now()
         vardctl(follower, "put --v3 /app/flag bad")
         for server in (leader, follower):
-            status, choices = restore(server, f"--v3 /app/@{moment}")
+            status, choices = undo(server, f"--v3 /app/@{moment}")
             assert (status, "2" in choices) == (4, True)
 
 
@@ -155,7 +143,7 @@ def test_a_clock_that_is_no_longer_wrong_hides_no_bad_value(role, ending):
         other.start()
         for api in ("--v2", "--v3"):
             good = vardctl(other, f"history {api} /app/flag").splitlines()[2].split()[0]
-            status, choices = restore(other, f"{api} /app/@{moment}")
+            status, choices = undo(other, f"{api} /app/@{moment}")
             assert (status, good in choices) == (4, True)
 
 
@@ -168,8 +156,8 @@ def test_only_a_time_with_a_fraction_asks_about_milliseconds(monkeypatch):
                 patch.setattr(clocks, "time_ns", lambda at=second + milliseconds * 10**6: at)
                 vardctl(server, f"put --v3 /app/flag {value}")
         whole = datetime.fromtimestamp(second // 10**9, UTC).strftime("%FT%T")
-        assert restore(server, f"--v3 /app/@{whole}.000Z") == (4, ["2", "3", "4"])
-        assert restore(server, f"--v3 /app/@{whole}Z") == (0, [])
+        assert undo(server, f"--v3 /app/@{whole}.000Z") == (4, ["2", "3", "4"])
+        assert undo(server, f"--v3 /app/@{whole}Z") == (0, [])
         assert vardctl(server, "get --v3 /app/flag") == "good\n"
 
 
@@ -207,7 +195,7 @@ def test_a_standby_that_was_down_deletes_no_good_keys(old):
             Server("vard", extra_flags=[f"--standby-of={url_of(etcd)}"]) as standby,
             client(etcd) as connected,
         ):
-            standby.source = source_of(OLD) if old == "member" else None
+            standby.source = source_of(VERSIONS[-1]) if old == "member" else None
             standby.start()
             await_status(standby, healthy=True)
             connected.put("/app/first", "v")
@@ -219,8 +207,8 @@ def test_a_standby_that_was_down_deletes_no_good_keys(old):
             connected.put("/app/0", "bad")
             standby.start()
             undo = f"--v3 --history-from {url_of(standby)} /app/@"
-            status, choices = restore(etcd, undo + moment, old)
+            status, choices = undo(etcd, undo + moment, old)
             assert (status, str(good) in choices) == (4, True)
             assert len(list(connected.range("/app/"))) == 31
-            assert restore(etcd, f"{undo}{good}", old) == (0, [])
+            assert undo(etcd, f"{undo}{good}", old) == (0, [])
             assert {kv.text for kv in connected.range("/app/")} == {"v", "good"}

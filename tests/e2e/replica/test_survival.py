@@ -50,7 +50,7 @@ def test_a_compacted_deletion_can_be_undone_only_with_a_key_history(kind, restor
             client.delete("/app/", prefix=True)
             client.compact(client.put("/other", ""), physical=True)
 
-            undo = ["--endpoints", url, "restore", "--v3", "--yes", f"/app/@{revision}"]
+            undo = ["--endpoints", url, "undo", "--v3", "--yes", f"/app/@{revision}"]
             result = run_with_environment(undo, {})
 
             assert [kv.value for kv in client.range("/app/")] == restored

@@ -43,7 +43,7 @@ def test_an_undo_refuses_a_time_among_the_copied_changes(etcd):
     put(etcd, "k", "bad")
     with Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)
-        undo = ("restore", "--v3", "-y", "--history-from", url_of(standby))
+        undo = ("undo", "--v3", "-y", "--history-from", url_of(standby))
         assert "without their times" in fails(etcd, *undo, f"k@{before}")
         put(etcd, "k", "repaired")
         assert "without their times" in fails(etcd, *undo, f"k@{before}")
@@ -85,7 +85,7 @@ def test_clients_see_a_learner_with_a_history(etcd):
         assert "good" in succeeds(standby, "history", "--v3", "k")
         assert "+bad" in succeeds(standby, "diff", "--v3", f"k@{good}")
         compact(etcd)
-        succeeds(etcd, "restore", "--v3", "-y", "--history-from", url_of(standby), f"k@{good}")
+        succeeds(etcd, "undo", "--v3", "-y", "--history-from", url_of(standby), f"k@{good}")
         assert succeeds(etcd, "get", "--v3", "k") == "good\n"
 
 

@@ -1,5 +1,6 @@
 """`vardctl standby hand-back`, from a cluster that never was a standby to a real etcd."""
 
+import json
 import os
 import re
 import shlex
@@ -17,9 +18,11 @@ from urllib.request import Request, urlopen
 import pytest
 from msgspec.structs import replace
 
-from loadtest.releases import source_of
+from loadtest.releases import VERSIONS, extract, source_of
 from tests.harness.clients.v2 import get
 from tests.harness.clients.v3 import post_v3, to_base64
+from tests.harness.clients.vardctl import previous_vardctl
+from tests.harness.paths import DATA
 from tests.harness.servers.processes import Endpoint, Server, etcd_release, start_server
 from tests.harness.servers.standby import (
     SOURCE_FLAGS,
@@ -38,7 +41,7 @@ from tests.harness.servers.transfers import run
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from vard_http._standby.hand_back.journal import Journal, Step
-from vard_http._standby.source import SourceConnection
+from vard_http._standby.source import Source, SourceConnection
 from vard_http.client import ClientError
 
 pytestmark = pytest.mark.etcd
@@ -184,12 +187,23 @@ def restart(server, source):
     subprocess.run(when_serving(server, "alarm list"), shell=True, check=True)
 
 
-def test_a_member_of_0_12_keeps_a_fence_but_prevents_a_new_one(site):
+def test_a_member_of_the_release_before_keeps_a_fence_and_hands_back(site):
     fails(site.old, *site.command(site.stop, "false"), "--wait=1")
-    restart(site.old, source_of("0.12.0"))
+    restart(site.old, source_of(VERSIONS[-1]))
     assert not accepts_writes(site.old)
     assert "undone" in fails(site.old, *site.command("false"))
-    assert "before 0.13" in fails(site.old, *site.command(*site.switch))
+    succeeds(site.old, *site.command(kill_command(site.old), site.restore, site.start))
+    assert accepts_writes(site.etcd)
+
+
+def test_a_member_without_strict_fences_prevents_a_hand_back(site, monkeypatch):
+    standby_status = Source.standby_status
+
+    async def without_strict_fences(source, url):
+        return replace(await standby_status(source, url), has_strict_fences=False)
+
+    monkeypatch.setattr(Source, "standby_status", without_strict_fences)
+    assert "older than 0.13" in fails(site.old, *site.command(*site.switch))
     assert accepts_writes(site.old)
 
 
@@ -305,29 +319,40 @@ def test_etcdctl_cannot_disarm_the_old_cluster_while_vardctl_does_not_look(site)
     assert content(site.etcd) == before
 
 
-def run_old_vardctl(version, server, *arguments):
-    program = [sys.executable, "-m", "vard_http._vardctl", "--endpoints", url_of(server)]
+def run_previous_vardctl(server, *arguments):
+    command = [*previous_vardctl(server), *arguments]
     with tempfile.TemporaryFile("w+") as output:  # An etcd that it starts would keep a pipe open.
-        status = subprocess.call(
-            [*program, *arguments], cwd=source_of(version), stdout=output, stderr=output
-        )
+        status = subprocess.call(command, stdout=output, stderr=output)
         output.seek(0)
         return status, output.read()
 
 
-def test_vardctl_of_0_12_undoes_and_finishes_its_own_hand_back(site):
-    assert "undone" in run_old_vardctl("0.12.0", site.old, *site.command("false"))[1]
+def test_vardctl_of_the_release_before_undoes_and_finishes_its_own_hand_back(site):
+    assert "undone" in run_previous_vardctl(site.old, *site.command("false"))[1]
     assert accepts_writes(site.old)
     before = content(site.old)
-    assert run_old_vardctl("0.12.0", site.old, *site.command(*site.switch))[0] == 0
+    assert run_previous_vardctl(site.old, *site.command(*site.switch))[0] == 0
     assert content(site.etcd) == before
+
+
+def load_hand_back_of_0_12(site):
+    """Replaces the site's files by those of a hand-back that 0.12.0 left before etcd's start.
+
+    They are the directory of the fenced and killed member, the snapshot and the journal.
+    """
+    site.old.kill()
+    shutil.rmtree(site.old.directory / "data")
+    files = extract(DATA / "hand-back-0.12.0.tar.xz", site.file.parent)
+    shutil.move(files / "data", site.old.directory)
+    journal = Journal(site.file).path
+    urls = {"old_urls": [url_of(site.old)], "etcd_urls": [url_of(site.etcd)]}
+    journal.write_text(json.dumps(json.loads(journal.read_text()) | urls))
 
 
 @pytest.mark.parametrize("ending", ["finish", "undo"])
 def test_a_journal_of_0_12_is_taken_but_its_fence_is_not_trusted(site, ending):
-    restart(site.old, source_of("0.12.0"))
-    command = site.command(kill_command(site.old), site.restore)
-    assert "unfinished" in run_old_vardctl("0.12.0", site.old, *command, "--wait=3")[1]
+    load_hand_back_of_0_12(site)
+    subprocess.run(site.restore, shell=True, check=True)
     site.etcd.spawn()
     assert "may have been disarmed" in fails(site.old, *site.command())
     if ending == "finish":

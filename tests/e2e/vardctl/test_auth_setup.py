@@ -101,7 +101,7 @@ def test_a_user_reads_and_restores_its_own_directory(api):
             assert (result.status, "k" in result.out) == (0, True), (command, result)
         for selection in ("/shop/", "-r /shop"):
             assert as_shop("rm -r /shop/").status == 0
-            for command in ("diff", "restore -y"):
+            for command in ("diff", "undo -y"):
                 result = as_shop(f"{command} {selection}@{index}")
                 assert (result.status, "/shop/k@" in result.out) == (0, True), (command, result)
             assert as_shop("get /shop/k").out == "v\n"

@@ -76,10 +76,10 @@ def test_keys_are_restored_exactly(store):
     then = b"@%d" % store.revision()
     for name in AWKWARD:
         store.put(b"/restored/" + name, b"overwritten")
-        vardctl(store, "restore", b"/restored/" + name + then, "--yes")
+        vardctl(store, "undo", b"/restored/" + name + then, "--yes")
     assert store.below(b"/restored") == AWKWARD
     vardctl(store, "rm", "-r", "/restored")
-    vardctl(store, "restore", b"/restored" + then, "--yes")
+    vardctl(store, "undo", b"/restored" + then, "--yes")
     assert store.below(b"/restored") == AWKWARD
 
 

@@ -17,7 +17,7 @@ OTHER = "http://other:1"
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
     """Returns a configuration directory with the contexts `prod` (the default) and `spare`."""
-    saved = ["--cluster", "prod:1", "--ca-file", "ca.pem", "-u", "ann:secret", "context", "save"]
+    saved = ["--endpoints", "prod:1", "--ca-file", "ca.pem", "-u", "ann:secret", "context", "save"]
     for arguments in ([*saved, "prod"], ["context", "save", "spare"], ["context", "use", "prod"]):
         assert vardctl(tmp_path, *arguments) == RunResult(0, "", "")
     return tmp_path

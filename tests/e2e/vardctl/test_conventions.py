@@ -244,4 +244,4 @@ def test_the_help_lists_each_command_once():
             children = group.list_commands(None)
             expected = {full_name([*name.split()[1:], each]) for each in children} - {"import"}
             assert sorted(listed) == sorted(expected)
-    assert "  restore " not in run_with_environment(["--help"], {}).out
+    assert "  defrag " not in run_with_environment(["--help"], {}).out

@@ -54,7 +54,7 @@ def server() -> Iterator[Server]:
         "history /app/v",
         "-o json history /app/v",
         "diff /app@{first}",
-        "restore --dry-run /app@{first}",
+        "undo --dry-run /app@{first}",
         "watch -r --after-index {second} /app",
         "lock --who l",
         "lock --timeout 0.01 l",

@@ -1,4 +1,4 @@
-"""Tests that run `vardctl history`, `diff` and `restore` against a real member."""
+"""Tests that run `vardctl history`, `diff` and `undo` against a real member."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_documented_examples_match_the_output() -> None:
 def test_restore_preserves_the_ttl(server: Server, client: Client) -> None:
     good = client.set("/brief", "good", ttl=1000).node.modified_index
     client.set("/brief", "bad", ttl=1000)
-    run(server, "restore", "--yes", f"/brief@{good}")
+    run(server, "undo", "--yes", f"/brief@{good}")
     node = client.get("/brief").node
     assert (node.value, bool(node.ttl)) == ("good", True)
 
@@ -75,10 +75,10 @@ def test_restore_shows_the_diff_and_needs_confirmation(server: Server, client: C
     good = client.set("/port", "80\n").node.modified_index
     client.set("/port", "81\n")
     diff = f"--- /port@now\n+++ /port@{good}\n@@ -1,2 +1,2 @@\n-81\n+80\n \n"
-    assert run(server, "restore", "--dry-run", f"/port@{good}").out == diff
-    rejected = run(server, "restore", f"/port@{good}")
+    assert run(server, "undo", "--dry-run", f"/port@{good}").out == diff
+    rejected = run(server, "undo", f"/port@{good}")
     assert (rejected.status, client.get("/port").node.value) == (1, "81\n")
-    assert run(server, "restore", "--yes", f"/port@{good}").out == diff
+    assert run(server, "undo", "--yes", f"/port@{good}").out == diff
     assert client.get("/port").node.value == "80\n"
     assert run(server, "diff", f"/port@{good}").out == ""
 
@@ -89,7 +89,7 @@ def test_restore_recreates_a_deleted_directory(server: Server, client: Client) -
     last = client.set("/app/c", "2").node.modified_index
     client.delete("/app", recursive=True)
     client.set("/app/new", "3")
-    assert run(server, "restore", "-y", f"/app@{last}").status == 0
+    assert run(server, "undo", "-y", f"/app@{last}").status == 0
     names = {node.key for node in client.get("/app", recursive=True).node.nodes}
     assert names == {"/app/a", "/app/c"}
     assert client.get("/app/a/b").node.value == "1"
@@ -101,7 +101,7 @@ def test_restore_resets_a_v3_key(server: Server) -> None:
         client.put("k", "2")
     output = run(server, "history", "--v3", "k").out.splitlines()
     first = output[-1].split()[0]
-    assert run(server, "restore", "--v3", "-y", f"k@{first}").status == 0
+    assert run(server, "undo", "--v3", "-y", f"k@{first}").status == 0
     assert run(server, "history", "--v3", "k").out.splitlines()[1].endswith("put     1")
 
 
@@ -110,7 +110,7 @@ def test_restore_treats_a_v3_key_with_a_trailing_slash_as_a_prefix(server: Serve
         then = client.put("app/a", "1")
         for key in ("app/a", "app/b", "apple"):
             client.put(key, "2")
-        assert run(server, "restore", "--v3", "-y", f"app/@{then}").status == 0
+        assert run(server, "undo", "--v3", "-y", f"app/@{then}").status == 0
         assert {kv.name: kv.text for kv in client.range("app")} == {"app/a": "1", "apple": "2"}
 
 
@@ -134,7 +134,7 @@ def test_a_deleted_v2_key_returns_with_its_own_ttl_or_its_directorys(server, cli
     client.set("/ttl/permanent", "v", ttl=1000)
     for key in ("own", "kept/below/early", "lost/below/early", "lost"):
         client.delete(f"/ttl/{key}", recursive=True)
-    assert run(server, "restore", "-y", f"/ttl@{then}").status == 0
+    assert run(server, "undo", "-y", f"/ttl@{then}").status == 0
     keys = ("own", "lost/below/early", "lost/below/late", "kept/below/early", "permanent")
     ttls = [round(client.get(f"/ttl/{key}").node.ttl or 0, -3) for key in keys]
     assert ttls == [5000, 3000, 3000, 0, 0]
@@ -148,7 +148,7 @@ def test_a_v2_key_whose_ttl_has_ended_is_skipped(server, client):
         assert not client.get("/ended").node.nodes
 
     wait_until(is_gone, stops_raising=CHECK_ERRORS)
-    result = run(server, "restore", "-y", f"/ended@{then}")
+    result = run(server, "undo", "-y", f"/ended@{then}")
     assert result.err == "/ended/lock: skipped, because its TTL has ended\n"
     is_gone()
 
@@ -160,7 +160,7 @@ def test_v2_keys_and_directories_that_changed_places_are_restored_or_listed(serv
     client.set("/swap/directory", "3")
     client.set("/swap/key/below", "4")
     assert "+3" in run(server, "diff", f"/swap@{then}").out
-    result = run(server, "restore", "-y", f"/swap@{then}")
+    result = run(server, "undo", "-y", f"/swap@{then}")
     assert "/swap/key: skipped, because it is a directory now" in result.err
     assert (result.status, client.get("/swap/directory/key").node.value) == (4, "1")
 
@@ -172,7 +172,7 @@ def test_restore_fails_and_names_what_the_history_excludes(server, root):
         then = client.put("/registry/other/a", "1")
         client.delete("/registry/", prefix=True)
         client.compact(client.put("clock", ""))
-        result = run(server, "restore", "--v3", "-y", f"{root}@{then}")
+        result = run(server, "undo", "--v3", "-y", f"{root}@{then}")
         assert result.status == 4
         assert "/registry/secrets/: left out" in result.err
         assert bool(client.get("/registry/other/a")) == ("secrets" not in root)
@@ -185,7 +185,7 @@ def test_the_history_of_another_cluster_is_rejected(server):
             run(each, "put", "--v3", "foreign", "1")
         options = ("--v3", "-y", "--history-from", server.endpoint.client_url)
         assert run(other, "put", "--v3", "own", "1").status == 0
-        assert run(other, "restore", *options, "foreign@1").status == 4
+        assert run(other, "undo", *options, "foreign@1").status == 4
         assert run(other, "get", "--v3", "foreign").out == "1\n"
 
 
@@ -195,9 +195,9 @@ def test_the_default_exclusions_fail_a_restore_of_all_keys_only_if_they_are_in_u
         for key, status in (("/app", 0), ("/registry/secrets/a", 4)):
             run(server, "put", api, key, "1")
             client.compact(client.put("clock", ""))
-            assert run(server, "restore", api, "-y", "/@1").status == status
+            assert run(server, "undo", api, "-y", "/@1").status == status
         run(server, "put", api, "/r", "1")
-        assert run(server, "restore", api, "-y", "/r@1").status == 0
+        assert run(server, "undo", api, "-y", "/r@1").status == 0
 
 
 def test_a_v2_key_keeps_its_ttl_if_an_old_version_has_recorded_the_change(monkeypatch):
@@ -208,13 +208,13 @@ def test_a_v2_key_keeps_its_ttl_if_an_old_version_has_recorded_the_change(monkey
     with embed.Server() as server, Client(url_of(server)) as client:
         then = client.set("/lock", "1", ttl=5000).node.modified_index
         client.set("/lock", "2", ttl=5000)
-        run_with_environment(["--endpoints", url_of(server), "restore", "-y", f"/lock@{then}"], {})
+        run_with_environment(["--endpoints", url_of(server), "undo", "-y", f"/lock@{then}"], {})
         node = client.get("/lock").node
         assert (node.value, bool(node.ttl)) == ("1", True)
 
 
 @pytest.mark.parametrize("api", ["--v2", "--v3"])
-@pytest.mark.parametrize("command", ["diff", "restore"])
+@pytest.mark.parametrize("command", ["diff", "undo"])
 def test_a_moment_in_the_future_is_an_error(server, command, api):
     for when in ("2200-01-01T00:00", "1000000"):
         result = run(server, command, api, f"/future@{when}")
@@ -226,8 +226,8 @@ def test_a_moment_in_the_future_is_an_error(server, command, api):
 def test_a_restore_that_deletes_says_so_and_names_the_way_back(api):
     with start_server("vard") as fresh:
         run(fresh, "put", api, "/slip/key", "value")
-        slip = run(fresh, "restore", api, "-y", "/slip@1")  # Meant as 1h.
+        slip = run(fresh, "undo", api, "-y", "/slip@1")  # Meant as 1h.
         assert "This deletes 1 key that did not exist at revision 1" in slip.err
         (before,) = re.findall(r"present state is (\S+)", slip.err)
-        assert run(fresh, "restore", api, "-y", before).status == 0
+        assert run(fresh, "undo", api, "-y", before).status == 0
         assert run(fresh, "get", api, "/slip/key").out == "value\n"

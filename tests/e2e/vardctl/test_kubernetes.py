@@ -357,7 +357,7 @@ def test_no_command_shows_a_secret_unless_asked(store):
         f"get --decode {key}",
         f"diff --v3 {key}@{then}",
         f"diff --v3 --decode {key}@{then}",
-        f"restore --v3 --dry-run {key}@{then}",
+        f"undo --v3 --dry-run {key}@{then}",
         f"history --v3 --decode {key}",
         "kubernetes changes --diff",
     ):
@@ -374,11 +374,11 @@ def test_a_key_whose_history_was_excluded_earlier_is_not_taken_for_a_new_one(tmp
         embed.Server(data_dir=tmp_path, history_exclude="/x") as server,
         client(server) as connected,
     ):
-        result = Store(server, connected).vardctl(f"restore --v3 --yes /registry/@{then}")
+        result = Store(server, connected).vardctl(f"undo --v3 --yes /registry/@{then}")
         assert (result.status, connected.get(key).value) == (4, b"2")
 
 
-@pytest.mark.parametrize("command", ["diff", "restore --dry-run"])
+@pytest.mark.parametrize("command", ["diff", "undo --dry-run"])
 def test_a_script_gets_a_diff_of_the_stored_bytes(store, command):
     then = store.write({"pods/shop/web-0": pod("nginx:1")})
     store.write({"pods/shop/web-0": pod("nginx:2")})

@@ -8,7 +8,6 @@ from unittest import mock
 
 import pytest
 
-from loadtest.releases import source_of
 from tests.harness.clients.reports import enable_v3_auth, report, v2_client, v3_client
 from tests.harness.clients.vardctl import run_with_environment
 from tests.harness.servers.processes import start_server
@@ -64,7 +63,7 @@ def test_a_store_that_recovers_is_restored_at_once():
     with Server(quota_backend_bytes=QUOTA_BYTES, quota_mode="recover", **SMALL_HISTORY) as server:
         keys, revision = fill_and_delete(server)
         assert vardctl(server, f"diff --v3 @{revision}").out.count("+++ /dev/null") == len(keys)
-        assert vardctl(server, f"restore --v3 --yes @{revision}").status == 0
+        assert vardctl(server, f"undo --v3 --yes @{revision}").status == 0
         assert state(server) == keys
 
 
@@ -72,7 +71,7 @@ def test_a_cluster_that_recovers_is_restored_at_once():
     with Cluster(3, quota_backend_bytes=QUOTA_BYTES, quota_mode="recover") as cluster:
         server = cluster.members[0]
         keys, revision = fill_and_delete(server)
-        assert vardctl(server, f"restore --v3 --yes @{revision}").status == 0
+        assert vardctl(server, f"undo --v3 --yes @{revision}").status == 0
         assert state(server) == keys
 
 
@@ -84,7 +83,7 @@ def test_in_a_full_store_only_another_prefix_is_restored_into_the_reserve(prefix
             client.delete(f"{prefix}key")
             for number in range(10):
                 client.put(f"/runaway/{number}", "v" * 99_000)
-        result = vardctl(server, f"restore --v3 --yes {prefix}key@{revision}")
+        result = vardctl(server, f"undo --v3 --yes {prefix}key@{revision}")
         assert (result.status, "nothing was written" in result.err) == (status, bool(status))
 
 
@@ -94,11 +93,11 @@ def test_a_compaction_is_advised_if_the_history_keeps_the_keys():
         with v3_client(server) as client, pytest.raises(ClientError, match="space exceeded"):
             client.put("raises the alarm", "v" * 500_000)
         for advice in ("compact --yes", "alarm disarm"):
-            refusal = vardctl(server, f"restore --v3 --yes @{revision}")
+            refusal = vardctl(server, f"undo --v3 --yes @{revision}")
             assert (refusal.status, state(server)) == (4, {})
             assert f"`vardctl {advice}`" in refusal.err
             assert vardctl(server, advice).status == 0
-        assert vardctl(server, f"restore --v3 --yes @{revision}").status == 0
+        assert vardctl(server, f"undo --v3 --yes @{revision}").status == 0
         assert state(server) == keys
 
 
@@ -108,11 +107,11 @@ def test_a_larger_quota_is_advised_if_a_compaction_would_destroy_keys(mode, sett
     settings = {"data_dir": tmp_path / "data", "quota_mode": mode, **setting}
     with Server(quota_backend_bytes=QUOTA_BYTES, **settings) as server:
         keys, revision = fill_and_delete(server)
-        refusal = vardctl(server, f"restore --v3 --yes @{revision}")
+        refusal = vardctl(server, f"undo --v3 --yes @{revision}")
         assert (refusal.status, state(server)) == (4, {})
     quota = re.search(r"Do not compact.* --quota-backend-bytes=(\d+)", refusal.err)[1]
     with Server(quota_backend_bytes=int(quota), **settings) as server:
-        assert vardctl(server, f"restore --v3 --yes @{revision}").status == 0
+        assert vardctl(server, f"undo --v3 --yes @{revision}").status == 0
         assert state(server) == keys
 
 
@@ -121,7 +120,7 @@ def test_under_a_memory_limit_a_large_history_suffices_or_that_limit_is_named(hi
     limits = {"memory_limit_bytes": 340_000, "history_bytes": history_bytes}
     with Server(quota_mode="recover", **limits) as server:
         keys, revision = fill_and_delete(server)
-        result = vardctl(server, f"restore --v3 --yes @{revision}")
+        result = vardctl(server, f"undo --v3 --yes @{revision}")
         if history_bytes == 20_000:
             assert ("memory limit is too small" in result.err, state(server)) == (True, {})
         else:
@@ -138,7 +137,7 @@ def test_deleted_keys_outlive_the_churn_of_others(restarts):
             churn_and_compact(server)
         (line,) = vardctl(server, "history --v3 --deleted").out.splitlines()[1:]
         assert re.fullmatch(rf"{revision + 1} .* 127.0.0.1 +delete +/app/0 and 299 more", line)
-        result = vardctl(server, f"restore --v3 --yes /app/@{revision}")
+        result = vardctl(server, f"undo --v3 --yes /app/@{revision}")
         assert state(server).items() > keys.items()
         assert result.status == 0
 
@@ -157,7 +156,7 @@ def test_a_queue_displaces_other_keys_until_the_advice_of_du_is_followed(tmp_pat
     with Server(**settings) as server:
         _, revision = fill_and_delete(server, ["/app/"])
         run_queue(server, 30, 50_000)
-        assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 4
+        assert vardctl(server, f"undo --v3 --yes /app/@{revision}").status == 4
         report = vardctl(server, "du").out
         assert json.loads(vardctl(server, "-o json du").out)["deleted"]["prefix"] == "/queue/"
     assert re.search(r"and reach back to .*\nMost of that is in /queue/", report)
@@ -167,7 +166,7 @@ def test_a_queue_displaces_other_keys_until_the_advice_of_du_is_followed(tmp_pat
         keys, revision = fill_and_delete(server, ["/app/"])
         run_queue(server, 30, 50_000)
         server.restart()
-        assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 0
+        assert vardctl(server, f"undo --v3 --yes /app/@{revision}").status == 0
         assert state(server).keys() - {b"/queue/end"} == keys.keys() - {b"/queue/end"}
 
 
@@ -178,24 +177,8 @@ def test_by_default_deleted_keys_outlast_100_mb_of_jobs():
         keys, revision = fill_and_delete(server, ["/app/"])
         run_queue(server, 1000, 100_000)
         process.restart()
-        assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 0
+        assert vardctl(server, f"undo --v3 --yes /app/@{revision}").status == 0
         assert state(server) == keys | {b"/queue/end": b""}
-
-
-def test_keys_that_the_release_before_has_dropped_are_reported_missing():
-    flags = ["--history-bytes=20000"]
-    with start_server("vard", [*flags, "--history-deleted-bytes=-1"]) as process:
-        url = process.endpoint.client_url
-        server = mock.Mock(endpoint=url, endpoints=[url])
-        _, revision = fill_and_delete(server, ["/app/"])
-        process.extra_flags = flags
-        for source in (source_of("0.9.0"), None):
-            churn_and_compact(server)
-            process.terminate()
-            process.source = source
-            process.start()
-        result = vardctl(server, f"restore --v3 --yes /app/@{revision}")
-        assert (result.status, "does not go back" in result.err) == (4, True)
 
 
 @pytest.mark.parametrize("cause", ["history-bytes", "purge", "disk"])
@@ -211,7 +194,7 @@ def test_deleted_keys_give_way(cause, monkeypatch):
         elif cause == "disk":
             free_bytes.return_value = 45 << 20
         wait_until(lambda: report(server, "usage")["root"].get("history_bytes", 0) <= 20_000)
-        assert vardctl(server, f"restore --v3 --yes /app/@{revision}").status == 4
+        assert vardctl(server, f"undo --v3 --yes /app/@{revision}").status == 4
         restored = state(server).keys() - {b"/churn"}
         assert len(restored) * 2000 <= (0 if cause == "purge" else 20_000)
 
@@ -233,7 +216,7 @@ def test_before_the_start_of_the_history_a_key_is_exact_or_left_alone(seed):
                     then = state(server)
             client.compact(client.put("clock", ""), physical=True)
         before = state(server)
-        result = vardctl(server, f"restore --v3 --yes k/@{revision}")
+        result = vardctl(server, f"undo --v3 --yes k/@{revision}")
         after = state(server)
     for key in then | before | after:
         if after.get(key) != then.get(key):
@@ -252,7 +235,7 @@ def test_an_interrupted_run_names_its_moment_and_can_be_repeated():
             mock.patch("vard_http._backup.locations.times.clocks") as clocks,
         ):
             clocks.time_ns.return_value = before_ns + 600 * 10**9
-            stopped = vardctl(server, "restore --v3 --yes @10m")
+            stopped = vardctl(server, "undo --v3 --yes @10m")
         again = re.search("Stopped after 100 of 300 keys. To continue, (.*)", stopped.err)[1]
         assert "200 keys restored" in vardctl(server, f"{again} --v3 --yes").err
         assert state(server) == keys
@@ -264,7 +247,7 @@ def test_a_key_that_is_written_meanwhile_does_not_stop_its_batch():
         with mock.patch.object(
             undo, "require_space", side_effect=lambda *_: client.put("app/1", "new")
         ):
-            result = vardctl(server, f"restore --v3 --yes @{revision}")
+            result = vardctl(server, f"undo --v3 --yes @{revision}")
         assert "app/1: changed by another client" in result.err
         assert (result.status, state(server)) == (4, keys | {b"app/1": b"new"})
 
@@ -290,12 +273,12 @@ def test_a_value_that_is_too_large_for_a_request_is_named_and_stops_no_other(api
 def test_without_a_choice_of_api_the_deleted_keys_of_v3_are_pointed_out():
     with Server() as server:
         _, revision = fill_and_delete(server)
-        for line in ("restore --yes /app/@10m", f"restore /app@{revision}", "history /app/0"):
+        for line in ("undo --yes /app/@10m", f"undo /app@{revision}", "history /app/0"):
             result = vardctl(server, line)
             assert (result.status, "use --v3" in result.err) == (4, True), line
         assert "use --v3" in vardctl(server, "diff @10m").err
-        assert vardctl(server, "restore --v2 /app/@10m").status == 0
-        assert "Nothing to restore in v2" in vardctl(server, "restore /other@10m").err
+        assert vardctl(server, "undo --v2 /app/@10m").status == 0
+        assert "Nothing to undo in v2" in vardctl(server, "undo /other@10m").err
 
 
 @pytest.mark.parametrize(
@@ -318,5 +301,5 @@ def test_all_keys_of_v2_are_listed_and_restored():
         vardctl(server, "rm -r /app")
         deletion = json.loads(vardctl(server, "-o json history --deleted").out)
         assert (deletion["key"], deletion["keys"]) == ("/app/a", 2)
-        result = vardctl(server, f"restore --yes @{deletion['revision'] - 1}")
+        result = vardctl(server, f"undo --yes @{deletion['revision'] - 1}")
         assert (result.status, vardctl(server, "get /app/b").out) == (0, "2\n")

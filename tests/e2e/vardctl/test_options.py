@@ -29,7 +29,7 @@ def options(arguments: list[str], environ: dict[str, str]) -> Options:
         return Options(**vardctl.make_context("vardctl", [*arguments, "help"]).params)
 
 
-@pytest.mark.parametrize("flag", ["--endpoints", "--cluster", "--endpoint", "--peers", "-C"])
+@pytest.mark.parametrize("flag", ["--endpoints", "--endpoint", "--peers", "-C"])
 def test_endpoint_flags_override_all_variables(flag: str) -> None:
     assert options([flag, "http://flag:1"], ENDPOINT_VARIABLES).endpoints == "http://flag:1"
 
@@ -43,7 +43,7 @@ def test_endpoint_variables_apply_in_order_of_precedence() -> None:
 
 
 def test_endpoints_default_to_http() -> None:
-    parsed = options(["--cluster", "10.0.0.1:2379,10.0.0.2:2379"], {})
+    parsed = options(["--endpoints", "10.0.0.1:2379,10.0.0.2:2379"], {})
     assert Session(parsed).endpoints == ("http://10.0.0.1:2379", "http://10.0.0.2:2379")
 
 

@@ -45,7 +45,7 @@ CHANGES = [
     *in_both_apis("set /a/k 1", "put /a/k 2", "mk /a/new 1", "update /a/k 3", "edit /a/k"),
     *("mkdir /d", "setdir /e", "updatedir --ttl 600 /e", "rmdir /d", "rmdir /e"),
     *in_both_apis("dump /a -o dump.json", "load dump.json --to /b", "rm -r /b"),
-    *in_both_apis("restore /a/k@6 --yes", "undo /a/k@6 --yes", "put /c 1", "del /c"),
+    *in_both_apis("undo /a/k@6 --yes", "put /c 1", "del /c"),
     *(f"lock {api} job -- true" for api in ("--v2", "--v3")),
     *("lease grant 600", "alarm disarm", "compact --yes", "defragment --cluster", "defrag"),
     *("history purge --yes", "bench -n 10 --keys 2", "backup all.backup"),

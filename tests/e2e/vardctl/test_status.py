@@ -61,7 +61,7 @@ def test_vard_commands_accept_host_port_lists(cluster: Cluster) -> None:
     hosts = ",".join(f"127.0.0.1:{server.port}" for server in cluster.servers)
     environ = {"VARD_CLUSTER": hosts}
 
-    assert run_with_environment(["--cluster", hosts, "put", "from", "vard"], {}).out == "vard\n"
+    assert run_with_environment(["--endpoints", hosts, "put", "from", "vard"], {}).out == "vard\n"
     assert run_with_environment(["get", "from"], environ).out == "vard\n"
     assert run_with_environment(["status"], environ).out.count("follower") == 2
 

@@ -1,4 +1,4 @@
-"""The cases in which v2's history lacks changes, with this version's members and with 0.11's."""
+"""The cases in which v2's history lacks changes."""
 
 import shlex
 import time
@@ -6,12 +6,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from loadtest.releases import source_of
 from tests.harness.clients.reports import v2_client, v3_client
 from tests.harness.clients.vardctl import run, run_with_environment
 from tests.harness.servers import processes
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._backup.locations.times import format_time
+from vard_http._history import endpoint
 from vard_http._replica.disk import snapshotter
 from vard_http._statemachine.v2 import event_history
 from vard_http.client import ApiError, Client, history
@@ -26,18 +26,17 @@ def vardctl(server, line):
     return run_with_environment([*options, *shlex.split(line)], {})
 
 
-@pytest.fixture(params=[pytest.param(None, marks=pytest.mark.ci, id="current"), "0.11.0"])
-def member(request):
-    with processes.Server("vard", extra_flags=["--history-bytes=4000000"]) as server:
-        server.source = request.param and source_of(request.param)
-        server.start()
+@pytest.fixture
+def member():
+    with processes.start_server("vard", ["--history-bytes=4000000"]) as server:
         yield server
 
 
-def restore(member, argument):
-    return run(member, "--timeout=60s", "--total-timeout=60s", "restore", "--v2", "-y", argument)
+def undo(member, argument):
+    return run(member, "--timeout=60s", "--total-timeout=60s", "undo", "--v2", "-y", argument)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("earlier_writes", [0, 70])
 @pytest.mark.parametrize(("keys", "status"), [(20, 0), (60, 4)])
 def test_a_deletion_that_the_history_has_in_part_is_reported(member, earlier_writes, keys, status):
@@ -47,10 +46,10 @@ def test_a_deletion_that_the_history_has_in_part_is_reported(member, earlier_wri
         for number in range(keys):
             index = client.set(f"/app/{number}", VALUE).node.modified_index
         client.delete("/app", recursive=True)
-        if member.source is None and status:
+        if status:
             with pytest.raises(ApiError, match="does not go back that far"):
                 client.call(history.was("/app", revision=index))
-        result = restore(member, f"/app@{index}")
+        result = undo(member, f"/app@{index}")
         restored = len(client.get("/app").node.nodes)
     assert (result.status, "may be missing" in result.err) == (status, bool(status))
     assert 0 < restored < keys if status else restored == keys
@@ -83,7 +82,7 @@ def test_a_snapshot_without_a_history_leaves_no_hidden_gap(monkeypatch):
             for _ in range(20):
                 client.set("/large", VALUE)  # Each empties the leader's history.
         follower.start()
-        result = vardctl(follower, f"restore --v2 -y /app@{index}")
+        result = vardctl(follower, f"undo --v2 -y /app@{index}")
         assert (result.status, "may be missing" in result.err) == (4, True)
 
 
@@ -99,10 +98,10 @@ def test_a_prefix_that_is_no_longer_excluded_is_reported(api, tmp_path):
             v3.compact(v3.put("clock", ""), physical=True)
         vardctl(server, "history purge /unrelated --yes")  # After its snapshot, none is replayed.
     with Server(data_dir=tmp_path) as server:
-        result = vardctl(server, f"restore {api} -y /app/@{then}")
+        result = vardctl(server, f"undo {api} -y /app/@{then}")
         assert (result.status, "/app/changed" in result.err) == (4, True)
         assert vardctl(server, "history purge /app/ --yes").status == 0
-        assert vardctl(server, f"restore {api} -y /app/deleted/@{then}").status == 4
+        assert vardctl(server, f"undo {api} -y /app/deleted/@{then}").status == 4
 
 
 def test_a_time_before_the_history_was_enabled_is_not_taken_for_its_start(tmp_path, monkeypatch):
@@ -137,20 +136,48 @@ def test_empty_v2_directories_return():
         before = vardctl(server, "ls --v2 -r --sort -p /app").out
         client.delete("/app/alone", dir=True)
         assert "/app/alone" in vardctl(server, f"diff --v2 /app@{index}").err
-        assert vardctl(server, f"restore --v2 -y /app@{index}").status == 0
+        assert vardctl(server, f"undo --v2 -y /app@{index}").status == 0
         assert client.get("/app/alone").node.dir
         client.set("/app/filled later/key", "v")
         client.make_directory("/app/new")
         client.delete("/app", recursive=True)
-        assert vardctl(server, f"restore --v2 -y /app@{index}").status == 0
+        assert vardctl(server, f"undo --v2 -y /app@{index}").status == 0
         assert vardctl(server, "ls --v2 -r --sort -p /app").out == before
         assert client.get("/app/temporary").node.ttl
-        assert "Nothing to restore" in vardctl(server, f"restore --v2 -y /app@{index}").err
+        assert "Nothing to undo" in vardctl(server, f"undo --v2 -y /app@{index}").err
 
 
 def test_v2_keys_that_are_stored_in_v3_are_not_called_unchanged():
     with Server(v2_data="v3:/v2") as server:
         vardctl(server, "put --v2 /app/a 1")
         vardctl(server, "rm --v2 -r /app")
-        result = vardctl(server, "restore --v2 -y /app@2")
+        result = vardctl(server, "undo --v2 -y /app@2")
         assert (result.status, "--v3" in result.err) == (4, True)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("api", ["--v2", "--v3"])
+@pytest.mark.parametrize(
+    ("line", "field"),
+    [
+        ("undo --yes /app/@1", "changed_at"),
+        ("diff /app/@1", "changed_at"),
+        ("undo --yes /app/@1h", "first"),
+        ("history /app/", "writes"),
+    ],
+)
+def test_a_member_that_ignores_a_part_of_the_query_is_too_old(api, line, field, monkeypatch):
+    run_query = endpoint._run_query
+
+    async def without_field(service, query):
+        body = await run_query(service, query)
+        body.pop(field, None)
+        return body
+
+    monkeypatch.setattr(endpoint, "_run_query", without_field)
+    with Server() as server:
+        for value in ("good", "bad"):
+            vardctl(server, f"put {api} /app/flag {value}")
+        result = vardctl(server, f"{line} {api}")
+        assert (result.status, result.out, "older than 0.13" in result.err) == (4, "", True)
+        assert vardctl(server, f"get {api} /app/flag").out == "bad\n"

@@ -1,7 +1,7 @@
 """An undo is complete or says what may be missing, and does not say so without a reason.
 
 Each seed draws changes, limits and faults, among them wrong clocks and a standby that lags.
-`restore`, `diff` and the web UI's route are then compared with a model that has every past state.
+`undo`, `diff` and the web UI's route are then compared with a model that has every past state.
 UNDO_SEEDS=0:200 runs other seeds.
 """
 
@@ -360,7 +360,7 @@ class StandbyWorld(World):
         self.rng.choice((self.fill, self.change, self.delete, self.remember, self.lag))(3)
 
     def vardctl(self, line):
-        if line.startswith("restore"):
+        if line.startswith("undo"):
             line += f" --history-from {self.standby.endpoint}"
         return super().vardctl(line)
 
@@ -395,7 +395,7 @@ def as_time(moment):
 
 
 def check_question(world, moment, selection, result, tally):
-    """Checks that a restore has changed nothing, and returns the offered revision that is right."""
+    """Checks that an undo has changed nothing, and returns the offered revision that is right."""
     assert (result.status, world.read(moment.api)[0]) == (4, world.keys[moment.api])
     assert world.wrong_periods or moment.is_after_lag, (selection, result.err)
     is_doubtful = any(moment.time_ns in period for period in world.wrong_periods)
@@ -456,11 +456,11 @@ def check_undo(world, moment, selection, tally, time_share=0.5):
     for key in () if choices_in(diff.err) else expected.keys() - shown:
         assert (diff.status, is_announced(key, diff.err)) == (4, True), (arguments, key, diff.err)
 
-    result = world.vardctl(f"restore --yes {arguments}")
+    result = world.vardctl(f"undo --yes {arguments}")
     if choices_in(result.err):
         arguments = f"{selected}@{check_question(world, moment, selection, result, tally)}"
         diff = world.vardctl(f"diff {arguments}")
-        result = world.vardctl(f"restore --yes {arguments}")
+        result = world.vardctl(f"undo --yes {arguments}")
     after, _ = world.read(api)
     written = differences(after, before, Selection("/"))
     assert written.items() <= expected.items(), (arguments, result.err)

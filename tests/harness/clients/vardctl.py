@@ -5,10 +5,12 @@ from __future__ import annotations
 import contextlib
 import io
 import json
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from unittest import mock
 
+from loadtest.releases import VERSIONS, source_of
 from tests.harness.servers.processes import Server
 from vard_http._vardctl.main import main
 
@@ -33,6 +35,14 @@ def run_with_environment(
     """Runs `vardctl ARGUMENTS` with only these environment variables and no saved contexts."""
     with mock.patch.dict("os.environ", {"XDG_CONFIG_HOME": "/none", **environ}, clear=True):
         return _run(arguments, _pipe(stdin))
+
+
+def previous_vardctl(server: Server) -> list[str]:
+    """Returns the command line of the release before's vardctl, with `server` as its endpoint."""
+    environment = [f"PYTHONPATH={source_of(VERSIONS[-1])}", "XDG_CONFIG_HOME=/none"]
+    program = "import sys; from vard_http.__main__ import ctl; sys.exit(ctl())"
+    endpoints = f"--endpoints={server.endpoint.client_url}"
+    return ["env", *environment, sys.executable, "-P", "-c", program, endpoints]
 
 
 def run_vard_http(arguments: Sequence[str]) -> RunResult:

@@ -230,9 +230,9 @@ class MemberMetrics(RaftStatus):
     apis: Mapping[str, ApiMetrics] = field(default_factory=dict)
     no_space_causes: tuple[str, ...] = ()
     recent_leader_changes: float | None = None
-    """etcd and versions before 0.7.0 report none of these three fields, nor `fsync_seconds`."""
+    """etcd reports none of these three fields, nor `fsync_seconds`."""
     fsync_buckets: Buckets = field(default_factory=dict)
-    """Only those servers have this, which counts their fsyncs since the start."""
+    """Only etcd has this, which counts their fsyncs since the start."""
     transfers: Mapping[str, SnapshotTransfer] = field(default_factory=dict)
     """A leader has these, by the ID of the receiving member."""
     one_way_peers: tuple[str, ...] = ()
@@ -248,12 +248,12 @@ class MemberMetrics(RaftStatus):
     key_memory: Mapping[str, float] = field(default_factory=dict)
     """The share of the memory for keys in use, by whether its limit is enforced."""
     responding_voters: Mapping[str, bool] = field(default_factory=dict)
-    """Has the IDs of all voters. It is empty for etcd and versions before 0.13.0."""
+    """Has the IDs of all voters. It is empty for etcd."""
     unlisted_peer_urls: str = ""
     """The peer URLs that the member advertises, if the member list has others."""
     server_certificate_problem: str = ""
     settings: Mapping[str, str] = field(default_factory=dict)
-    """The flags that must agree between members. etcd and versions before 0.13.0 report none."""
+    """The flags that must agree between members. etcd reports none."""
     has_force_flag: bool = False
 
 

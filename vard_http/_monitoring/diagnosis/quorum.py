@@ -1,7 +1,7 @@
 """Counts the voters that take part in the quorum, for `vardctl check`.
 
 Whom the check reaches says little, as it may run behind a tunnel. So the leader's own count comes
-first. etcd and versions before 0.13.0 report none, and do not tell whether a silent member votes.
+first. etcd reports none, and does not tell whether a silent member votes.
 """
 
 from typing import Final, NamedTuple
@@ -66,7 +66,7 @@ def count_quorum(snapshot: ClusterSnapshot) -> QuorumCount:
 
 
 def _can_store(member: MemberMetrics) -> bool:
-    """Returns false if the member's disk hangs or is full. Since 0.13.0, a voter reports that."""
+    """Returns false if the member's disk hangs or is full. A voter of vard_http reports that."""
     if member.id in member.responding_voters:
         return member.responding_voters[member.id]
     # A member that is only short of space still follows its leader.

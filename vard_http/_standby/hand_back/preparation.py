@@ -20,6 +20,7 @@ from vard_http._standby.source import Source, SourceConnection
 from vard_http._standby.tasks import all_of, now
 from vard_http._util.formatting import format_size
 from vard_http._util.randomness import secure_rng
+from vard_http.client._member_version import MEMBER_TOO_OLD
 
 _ETCD_BYTES_PER_SECOND: Final = 50 << 20
 """etcd restores, indexes and hashes a snapshot at about this rate."""
@@ -142,10 +143,8 @@ async def _check_upgraded(connection: SourceConnection) -> None:
             " authentication enabled, --user must be root there too"
         )
     if not status.has_strict_fences:
-        raise Refused(
-            "a member runs a version before 0.13, which lets `etcdctl alarm disarm` remove the"
-            " fence, so that writes could be lost: upgrade it, or remove it"
-        )
+        # Such a member lets `etcdctl alarm disarm` remove the fence, so writes could be lost.
+        raise Refused(MEMBER_TOO_OLD)
 
 
 async def _may_have_v2_keys(source: Source, found: Sequence[Endpoint]) -> bool:

@@ -10,6 +10,7 @@ from vard_http._vardctl.apis.keyspace import Moment
 from vard_http._vardctl.apis.v3.ranges import directory_of
 from vard_http._vardctl.session import V3, Session
 from vard_http.client import ClientError
+from vard_http.client._member_version import require_field
 from vard_http.client._tree import path_of
 from vard_http.client.requests import Call, json_request, raw
 from vard_http.client.v3.messages import to_base64
@@ -51,8 +52,8 @@ def recent_writes(
 ) -> list[RecentWrite]:
     """Returns the latest `count` writes at or below `key`.
 
-    In v3, `key` is a prefix only with `prefix`, or if it is empty or ends with a slash. Members
-    before 0.10 list nothing. Raises ClientError.
+    In v3, `key` is a prefix only with `prefix`, or if it is empty or ends with a slash. Raises
+    ClientError.
     """
     summary = {"count": count, "deleted": deleted}
     if api == V3:
@@ -60,6 +61,7 @@ def recent_writes(
         document = session.v3.call(history_query(key, api=3, below=below, summary=summary))
     else:
         document = session.client.call(history_query(key, api=2, below=True, summary=summary))
+    require_field(document, "writes")
     return [
         RecentWrite(
             write["revision"],
@@ -69,7 +71,7 @@ def recent_writes(
             b64decode(write["key"]),
             write["count"],
         )
-        for write in document.get("writes", ())
+        for write in document["writes"]
     ]
 
 

@@ -37,7 +37,7 @@ def fetch_report(session: Session, name: str, query: Query, report_type: type[R]
 
     def read(response: Response) -> R:
         if response.status == HTTPStatus.NOT_FOUND:
-            raise ReportUnavailable("this needs a member that runs vard_http 0.7.0 or later")
+            raise ReportUnavailable("this needs a member that runs vard_http 0.13 or later")
         raise_for_status(response)
         try:
             return msgspec.json.decode(response.body, type=report_type)

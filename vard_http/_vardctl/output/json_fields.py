@@ -1,6 +1,6 @@
 """Gives the documents of `-o json` the names and times of `--json`.
 
-`-o json` has to stay as each release printed it, and for keys as etcdctl does. With `--json`, all
+`-o json` keeps its names, which for keys are those of etcdctl. With `--json`, all
 names are in snake case, and all times in RFC 3339.
 """
 

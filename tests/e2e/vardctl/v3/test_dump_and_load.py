@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 
 import pytest
 
-from loadtest.releases import source_of
-from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._migration.plan import Step
 from vard_http._vardctl.apis.dump_format import DocumentError, parse_file
 from vard_http._vardctl.apis.v3.dump_format import DumpedKey, DumpedLease, v3_document_of
@@ -86,29 +82,6 @@ def test_a_lease_that_ends_between_two_batches_is_granted_again(client, lease_id
     client.revoke(*client.leases())
     assert not any(result.error for result in results)
     assert list(contents(client)) == list(wanted)[MAX_BATCH_WRITES:]
-
-
-@pytest.mark.parametrize("file_format", ["json", "yaml"])
-def test_the_release_before_and_this_one_load_each_others_dumps(
-    vardctl, server, client, file_format
-):
-    def old_vardctl(*arguments, stdin=b""):
-        command = [
-            sys.executable,
-            "-m",
-            "vard_http._vardctl",
-            "-C",
-            server.endpoint.client_url,
-        ]
-        options = {"cwd": source_of("0.12.0"), "input": stdin, "timeout": TIMEOUT_SECONDS}
-        return subprocess.check_output([*command, *arguments], **options)
-
-    client.put("a/k", "text\n\n", lease=client.grant(600))
-    old_vardctl("load", "--to", "b", stdin=vardctl(f"dump --v3 -f {file_format} a").out.encode())
-    old_dump = old_vardctl("dump", "--v3", "-f", file_format, "b")
-    assert old_dump.startswith((b"format", b'{"format'))
-    assert vardctl("load --to c", stdin=old_dump).status == 0
-    assert contents(client)[b"c/k"] == contents(client)[b"a/k"]
 
 
 def test_more_keys_than_a_page_or_a_transaction_holds_are_copied(vardctl, client):

@@ -184,5 +184,5 @@ def test_history_diff_and_restore_work_with_the_revisions_of_either_server(vardc
     changes = vardctl("-o json history --v3 past/a").out.splitlines()
     assert [json.loads(line)["value"] for line in changes] == ["2", "1"]
     assert "-1\n+2\n" in vardctl(f"diff --v3 past/@{first}").out
-    assert vardctl(f"restore --v3 --yes past/@{first}").status == 0
+    assert vardctl(f"undo --v3 --yes past/@{first}").status == 0
     assert [(kv.key, kv.value) for kv in client.range("")] == [(b"past/a", b"1")]

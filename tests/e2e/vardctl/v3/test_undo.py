@@ -39,7 +39,7 @@ def test_every_key_is_as_it_was_or_is_listed(vardctl, client, seed):
     write_at_random(client, rng, leases)
     before = state_of(client)
 
-    result = vardctl(f"restore --v3 --yes /app@{revision}")
+    result = vardctl(f"undo --v3 --yes /app@{revision}")
 
     assert result.status == 0, result
     skipped = dict(re.findall(r"(?m)^(\S+): skipped, because (.*)", result.err))
@@ -58,7 +58,7 @@ def test_the_undo_of_a_key_leaves_the_keys_below_it(vardctl, client):
     client.delete("/app")
     client.put("/app/new", "2")
     for _ in range(2):
-        assert "/app/: left out" in vardctl(f"restore --v3 --yes /app@{revision}").err
+        assert "/app/: left out" in vardctl(f"undo --v3 --yes /app@{revision}").err
         assert [kv.value for kv in client.range("")] == [b"1", b"2"]
 
 
@@ -70,7 +70,7 @@ def test_an_undo_leaves_a_lock_with_its_holder(vardctl, client):
     client.revoke(crashed)
     client.delete(f"lock/{unlocked:x}")
     client.put(f"lock/{holder:x}", "", lease=holder)
-    assert vardctl(f"restore --v3 --yes lock/@{revision}").err.count("skipped, because") == 3
+    assert vardctl(f"undo --v3 --yes lock/@{revision}").err.count("skipped, because") == 3
     assert [kv.lease for kv in client.range("")] == [holder]
 
 
@@ -78,12 +78,12 @@ def test_an_expired_key_is_restored_on_request(vardctl, client):
     lease = client.grant(3600)
     revision = client.put("k", "v", lease=lease)
     client.revoke(lease)
-    assert vardctl(f"restore --v3 --yes --ignore-leases k@{revision}").status == 0
+    assert vardctl(f"undo --v3 --yes --ignore-leases k@{revision}").status == 0
     assert client.get("k")[:3] == (b"k", b"v", 0)
 
 
 def test_an_undo_without_effect_says_so(vardctl, client):
-    assert "Nothing to restore" in vardctl(f"restore --v3 typo@{client.put('k', 'v')}").err
+    assert "Nothing to undo" in vardctl(f"undo --v3 typo@{client.put('k', 'v')}").err
 
 
 @pytest.mark.ci
@@ -113,7 +113,7 @@ def test_a_flag_selects_what_it_has_deleted(vardctl, client, server, flag, key, 
         assert f"add {flag}" in vardctl(f"history --v3 -n 1 {key}").err
         listed = vardctl(f"history --v3 -n 1 {flag} {key}").out
         assert listed.endswith(f"app and {len(selected) - 1} more\n")
-    assert vardctl(f"restore --v3 --yes {flag} {key}@{revision}").status == 0
+    assert vardctl(f"undo --v3 --yes {flag} {key}@{revision}").status == 0
     assert [kv.name for kv in client.range("")] == names[1:]
 
 
@@ -121,9 +121,9 @@ def test_a_prefix_that_is_no_directory_names_its_flag(vardctl, client, server):
     revision = client.put("session:1", "1")
     client.put("session:2", "1")
     client.delete("session:1")
-    assert "add --prefix" in vardctl(f"restore --v3 --yes session:@{revision}").err
-    result = vardctl(f"restore --v3 --yes --prefix session:@{revision}")
+    assert "add --prefix" in vardctl(f"undo --v3 --yes session:@{revision}").err
+    result = vardctl(f"undo --v3 --yes --prefix session:@{revision}")
     assert "The present state is --prefix session:@" in result.err or server.kind == "etcd"
     assert [kv.name for kv in client.range("")] == ["session:1"]
-    for command in ("restore", "diff", "history"):
+    for command in ("undo", "diff", "history"):
         assert "needs the v3 API" in vardctl(f"{command} --v2 --prefix session:@1").err

@@ -1,7 +1,7 @@
 """Enumerates what can go wrong during a takeover, an abort, a forced promotion and a hand-back.
 
 A *bad day* is one procedure, one of its steps, and a sequence of events that begins at that step.
-The members and `vardctl` run their real code, of this source or of 0.12.0.
+The members and `vardctl` run their real code, of this source or of the release before.
 
 | module | role |
 | --- | --- |

@@ -21,14 +21,14 @@ def _parse_arguments():
     parser.add_argument("--samples", type=int, default=0, help="also play this many longer days")
     parser.add_argument("--procedure", choices=PROCEDURES, action="append", help="only this one")
     parser.add_argument("--step", help="only this one")
-    parser.add_argument("--release", choices=("0.12.0",), help="run that release's code")
+    parser.add_argument("--last-release", action="store_true", help="run the release before")
     parser.add_argument("--jobs", type=int, default=multiprocessing.cpu_count())
     return parser.parse_args()
 
 
 def main():
     arguments = _parse_arguments()
-    play_one = partial(play, version=arguments.release)
+    play_one = partial(play, uses_last_release=arguments.last_release)
     if arguments.day:
         outcome = play_one(arguments.day)
         print(outcome.trace, outcome.failure or "passed", sep="\n")

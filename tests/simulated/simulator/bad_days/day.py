@@ -22,7 +22,7 @@ from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.run import simulated_world
 from tests.simulated.simulator.members.script import until
 from tests.simulated.simulator.schedule import Schedule
-from tests.simulated.simulator.system.releases import CURRENT, earlier_release
+from tests.simulated.simulator.system.releases import CURRENT, last_release
 
 VICTIMS = ("vardctl", "leader", "target", "source")
 
@@ -72,9 +72,9 @@ class Outcome(NamedTuple):
     trace: str
 
 
-def play(day, version=None):
-    """Plays a bad day in a new world, and returns its outcome. `version` names a release."""
-    releases = (CURRENT, earlier_release(version)) if version else (CURRENT,)
+def play(day, *, uses_last_release=False):
+    """Plays a bad day in a new world, and returns its outcome."""
+    releases = (CURRENT, last_release()) if uses_last_release else (CURRENT,)
     with simulated_world(_PROFILE, day.seed, Schedule(), releases) as (world, run):
         world.system.max_steps = _MAX_SIMULATOR_EVENTS
         player = _Player(world, releases[-1], day)

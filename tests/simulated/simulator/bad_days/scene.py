@@ -39,7 +39,6 @@ _FLAGS = {"election-timeout": 500, "corrupt-check-time": "0s", "memory-limit-byt
 
 _WRITE_SECONDS = 0.2
 _DISARM_SECONDS = 2
-"""A member of 0.12 takes 1.5 s to remove a hand-back's fence."""
 
 
 class Write(NamedTuple):

@@ -123,9 +123,6 @@ class Terminal:
             patch.setattr(module(f"{_COMMANDS}.{name}"), "StopCommand", self._new_command)
         locking = SimpleNamespace(**vars(fcntl) | {"flock": _flock})
         patch.setattr(module("_standby.hand_back.journal"), "fcntl", locking)
-        with contextlib.suppress(ModuleNotFoundError):  # Only 0.11 and 0.12 have it.
-            suspension = module("_standby.hand_back.suspension")
-            patch.setattr(suspension, "seconds_since_boot", clock.monotonic)
 
     def _add_steps(self, patch):
         """Makes a step of each query to a standby, and of each change of a fence."""

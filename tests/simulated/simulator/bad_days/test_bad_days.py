@@ -3,10 +3,10 @@ import pytest
 from tests.simulated.simulator.bad_days.day import BadDay, play
 from tests.simulated.simulator.bad_days.search import enumerate_days, sample, starts
 
-FAULTS_OF_0_12 = {
-    "takeover:before-stop:kill-target,disarm-source:0": "success_loses_nothing",
-    "hand-back:before-stop:cut-vardctl,disarm-source:0": "success_loses_nothing",
-    "force-after-swaps:end:return-source:0": "status_is_true",
+KNOWN_FAULTS = {
+    "a takeover loses writes": "takeover:before-stop:kill-target,disarm-source:0",
+    "a hand-back loses writes": "hand-back:before-stop:cut-vardctl,disarm-source:0",
+    "a status is false": "force-after-swaps:end:return-source:0",
 }
 
 STEPS_IN_CI = ("takeover:before-stop::0", "hand-back:before-stop::0")
@@ -18,11 +18,14 @@ def failures(days, depth):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(("text", "guarantee"), FAULTS_OF_0_12.items())
-def test_the_faults_of_0_12_are_found_there_and_not_here(text, guarantee):
-    day = BadDay.parse(text)
-    assert guarantee in play(day, "0.12.0").failure
-    assert not play(day).failure
+@pytest.mark.parametrize("text", KNOWN_FAULTS.values(), ids=KNOWN_FAULTS)
+def test_a_known_fault_stays_fixed(text):
+    assert not play(BadDay.parse(text)).failure
+
+
+@pytest.mark.parametrize("text", STEPS_IN_CI)
+def test_the_release_before_can_be_played(text):
+    assert not play(BadDay.parse(text), uses_last_release=True).failure
 
 
 @pytest.mark.ci

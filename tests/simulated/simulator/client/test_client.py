@@ -22,7 +22,7 @@ KNOWN_FAULTS = {
     "a balancer hides a v2 member": ("api=2,quiet_watcher,slow_network,lasting=3,balancer=1", 3),
     "a balancer hides a v3 member": ("api=3,quiet_watcher,slow_network,lasting=3,balancer=1", 3),
 }
-"""The client of 0.12.0 fails with each of these choices and seeds."""
+"""Each has the choices and the seed that revealed it."""
 
 
 @pytest.mark.ci

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 
@@ -18,9 +19,8 @@ from vard_http._vardctl.apis.keyspace import (
     Outline,
     Scope,
 )
-from vard_http._vardctl.apis.recent_writes import v3_history_hint
+from vard_http._vardctl.apis.recent_writes import QUERY_TIMEOUT_SECONDS, v3_history_hint
 from vard_http._vardctl.apis.times import read_past_at
-from vard_http._vardctl.apis.v2.history import past_of_subtree
 from vard_http._vardctl.apis.v2.trailing_slash import call_for_key
 from vard_http._vardctl.apis.v2.watching import watch_events
 from vard_http._vardctl.output.console import (
@@ -201,8 +201,14 @@ class V2Keyspace(Keyspace):
         if scope is Scope.PREFIX:
             raise needs_api(V3, "--prefix")
         path = self.normalize(key)
-        read = partial(past_of_subtree, self._session, path)
+        read = partial(self._read_past, path)
         return read_past_at(self._session.client.call, 2, raw(path), moment, read)
+
+    def _read_past(self, path: str, moment: Moment) -> Past:
+        call = history.past(
+            path, revision=moment.revision, at=moment.at, partial=True, until=moment.until
+        )
+        return self._session.client.call(replace(call, timeout=QUERY_TIMEOUT_SECONDS))
 
     def _read(self, key: str, call: Call[Result]) -> Result:
         return call_for_key(self._session.client.call, call, key)

@@ -61,8 +61,7 @@ def past_of_subtree(
             raise
     else:
         is_key = bool(own.keys or own.expired_keys) or _exists(client, root)
-        # Members up to 0.11 report the deletions of other keys too.
-        parts.append(own._replace(deletions_start=0) if is_key else own)
+        parts.append(own)
     if is_key and scope is Scope.KEY:
         if _has_changes(client, directory, moment):
             echo_error(subtree_hint(root))

@@ -29,9 +29,6 @@ _PUT_ESTIMATE_BYTES: Final = 256
 _QUOTA_FACTOR: Final = 2
 """The advised quota leaves room for etcd's partly filled pages, and for a reserve."""
 
-_MAX_VOTERS: Final = 7
-"""On members of 0.10, the largest value must fit once for each. Few clusters have more."""
-
 DO_NOT_COMPACT: Final = "Do not compact, which may destroy the old values."
 
 _REMEDIES: Final = {
@@ -58,7 +55,7 @@ def require_space(
     else:
         obstacle, size = _obstacle_by_metrics(session, needs["added"])
     if obstacle:
-        quota = _QUOTA_FACTOR * (size + needs["added"]) + _MAX_VOTERS * needs["largest"]
+        quota = _QUOTA_FACTOR * (size + needs["added"])
         remedy = _REMEDIES[obstacle].format(quota=quota)
         raise command_error(
             ExitCode.SERVER_ERROR,
@@ -83,9 +80,7 @@ def _ask_for_space(
     for scope, below in ranges:
         try:
             return session.v3.call(history_query(scope, below=below, space=needs, **when))
-        except (
-            ApiError
-        ):  # etcd lacks the path, and a member before 0.10 takes it for another query.
+        except ApiError:  # etcd lacks the path.
             break
         except v3.Refused as error:
             if error.code != PERMISSION_DENIED or (scope, below) == ranges[-1]:
@@ -108,7 +103,6 @@ def _needs(writes: Sequence[Write]) -> dict[str, int]:
         "growth": max(accumulate(changes, initial=0)),
         "new_keys": len(new_keys),
         "new_key_bytes": sum(map(len, new_keys)),
-        "largest": max(0, *changes),
     }
 
 

@@ -7,7 +7,6 @@ from pathlib import Path
 import click
 
 from vard_http._command_line.json_output import write_json
-from vard_http._command_line.spellings import option_with_kept
 from vard_http._vardctl.goflags import GoCommand
 from vard_http._vardctl.options import positional
 from vard_http._vardctl.output.console import CommandError, ExitCode, command_error, echo_error
@@ -25,11 +24,9 @@ from vard_http.client import v3
 @click.option(
     "--with-v3", is_flag=True, expose_value=False, help="No effect: v3 data is always included."
 )
-@option_with_kept(
+@click.option(
     "--recipient",
-    "--backup-recipient",
     "recipient_keys",
-    kept=["--backup-recipient"],
     multiple=True,
     metavar="age1...",
     help="Encrypt FILE to this public key. May be repeated.",

@@ -11,7 +11,6 @@ from typing import Final
 import click
 
 from vard_http._command_line.json_output import is_only_json, write_json
-from vard_http._command_line.spellings import option_with_kept
 from vard_http._gocompat.govalues import quote
 from vard_http._vardctl.api import api_flags, pass_backend
 from vard_http._vardctl.apis.membership import Membership
@@ -78,11 +77,8 @@ def list_members(membership: Membership) -> None:
 
 @member.command("add")
 @click.option("--learner", is_flag=True, help="Add it without a vote, so that the quorum stays.")
-@option_with_kept(
+@click.option(
     "--promote",
-    "--wait",
-    "promote",
-    kept=["--wait"],
     is_flag=True,
     help="Add it as a learner, wait until it has caught up, and give it its vote.",
 )

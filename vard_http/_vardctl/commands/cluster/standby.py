@@ -12,7 +12,6 @@ from vard_http._command_line.seconds import Seconds
 from vard_http._standby.messages import (
     AFTER_PROMOTION,
     DEFAULT_BUMP,
-    NOT_UPGRADED,
     UNWATCHED,
     AbortReason,
     Query,
@@ -41,6 +40,7 @@ from vard_http._vardctl.output.console import (
     echo_json,
 )
 from vard_http._vardctl.session import Session, pass_session
+from vard_http.client._member_version import MEMBER_TOO_OLD
 
 
 @click.group(cls=GoGroup, invoke_without_command=True)
@@ -178,8 +178,8 @@ def _require_unforced(status: Status) -> None:
 
 def _report_readiness(status: Status) -> None:
     if status.pause_seconds is None or not status.has_strict_fences:
-        # As the leader, a member before 0.13 would be promoted without having watched the fence.
-        raise command_error(ExitCode.SERVER_ERROR, NOT_UPGRADED)
+        # As the leader, such a member would be promoted without having watched the fence.
+        raise command_error(ExitCode.SERVER_ERROR, MEMBER_TOO_OLD)
     for warning in status.warnings:
         echo_error(f"warning: {warning}")
     verdict = "ready, except for the warnings" if status.warnings else "ready"

@@ -106,7 +106,6 @@ def _take_over(
     """Returns the status of the promoted cluster. Raises _GiveUp."""
     status = retry_query(session, Query("progress"))
     _require_same_attempt(checked, status)
-    # A leader of version 0.8 can continue a takeover, but does not know "prepare".
     if status.state not in IN_TAKEOVER:
         echo("preparing, which takes minutes with much data or many leases")
         _require_same_attempt(checked, retry_query(session, Query("prepare")))

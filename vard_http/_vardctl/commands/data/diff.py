@@ -218,11 +218,6 @@ def report_expired(past: Past) -> None:
         echo_error(
             f"Further keys that were deleted up to revision {past.deletions_start} may be missing"
         )
-    if not past.reports_gaps:
-        echo_error(
-            "Any key may be missing: this member is too old to tell whether its history reaches"
-            " back that far. Ask a member of 0.12 or later"
-        )
 
 
 def parse_when(when: str) -> Moment:

@@ -110,7 +110,7 @@ def undo(
             await_standby(session, history, raw(key))
         past = read_past(type(keyspace)(history), key, moment, scope)
     if not (past.keys or past.directories) and keyspace.history_hint(key, moment):
-        raise command_error(ExitCode.SERVER_ERROR, "nothing restored: repeat this with --v3")
+        raise command_error(ExitCode.SERVER_ERROR, "nothing undone: repeat this with --v3")
     if past.revision is not None:
         moment = Moment(past.revision)
     read_at = time.monotonic()
@@ -126,11 +126,9 @@ def undo(
     report_expired(past)
     if past.is_complete and not (plan.writes or plan.skipped or plan.directories):
         echo_error(
-            f"Nothing to restore in {keyspace.name}: no key here differs from what it was at {when}"
+            f"Nothing to undo in {keyspace.name}: no key here differs from what it was at {when}"
         )
     _warn_of_deletions(plan, key, scope, when, past.latest_revision)
-    if not past.has_leases:
-        echo_error("This member is too old to report leases and TTLs: keys return without them")
     if (plan.writes or plan.directories) and not dry_run:
         argument = _arguments(key, scope, _fixed(moment))
         if is_v3:

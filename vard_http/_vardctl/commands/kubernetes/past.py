@@ -44,9 +44,8 @@ class History:
         reject_future(moment, None)
         if moment.revision is not None:
             return States(moment.revision, moment.revision)
-        located = locate_time(self._client.call, 3, self.prefix, moment)
         # If the history cannot be read, the scan says why.
-        return located.states if located else States(0, 0)
+        return locate_time(self._client.call, 3, self.prefix, moment) or States(0, 0)
 
     def state(self, selection: Selection, moment: Moment) -> State:
         first, last = self.locate(moment)

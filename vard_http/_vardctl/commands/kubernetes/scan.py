@@ -13,6 +13,7 @@ from vard_http._vardctl.apis.v3.history import lacks_history
 from vard_http._vardctl.output.console import ExitCode, command_error
 from vard_http._vardctl.output.formatting import format_time
 from vard_http.client import ApiError, v3
+from vard_http.client._member_version import require_field
 from vard_http.client._tree import text_of
 from vard_http.client.requests import Call, json_request, raw
 from vard_http.client.v3.messages import to_base64
@@ -201,8 +202,7 @@ class Scan:
                 raise
             reason = "this server keeps no key history: give --history-from with a standby's URL"
             raise command_error(ExitCode.SERVER_ERROR, reason) from None
-        if "versions" not in page:
-            raise command_error(ExitCode.SERVER_ERROR, "the history needs a member of 0.9 or later")
+        require_field(page, "versions")
         return page
 
     def _version(self, entry: dict[str, Any]) -> Version:

@@ -1,7 +1,4 @@
-"""`vardctl top`, which shows the members and their busiest clients.
-
-It preserves the options, JSON fields and exit statuses that the command had in release 0.1.
-"""
+"""`vardctl top`, which shows the members and their busiest clients."""
 
 import time
 from collections.abc import Iterator, Sequence
