@@ -16,7 +16,7 @@ NODE_GLOBALS = ("process", "require")
 
 
 def is_known_global(problem: dict[str, str]) -> bool:
-    known = BROWSER_GLOBALS if "/ui/static/" in problem["filename"] else NODE_GLOBALS
+    known = BROWSER_GLOBALS if "/_ui/static/" in problem["filename"] else NODE_GLOBALS
     return problem["code"] == "no-undef" and problem["message"].split()[0] in known
 
 
