@@ -1,15 +1,16 @@
 """Reads PEM files in the forms that editors, templates and Windows give them.
 
 Text between the blocks is ignored, whatever its encoding. A file may have byte order marks, any
-line endings and indentation, and may be in UTF-16.
+line endings and indentation.
 """
 
 import base64
 import binascii
-import codecs
 import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
+
+from vard_http._util.user_text import NOT_UTF8
 
 _LINE_CHARACTERS: Final = 64
 _BEGIN: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----")
@@ -62,9 +63,14 @@ def certificates(data: bytes) -> str:
     return "".join(block.encode() for block in blocks)
 
 
+def describe_encoding(data: bytes) -> str:
+    """Says that the blocks of a file are unreadable because of its encoding, or returns ""."""
+    # In UTF-16, a zero byte follows each of the dashes around BEGIN.
+    return NOT_UTF8 if b"-\0-\0-" in data else ""
+
+
 def _split_lines(data: bytes) -> list[str]:
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = data.decode("utf-16" if is_utf16 else "utf-8", "replace")
+    text = data.decode(errors="replace")
     # A bundle has a byte order mark wherever one of the files that it was made of began.
     text = text.replace("\N{BYTE ORDER MARK}", "").replace("\r", "\n")
     return [line.strip() for line in _JOINED_BLOCKS.sub("\\1\n", text).split("\n")]

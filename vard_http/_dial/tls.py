@@ -34,8 +34,8 @@ class Tls:
         if self.key is not None and self.cert is None:
             raise ValueError("a private key requires its certificate")
         context = ClientContext()
-        validity = None if self.cert is None else load_key_pair(context, self.cert, self.key)
-        context.files = OwnFiles(os.fspath(self.cert or ""), os.fspath(self.ca or ""), validity)
+        certificate = b"" if self.cert is None else load_key_pair(context, self.cert, self.key)
+        context.files = OwnFiles(os.fspath(self.cert or ""), os.fspath(self.ca or ""), certificate)
         bundle = None if self.ca is None else pathlib.Path(self.ca).read_bytes()
         load_authorities(context, bundle, ssl.Purpose.SERVER_AUTH, context.files.ca_file)
         if not self.verify:

@@ -19,7 +19,6 @@ from vard_http._dial.tls_errors import (
     describe_missing_block,
     describe_tls_error,
 )
-from vard_http._dial.validity import Validity, first_to_expire
 from vard_http._util import system
 
 Path: TypeAlias = str | os.PathLike[str]
@@ -124,10 +123,10 @@ def load_key_pair(
     cert_file: Path,
     key_file: Path | None,
     password: Callable[[], str] | None = None,
-) -> Validity | None:
+) -> bytes:
     """Loads the certificate that `context` presents. Without `key_file`, the key is in `cert_file`.
 
-    Returns its validity. Raises OSError or SSLError.
+    Returns the content of `cert_file`. Raises OSError or SSLError.
     """
     key_file = key_file or cert_file
     # OpenSSL would not say which file it could not read. A pipe can be read only once.
@@ -144,7 +143,7 @@ def load_key_pair(
         failure = error if isinstance(error, ssl.SSLError) else ssl.SSLError(ssl.SSL_ERROR_SSL, "")
         failure.strerror = message
         raise failure from None
-    return first_to_expire(contents[cert_file])
+    return contents[cert_file]
 
 
 def _describe_key_pair(certificate: bytes, key: bytes, error: OSError) -> str:

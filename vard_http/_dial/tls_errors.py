@@ -5,7 +5,7 @@ import ssl
 from typing import Final, NamedTuple
 
 from vard_http._dial import pem
-from vard_http._dial.validity import Validity
+from vard_http._dial.validity import first_to_expire
 
 _VERIFY_FAILED: Final = "certificate verify failed"
 _ALERT: Final = "TLS alert from the other side"
@@ -67,7 +67,7 @@ class OwnFiles(NamedTuple):
 
     cert_file: str = ""
     ca_file: str = ""
-    validity: Validity | None = None
+    certificate: bytes = b""
 
 
 UNKNOWN_FILES: Final = OwnFiles()
@@ -87,7 +87,8 @@ def describe_tls_error(error: Exception, files: OwnFiles = UNKNOWN_FILES) -> str
     if alert := reason.partition("_ALERT_")[2]:
         remedy = _ALERT_REMEDIES.get(alert, _OTHER_ALERT_REMEDY).format(own=own)
         # Go sends "bad certificate" whatever is wrong with it.
-        if files.validity and (problem := files.validity.problem()):
+        validity = first_to_expire(files.certificate)
+        if validity and (problem := validity.problem()):
             remedy = f"{own} {problem}: renew it, or correct the clock"
         elif alert == "BAD_CERTIFICATE" and files.ca_file and not files.cert_file:
             remedy = _ALERT_REMEDIES["CERTIFICATE_REQUIRED"]
@@ -110,6 +111,8 @@ def describe_missing_block(content: bytes, label: str) -> str:
         return f"is empty; copy the {wanted} there again"
     if labels:
         return f"has no {wanted}, but a block {labels[0]}; check that the files are not swapped"
+    if problem := pem.describe_encoding(content):
+        return problem
     if _DER_START.match(content) and not content.isascii():
         tool = "x509" if label == "CERTIFICATE" else "pkey"
         return (

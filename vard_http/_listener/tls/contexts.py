@@ -181,8 +181,8 @@ def _load_certificate(context: Context, cert_file: str, key_file: str) -> None:
         read_file(path)
     with _as_tls_error():
         # With an empty password, OpenSSL does not prompt on the terminal.
-        validity = load_key_pair(context, cert_file, key_file, lambda: "")
-    context.files = OwnFiles(cert_file, validity=validity)
+        certificate = load_key_pair(context, cert_file, key_file, lambda: "")
+    context.files = OwnFiles(cert_file, certificate=certificate)
 
 
 def _load_trusted_cas(
