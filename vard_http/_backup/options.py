@@ -1,6 +1,5 @@
 """The click options that backup, restore, import and move share."""
 
-import contextlib
 import functools
 import getpass
 from collections.abc import Callable, Sequence
@@ -15,13 +14,13 @@ from vard_http._command_line.spellings import connection_option
 from vard_http._gocompat.govalues import parse_bool
 from vard_http._util.invisible import describe_invisible
 from vard_http._util.mistyped import describe_mistyped_path
+from vard_http._util.user_text import NOT_UTF8, password_in
 from vard_http.client import Tls
 
 ClientT = TypeVar("ClientT")
 CommandFunction = Callable[..., None]
 
 REQUEST_TIMEOUT_SECONDS: Final = 60.0
-HELP_LAYOUT: Final = {"max_content_width": 100}
 
 
 def parse_path(value: str | Path) -> Path:
@@ -113,10 +112,16 @@ class GoFlagsCommand(click.Command):
 
 
 def read_password(label: str) -> str:
-    """Prompts for a password. Raises TransferError if it is empty, or the input has ended."""
-    with contextlib.suppress(EOFError):
-        if password := getpass.getpass(f"{label}: "):
+    """Prompts for a password. Raises TransferError if it is empty or invalid."""
+    try:
+        if password := password_in(getpass.getpass(f"{label}: "), "the input"):
             return password
+    except EOFError:
+        pass
+    except UnicodeError:
+        raise TransferError(f"the input {NOT_UTF8}") from None
+    except ValueError as error:
+        raise TransferError(str(error)) from None
     raise TransferError("the password is empty")
 
 

@@ -14,7 +14,7 @@ from vard_http._backup import archive, options
 from vard_http._backup.alarms import alarms_in, describe_alarm
 from vard_http._backup.bump import bump_above_location
 from vard_http._backup.download import download_backup
-from vard_http._backup.errors import SeveralStates, TransferError
+from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd import read_data_directory
 from vard_http._backup.etcd.apply_rules import Release, parse_release
 from vard_http._backup.locations.address import is_url, locate, require_no_hidden_place
@@ -39,59 +39,16 @@ from vard_http._backup.status import print_status
 from vard_http._backup.stopped_member import read_member
 from vard_http._backup.target_directory import prepare_target
 from vard_http._command_line.json_output import json_option
-from vard_http._command_line.spellings import connection_option, option_with_kept
+from vard_http._command_line.spellings import connection_option
 from vard_http._config.identity import format_id
 from vard_http._migration.online import import_online
-from vard_http._statemachine import UnknownCommand
-from vard_http._statemachine.v2 import CommandError, StoreSnapshotError
-from vard_http._storage import StorageError
 from vard_http._util import terminal
-from vard_http._util.output import is_closed_output
-from vard_http.client import Client, ClientError
+from vard_http.client import Client
 
 _DEFAULT_ENDPOINT: Final = "http://127.0.0.1:2379"
-_EXIT_SEVERAL_STATES: Final = 4
-_EXIT_INTERRUPTED: Final = 130
-_EXPECTED_ERRORS: Final = (
-    TransferError,
-    ClientError,
-    StorageError,
-    StoreSnapshotError,
-    CommandError,
-    UnknownCommand,
-    OSError,
-)
-"""These errors are reported in one line, without a traceback."""
 
 
-def run_command(command: click.Command, arguments: Sequence[str]) -> int:
-    """Runs a command and returns its exit status.
-
-    The status is 0 on success, 1 on failure, 2 for invalid arguments and 130 after Ctrl-C. As in
-    vardctl, it is 4 if a time can stand for several states.
-    """
-    name = f"vard-http {command.name}"
-    try:
-        options.check_arguments(arguments)
-        # Command.main would turn Ctrl-C into click.Abort and print an extra line.
-        with command.make_context(name, list(arguments)) as context:
-            command.invoke(context)
-    except click.exceptions.Exit as finished:
-        return finished.exit_code
-    except click.ClickException as error:
-        error.show()
-        return error.exit_code
-    except _EXPECTED_ERRORS as error:
-        if not is_closed_output(error):
-            print_status(f"{name}: {error}")
-        return _EXIT_SEVERAL_STATES if isinstance(error, SeveralStates) else 1
-    except KeyboardInterrupt:
-        print_status(f"{name}: interrupted")
-        return _EXIT_INTERRUPTED
-    return 0
-
-
-@click.command("backup", context_settings=options.HELP_LAYOUT)
+@click.command("backup")
 @click.argument("file")
 @connection_option(
     "endpoints",
@@ -110,11 +67,9 @@ def run_command(command: click.Command, arguments: Sequence[str]) -> int:
     is_flag=True,
     help="Prompt for a new root password and store it in the backup. Needs --data-dir.",
 )
-@option_with_kept(
+@click.option(
     "--recipient",
-    "--backup-recipient",
     "recipient_keys",
-    kept=["--backup-recipient"],
     multiple=True,
     metavar="age1...",
     help="Encrypt to this public key. May be repeated.",
@@ -162,7 +117,7 @@ def backup(
     return saved.to_json()
 
 
-@click.command("salvage", context_settings=options.HELP_LAYOUT)
+@click.command("salvage")
 @click.argument("file", type=options.parse_path)
 @click.option(
     "--data-dir",
@@ -197,7 +152,7 @@ def salvage(file: Path, data_dir: Path, allow_gaps: bool) -> dict[str, object]:
     return saved.to_json()
 
 
-@click.command("restore", cls=options.GoFlagsCommand, context_settings=options.HELP_LAYOUT)
+@click.command("restore", cls=options.GoFlagsCommand)
 @restore_options
 def restore(
     *,
@@ -259,7 +214,7 @@ def restore(
     return _create_member(data_dir, plan, content)
 
 
-@click.command("inspect", context_settings=options.HELP_LAYOUT)
+@click.command("inspect")
 @click.argument("address", metavar="FILE|LOCATION")
 @options.identity_option
 @options.cluster_option
@@ -298,7 +253,7 @@ def inspect(
         raise click.exceptions.Exit(1)
 
 
-@click.command("import", context_settings=options.HELP_LAYOUT)
+@click.command("import")
 @click.option("--from", "source_url", metavar="URL", help="Client URL to read from.")
 @click.option("--to", "target_url", metavar="URL", help="Client URL to write to.")
 @options.hidden_option
@@ -393,12 +348,3 @@ def _create_member(
         "member_id": format_id(plan.identity.node_id),
         "revision": content.revision,
     }
-
-
-COMMANDS: Final = {
-    "backup": backup,
-    "salvage": salvage,
-    "restore": restore,
-    "inspect": inspect,
-    "import": import_,
-}

@@ -1,7 +1,4 @@
-"""The command lines of `vard-http gateway` and `vard-http move`.
-
-It is separate from gateway.py so that starting a member does not load the command-line code.
-"""
+"""The command line of `vard-http gateway`."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -9,12 +6,9 @@ from pathlib import Path
 import click
 
 from vard_http._backup import options
-from vard_http._backup.options import ConnectionOptions
-from vard_http._cli.move import move_keys
-from vard_http._command_line.json_output import json_option
-from vard_http._server.gateway import UpstreamConfig, parse_prefix
-from vard_http._util.invisible import password_in
-from vard_http.client import Client, v3
+from vard_http._cli.main import serve
+from vard_http._server.gateway import UpstreamConfig, parse_prefix, run_gateway
+from vard_http._util.user_text import read_password_file
 from vard_http.client.transport.endpoints import Endpoints
 
 
@@ -50,7 +44,7 @@ class _PassThroughCommand(click.Command):
         return super().parse_args(ctx, [*own, "--", *others])
 
 
-@click.command("gateway", cls=_PassThroughCommand, context_settings=options.HELP_LAYOUT)
+@click.command("gateway", cls=_PassThroughCommand)
 @click.option(
     "--endpoints",
     required=True,
@@ -80,7 +74,7 @@ def gateway(
     cacert: str | None = None,
     cert: str | None = None,
     key: str | None = None,
-) -> tuple[UpstreamConfig, Sequence[str]]:
+) -> int:
     """Serve etcd's v2 API in front of an etcd that has only the v3 API.
 
     FLAGS are those of vard-http itself.
@@ -95,75 +89,12 @@ def gateway(
     files = {"--peer-trusted-ca-file": cacert, "--peer-cert-file": cert, "--peer-key-file": key}
     tls_flags = [f"{flag}={file}" for flag, file in files.items() if file is not None]
     upstream = UpstreamConfig(endpoints.split(","), parse_prefix(prefix), user, password)
-    return upstream, [*tls_flags, *flags]
+    return serve([*tls_flags, *flags], lambda config: run_gateway(config, upstream))
 
 
 def _read_password(file: Path) -> str:
-    try:
-        password = password_in(file.read_bytes())
-    except ValueError as error:
-        raise ValueError(f"--password-file {file}: {error}") from None
+    password = read_password_file(file)
     if not password or password != password.strip():
         problem = "begins or ends with white space" if password else "is empty"
         click.echo(f"Warning: the password in {file} {problem}", err=True)
     return password
-
-
-def read_gateway_options(arguments: Sequence[str]) -> tuple[UpstreamConfig, Sequence[str]]:
-    """Returns the gateway's own options and the remaining flags, which are the server's.
-
-    Raises SystemExit after it has printed the help or a usage error.
-    """
-    try:
-        options.check_arguments(arguments)
-        with gateway.make_context("vard-http gateway", list(arguments)) as context:
-            parsed: tuple[UpstreamConfig, Sequence[str]] = gateway.invoke(context)
-    except click.exceptions.Exit as finished:
-        raise SystemExit(finished.exit_code) from None
-    except click.ClickException as error:
-        error.show()
-        raise SystemExit(error.exit_code) from None
-    return parsed
-
-
-@click.command("move", context_settings=options.HELP_LAYOUT)
-@click.option("--from", "source_url", required=True, metavar="URL", help="Client URL to read from.")
-@click.option("--to", "target_url", required=True, metavar="URL", help="Client URL to write to.")
-@click.option(
-    "--prefix",
-    metavar="PREFIX",
-    help="Copy from v2 to the v3 keys below PREFIX, in the layout that gateways use.",
-)
-@click.option(
-    "--from-prefix", metavar="PREFIX", help="Copy back, from the v3 keys below PREFIX to v2."
-)
-@options.hidden_option
-@options.overwrite_option
-@options.connection_options("source_options", "from-")
-@options.connection_options("target_options", "to-")
-@options.help_option
-@json_option
-def move(
-    *,
-    source_url: str,
-    target_url: str,
-    prefix: str | None,
-    from_prefix: str | None,
-    hidden: Sequence[str],
-    overwrite: bool,
-    source_options: ConnectionOptions,
-    target_options: ConnectionOptions,
-) -> None:
-    """Copy v2 keys into an etcd's v3 store, or back, and follow their changes until Ctrl-C."""
-    if prefix is not None and from_prefix is None:
-        v2_client = source_options.make_client(Client, source_url, source_options.read_login())
-        etcd = target_options.make_client(v3.AsyncClient, target_url, target_options.read_login())
-        v3_prefix = parse_prefix(prefix)
-    elif from_prefix is not None and prefix is None:
-        v2_client = target_options.make_client(Client, target_url, target_options.read_login())
-        etcd = source_options.make_client(v3.AsyncClient, source_url, source_options.read_login())
-        v3_prefix = parse_prefix(from_prefix)
-    else:
-        raise click.UsageError("give --prefix, or --from-prefix to copy back")
-    to_v3 = prefix is not None
-    move_keys(v2_client, etcd, v3_prefix, to_v3=to_v3, hidden=hidden, overwrite=overwrite)

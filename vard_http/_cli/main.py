@@ -31,6 +31,24 @@ from vard_http._util.output import run_reporting_errors
 
 log = Logger("main")
 
+SUBCOMMANDS: Final = {
+    "add-member": "vard_http._cli.deploy.commands:add_member",
+    "backup": "vard_http._cli.backup:backup",
+    "dev": "vard_http._cli.dev.cli:dev",
+    "gateway": "vard_http._cli.gateway:gateway",
+    "import": "vard_http._cli.backup:import_",
+    "init": "vard_http._cli.deploy.commands:init",
+    "inspect": "vard_http._cli.backup:inspect",
+    "install": "vard_http._cli.deploy.commands:install",
+    "issue": "vard_http._cli.deploy.commands:issue",
+    "move": "vard_http._cli.move:move",
+    "renew": "vard_http._cli.deploy.commands:renew",
+    "resize": "vard_http._cli.resize:resize",
+    "restore": "vard_http._cli.backup:restore",
+    "salvage": "vard_http._cli.backup:salvage",
+}
+"""Says where each click command is defined. It is here so that a member need not import click."""
+
 _Server = Coroutine[Any, Any, signal.Signals | None]
 
 _FATAL_ERRORS: Final = (
@@ -55,45 +73,21 @@ _SNAPSHOT_USAGE: Final = (
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs the subcommand that the first argument names, or a server. Returns the exit status."""
     argv = sys.argv[1:] if argv is None else argv
-    return run_reporting_errors(partial(_dispatch, argv), "vard-http: ")
+    return run_reporting_errors(partial(_run_command_line, argv), "vard-http: ")
 
 
-def _dispatch(argv: Sequence[str]) -> int:
+def _run_command_line(argv: Sequence[str]) -> int:
     argv = _with_command_first(argv)
     match _without_etcdutl_spelling(argv):
-        case ["backup" | "salvage" | "restore" | "inspect" | "import" as name, *arguments]:
-            from vard_http._cli.backup import COMMANDS, run_command
+        case [name, *arguments] if name in SUBCOMMANDS:
+            from vard_http._cli.group import LazyGroup
 
-            return run_command(COMMANDS[name], arguments)
+            return LazyGroup(SUBCOMMANDS).run(name, arguments)
         case ["snapshot", *_]:
             print(_SNAPSHOT_USAGE, file=sys.stderr)
             return 2
-        case ["move", *arguments]:
-            from vard_http._cli.backup import run_command
-            from vard_http._cli.gateway import move
-
-            return run_command(move, arguments)
-        case ["resize", *arguments]:
-            from vard_http._cli.backup import run_command
-            from vard_http._cli.resize import resize
-
-            return run_command(resize, arguments)
-        case ["init" | "issue" | "add-member" | "renew" | "install", *_]:
-            from vard_http._cli.deploy import commands as deploy
-
-            return deploy.main(argv)
-        case ["dev", *_]:
-            from vard_http._cli.dev import cli as dev
-
-            return dev.main(argv)
-        case ["gateway", *arguments]:
-            from vard_http._cli.gateway import read_gateway_options
-            from vard_http._server.gateway import run_gateway
-
-            upstream, flags = read_gateway_options(arguments)
-            return _serve(flags, lambda config: run_gateway(config, upstream))
         case _:
-            return _serve(argv, _member_or_proxy)
+            return serve(argv, _member_or_proxy)
 
 
 def _with_command_first(argv: Sequence[str]) -> Sequence[str]:
@@ -115,7 +109,7 @@ def _without_etcdutl_spelling(argv: Sequence[str]) -> Sequence[str]:
     return argv
 
 
-def _serve(flags: Sequence[str], run: Callable[[Config], _Server]) -> int:
+def serve(flags: Sequence[str], run: Callable[[Config], _Server]) -> int:
     """Runs a server with the configuration that `flags` give. Returns the exit status."""
     try:
         config = load(flags, os.environ)

@@ -10,16 +10,20 @@ from functools import partial
 from tempfile import TemporaryDirectory
 from typing import Final
 
+import click
+
 from vard_http._api.v2_gateway.layout import Transaction
 from vard_http._api.v2_gateway.remote import RemoteUpstream
 from vard_http._api.v2_gateway.upstream import UpstreamWatcher
-from vard_http._backup.options import REQUEST_TIMEOUT_SECONDS
+from vard_http._backup import options
+from vard_http._backup.options import REQUEST_TIMEOUT_SECONDS, ConnectionOptions
+from vard_http._command_line.json_output import json_option
 from vard_http._config import load
 from vard_http._listener import BoundSocket
 from vard_http._migration.execution import StepResult
 from vard_http._migration.online import import_v2
 from vard_http._migration.plan import Plan, Step
-from vard_http._server.gateway import serve
+from vard_http._server.gateway import parse_prefix, serve
 from vard_http._statemachine.v2 import StoreError
 from vard_http.client import Client, OutcomeUnknown, v3
 from vard_http.client._tree import parents
@@ -28,6 +32,49 @@ from vard_http.client.v3._batches import Batcher, size_of_write
 
 _FILES_PER_TRANSACTION: Final = 40
 """etcd allows 128 compares per transaction. Each file needs two, and each directory one."""
+
+
+@click.command("move")
+@click.option("--from", "source_url", required=True, metavar="URL", help="Client URL to read from.")
+@click.option("--to", "target_url", required=True, metavar="URL", help="Client URL to write to.")
+@click.option(
+    "--prefix",
+    metavar="PREFIX",
+    help="Copy from v2 to the v3 keys below PREFIX, in the layout that gateways use.",
+)
+@click.option(
+    "--from-prefix", metavar="PREFIX", help="Copy back, from the v3 keys below PREFIX to v2."
+)
+@options.hidden_option
+@options.overwrite_option
+@options.connection_options("source_options", "from-")
+@options.connection_options("target_options", "to-")
+@options.help_option
+@json_option
+def move(
+    *,
+    source_url: str,
+    target_url: str,
+    prefix: str | None,
+    from_prefix: str | None,
+    hidden: Sequence[str],
+    overwrite: bool,
+    source_options: ConnectionOptions,
+    target_options: ConnectionOptions,
+) -> None:
+    """Copy v2 keys into an etcd's v3 store, or back, and follow their changes until Ctrl-C."""
+    if prefix is not None and from_prefix is None:
+        v2_client = source_options.make_client(Client, source_url, source_options.read_login())
+        etcd = target_options.make_client(v3.AsyncClient, target_url, target_options.read_login())
+        v3_prefix = parse_prefix(prefix)
+    elif from_prefix is not None and prefix is None:
+        v2_client = target_options.make_client(Client, target_url, target_options.read_login())
+        etcd = source_options.make_client(v3.AsyncClient, source_url, source_options.read_login())
+        v3_prefix = parse_prefix(from_prefix)
+    else:
+        raise click.UsageError("give --prefix, or --from-prefix to copy back")
+    to_v3 = prefix is not None
+    move_keys(v2_client, etcd, v3_prefix, to_v3=to_v3, hidden=hidden, overwrite=overwrite)
 
 
 def move_keys(

@@ -37,7 +37,7 @@ def _peer_url(text: str) -> str:
     return url
 
 
-@click.command("resize", context_settings={"help_option_names": ["-h", "--help"]})
+@click.command("resize")
 @click.option(
     "--keep",
     type=_peer_url,

@@ -334,12 +334,13 @@ class RawValue:
     is_number: bool = False
 
 
-def check_visible(raw: RawValue, *, is_directory: bool = False) -> None:
+def check_visible(raw: RawValue, *, is_directory: bool = False, is_secret: bool = False) -> None:
     """Raises ConfigError for an invisible character around a value, which may be a password.
 
     Removing it instead would abandon a data directory that was created with it in its name.
     """
-    problem = describe_invisible(raw.text)
+    # YAML's block scalars end with a line break, which does no harm in a list of URLs.
+    problem = describe_invisible(raw.text if is_secret else raw.text.strip("\n"))
     if is_directory and raw.text != raw.text.strip():
         problem = problem or "white space at its start or end: remove it"
     if problem is None:
@@ -351,7 +352,8 @@ def check_visible(raw: RawValue, *, is_directory: bool = False) -> None:
 
 def parse_value(setting: Setting, raw: RawValue, *, by_flag_parser: bool = False) -> object:
     """Returns the typed value. Raises ConfigError, which names the source and the valid values."""
-    check_visible(raw, is_directory=setting.name.endswith(("-dir", "dbpath")))
+    is_directory = setting.name.endswith(("-dir", "dbpath"))
+    check_visible(raw, is_directory=is_directory, is_secret=setting.secret)
     if setting.kind.empty_is_default and not raw.text:
         return setting.kind.parse(setting.default)
     try:

@@ -21,8 +21,8 @@ from vard_http._rejoin.start.facts import Backups
 from vard_http._replica import ServerReplica, StartError
 from vard_http._statemachine.mvcc.auth.auth_store import ROOT
 from vard_http._storage import exists
-from vard_http._util.files import to_utf8
 from vard_http._util.logger import Logger
+from vard_http._util.user_text import read_password_file
 
 log = Logger("start")
 
@@ -75,17 +75,15 @@ async def restore_as_only_member(config: Config) -> None:
 def read_root_password(config: Config) -> str:
     """Returns the password in --initial-root-password-file, or "" without that flag.
 
-    A final line ending is not part of it. Raises ConfigError.
+    Raises ConfigError.
     """
     path = config.initial_root_password_file
     if not path:
         return ""
     try:
-        password = to_utf8(Path(path).read_bytes()).decode().rstrip("\r\n")
-    except OSError as error:
+        password = read_password_file(Path(path))
+    except (OSError, ValueError) as error:
         raise verification_error(f"--initial-root-password-file: {error}") from None
-    except UnicodeError:
-        raise verification_error(f"--initial-root-password-file: {path} is not UTF-8") from None
     if not password:
         raise verification_error(f"--initial-root-password-file: {path} is empty")
     return password

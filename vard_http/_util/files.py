@@ -1,6 +1,5 @@
-"""Writes files atomically and durably, and reads text as editors save it."""
+"""Writes files atomically and durably."""
 
-import codecs
 import contextlib
 import os
 import tempfile
@@ -9,17 +8,6 @@ from pathlib import Path
 from typing import BinaryIO
 
 from vard_http._util import system
-
-
-def to_utf8(content: bytes) -> bytes:
-    """Returns a text file's content as UTF-8 without a byte order mark.
-
-    Notepad may write such a mark, and PowerShell's `>` writes UTF-16 with one. Raises
-    UnicodeDecodeError for invalid UTF-16.
-    """
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return content.decode("utf-16").encode()
-    return content.removeprefix(codecs.BOM_UTF8)
 
 
 def fsync_directory(directory: Path) -> None:

@@ -13,10 +13,12 @@ from urllib.parse import urlsplit
 import click
 
 from vard_http._gocompat.govalues import quote
+from vard_http._util.invisible import describe_invisible
 from vard_http._vardctl.output.console import (
     CommandError,
     ExitCode,
     command_error,
+    echo,
     echo_error,
     explain,
     is_v2_disabled,
@@ -115,6 +117,9 @@ class Session:
         name, colon, password = self.options.username.partition(":")
         if name and not colon:
             password = self.options.password or prompt_password("Password", name)
+        if name and (character := describe_invisible(password)):
+            # It is still sent, because a user who has such a password must be able to change it.
+            echo(f"Warning: the password of {name} has {character}", err=True)
         return (name, password) if name else None
 
     @property

@@ -12,6 +12,7 @@ from tests.e2e.conformance.clock import driven_clock
 from tests.e2e.conformance.golden import Mismatch, Scenario, Step, replay
 from tests.harness.clients import v3
 from tests.harness.clients.v2 import get
+from tests.harness.clients.vardctl import gateway_settings
 from tests.harness.servers.gateway import PREFIX, Gateway
 from tests.harness.servers.processes import Kind, Server, start_server
 from tests.harness.servers.readiness import is_ready
@@ -19,7 +20,6 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from vard_http._api.v2_gateway import upstream, users
 from vard_http._api.v2_gateway.layout import SYNC_KEY
-from vard_http._cli.gateway import read_gateway_options
 from vard_http._config import load
 from vard_http._server.gateway import UpstreamConfig, run_gateway
 
@@ -87,7 +87,7 @@ def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
     ):
         for _ in range(2):
             v3.put(etcd, PREFIX + SYNC_KEY.decode(), "")
-        options, flags = read_gateway_options(gateway.command()[4:])
+        options, flags = gateway_settings(gateway.command()[4:])
         serving = run_gateway(
             load(flags, {}), UpstreamConfig(options.endpoints, options.prefix, "root", "rp")
         )

@@ -15,7 +15,7 @@ from vard_http.client import ClientError, ClusterUnavailable, v3
 
 @pytest.fixture(scope="module")
 def dev(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Dev]:
-    with running(tmp_path_factory.mktemp("faults"), ["--nodes", "3", "--plain"]) as dev:
+    with running(tmp_path_factory.mktemp("faults"), ["--nodes", "3"]) as dev:
         yield dev
 
 
@@ -109,7 +109,7 @@ def test_a_paused_node_is_unhealthy_until_it_continues(
     dev.send("status")
     dev.wait_for(f"2 of 3 healthy; leader node{leader}, .*; paused: node{follower}$")
     dev.send(f"continue {follower}")
-    dev.wait_for(f"node{follower} goes on")
+    dev.wait_for(f"node{follower} runs")
     dev.wait_for("all nodes are healthy")
 
 

@@ -1,8 +1,7 @@
 """Walks all commands of both programs, and checks the conventions in docs/tools.md."""
 
-import ast
-import inspect
 import json
+import pkgutil
 import re
 import shlex
 from pathlib import Path
@@ -10,16 +9,11 @@ from pathlib import Path
 import click
 import pytest
 
-from tests.harness.clients.vardctl import run_vard_http, run_with_environment
+from tests.harness.clients.vardctl import gateway_settings, run_vard_http, run_with_environment
 from tests.harness.paths import ROOT
 from tests.harness.servers.ports import lease_port
 from tests.harness.servers.standby import url_of
 from vard_http._cli import main as cli
-from vard_http._cli.backup import COMMANDS
-from vard_http._cli.deploy import commands as deploy
-from vard_http._cli.dev.cli import _dev
-from vard_http._cli.gateway import gateway, move, read_gateway_options
-from vard_http._cli.resize import resize
 from vard_http._command_line.spellings import CONNECTION_OPTIONS
 from vard_http._config import load
 from vard_http._vardctl import main
@@ -27,14 +21,7 @@ from vard_http._vardctl.json_commands import WITH_RESULT, WITHOUT_RESULT, find_c
 
 pytestmark = pytest.mark.smoke
 
-SERVER_PROGRAM = {
-    **COMMANDS,
-    **deploy._commands.commands,
-    "move": move,
-    "resize": resize,
-    "gateway": gateway,
-    "dev": _dev,
-}
+SERVER_PROGRAM = {name: pkgutil.resolve_name(path) for name, path in cli.SUBCOMMANDS.items()}
 
 WITHOUT_JSON = {
     *("exec-watch", "edit", "elect", "standby takeover", "standby hand-back"),
@@ -79,12 +66,6 @@ def runnable_commands():
         for name, command in walk(main.vardctl, "vardctl")
         if getattr(command, "invoke_without_command", True)
     }
-
-
-def test_the_walk_has_every_command_of_vard_http():
-    dispatch = ast.walk(ast.parse(inspect.getsource(cli._dispatch)))
-    names = {node.value.value for node in dispatch if isinstance(node, ast.MatchValue)}
-    assert names - {"snapshot"} == SERVER_PROGRAM.keys()
 
 
 def test_every_command_has_json_or_a_reason_against_it():
@@ -224,7 +205,7 @@ def test_every_command_that_connects_takes_the_same_tls_options():
             if own & {"endpoints", "endpoint", "cacert", "ca-file"}:
                 assert {"cacert", "cert", "key"} <= own, name
     assert {"--ca-file", "--cert-file", "--key-file"} <= spellings("vard-http resize")
-    _, flags = read_gateway_options(["--endpoints=a:1", "--cacert=ca", "--cert=c", "--key=k"])
+    _, flags = gateway_settings(["--endpoints=a:1", "--cacert=ca", "--cert=c", "--key=k"])
     assert flags == ["--peer-trusted-ca-file=ca", "--peer-cert-file=c", "--peer-key-file=k"]
 
 

@@ -186,7 +186,7 @@ def _file(*nodes: object, **head: object) -> bytes:
         (b"{", "not a dump in JSON"),
         (b"[1]", "not a dump in YAML"),
         (b"a: [", "not a dump in YAML"),
-        (b"\xff\xfe\x00", "not a dump: 'utf-16"),
+        (b"\xff\xfe\x00", "not a dump: it is not text in UTF-8"),
         (b"{" + b'"a":{' * 100_000, "not a dump in JSON"),
         (_file(format="backup"), "its format is 'backup'"),
         (_file(version=2), "unsupported version 2; expected 1"),
@@ -217,12 +217,11 @@ def test_invalid_file_is_rejected_with_the_reason(text: bytes, message: str) -> 
     assert message in str(caught.value)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("file_format", FORMATS)
-def test_a_dump_may_be_saved_by_windows(file_format: FileFormat, encoding: str) -> None:
+def test_a_dump_may_be_saved_by_windows(file_format: FileFormat) -> None:
     document = Document(b"/", {"/é".encode(): TreeEntry(b"one\ntwo\n", None)})
     text = write_document(document, file_format).decode().replace("\n", "\r\n")
-    assert read_document(text.encode(encoding)) == document
+    assert read_document(text.encode("utf-8-sig")) == document
 
 
 def test_a_whole_number_may_have_a_point() -> None:

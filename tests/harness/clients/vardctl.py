@@ -52,6 +52,17 @@ def run_vard_http(arguments: Sequence[str]) -> RunResult:
     return _run(arguments, _pipe(), cli.main)
 
 
+def gateway_settings(arguments):
+    """Returns the upstream and the server's flags with which `vard-http gateway` would serve."""
+    from vard_http._cli import gateway
+
+    with (
+        mock.patch.object(gateway, "serve", lambda flags, run: (run(None), flags)),
+        mock.patch.object(gateway, "run_gateway", lambda _config, upstream: upstream),
+    ):
+        return gateway.gateway.main(list(arguments), standalone_mode=False)
+
+
 def documents_in(text):
     """Returns the JSON objects in `text`, which must have nothing else."""
     documents = []

@@ -49,7 +49,7 @@ def test_a_cluster_fixture_survives_its_leader(etcd_cluster):
 
 def test_dev_serves_vardctl_and_its_reports(tmp_path):
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with running(tmp_path, ["--nodes", "3", "--plain"], flags=()) as dev:
+    with running(tmp_path, ["--nodes", "3"], flags=()) as dev:
         url, _ = dev.members()[1]
         assert "value" in run("vardctl", "--endpoints", url, "set", "/key", "value")
         assert "node3" in run("vardctl", "--endpoints", url, "status")

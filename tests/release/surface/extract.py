@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import enum
 import importlib
 import inspect
-import io
 import pkgutil
 import re
 from collections.abc import Iterator
-from unittest import mock
 
 import click
 
-from vard_http._cli import main as cli
+from vard_http._cli.main import SUBCOMMANDS
 from vard_http._config.table import FLAG_SETTINGS, VARIABLE_SETTINGS
 from vard_http._vardctl.main import vardctl
 
@@ -37,11 +34,6 @@ RETURNED_CLASSES = (
     "vard_http.client.recipes.mirror.Mirror",
 )
 """The clients return instances of these, although none of PACKAGES exports them."""
-
-SUBCOMMANDS = (
-    *("backup", "salvage", "restore", "inspect", "import", "move", "resize", "gateway", "dev"),
-    *("init", "issue", "add-member", "renew", "install"),
-)
 
 MADE_BY_CLIENT = re.compile(r".*\.(Async)?(Lock|Election|Watch|KeepAlive|Mirror|Txn|ClusterMember)")
 """Only a client or a cluster constructs these, so their constructors are not public."""
@@ -125,42 +117,13 @@ def click_command(path: str, command: click.Command) -> Iterator[str]:
             yield from click_command(f"{path} {name}", command.get_command(context, name))
 
 
-def subcommand(name: str) -> Iterator[str]:
-    """Yields the options of `vard-http NAME`, taken from the parser that would print its help."""
-    parsers = []
-
-    def stop(parser, *_arguments, **_named):
-        parsers.append(parser)
-        raise SystemExit(0)
-
-    with (
-        mock.patch.object(argparse.ArgumentParser, "print_help", stop),
-        mock.patch.object(click.Command, "make_context", stop),
-        contextlib.redirect_stdout(io.StringIO()),
-        contextlib.redirect_stderr(io.StringIO()),
-        contextlib.suppress(SystemExit),
-    ):
-        cli.main([name, "--help"])
-    for parser in parsers:
-        if isinstance(parser, click.Group) and name in parser.commands:
-            yield from click_command(f"vard-http {name}", parser.commands[name])
-            continue
-        if isinstance(parser, click.Command):
-            yield from click_command(f"vard-http {name}", parser)
-            continue
-        yield f"vard-http {name}"
-        for action in parser._actions:
-            for option in action.option_strings:
-                yield f"vard-http {name} {option}" + ("" if action.nargs == 0 else " VALUE")
-
-
 def commands() -> Iterator[str]:
     yield from (f"vard-http --{name}" for name in FLAG_SETTINGS)
     yield from (
         f"vard-http $ETCD_{setting.variable_suffix}" for setting in VARIABLE_SETTINGS.values()
     )
-    for name in SUBCOMMANDS:
-        yield from subcommand(name)
+    for name, path in SUBCOMMANDS.items():
+        yield from click_command(f"vard-http {name}", pkgutil.resolve_name(path))
     yield from click_command("vardctl", vardctl)
     # `history` is no group, because its argument is a key. So ask its parser for the subcommand.
     if history := vardctl.get_command(click.Context(vardctl), "history"):

@@ -16,7 +16,7 @@ from tests.harness.servers.namespaces import needs_namespaces
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.read_only import ONLY_ONE_WRITABLE
 from tests.harness.servers.transfers import cluster_created_by, only, run
-from vard_http._cli.backup import COMMANDS
+from vard_http._cli.main import SUBCOMMANDS
 
 READING = {
     "backup --data-dir {data} {out}/plain.backup": 0,
@@ -41,7 +41,8 @@ def image(directory):
 
 @pytest.mark.ci
 def test_every_command_is_tried():
-    assert {line.split()[0] for line in READING} == set(COMMANDS)
+    commands = {name for name, path in SUBCOMMANDS.items() if "._cli.backup:" in path}
+    assert {line.split()[0] for line in READING} == commands
 
 
 @pytest.mark.ci

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import pkgutil
 import signal
 import socket
 import subprocess
@@ -17,8 +18,7 @@ from tests.harness.samples.backups_0_8 import KEY, SAMPLES
 from tests.harness.servers.backups import keys, rejection
 from tests.harness.servers.transfers import run
 from vard_http._backup.locations.address import looks_like_file
-from vard_http._cli.backup import COMMANDS
-from vard_http._cli.deploy.commands import _commands as deploy
+from vard_http._cli.main import SUBCOMMANDS
 from vard_http._config import ConfigError, load
 from vard_http._server.backups import check_backup_settings
 from vard_http._vardctl.main import vardctl
@@ -48,10 +48,17 @@ def test_a_mistyped_bucket_is_no_directory():
         check_backup_settings(load([f"--backup-dir={address}"], {}))
 
 
+def commands_in(*modules):
+    prefixes = tuple(f"vard_http._cli.{module}:" for module in modules)
+    return [
+        pkgutil.resolve_name(path) for path in SUBCOMMANDS.values() if path.startswith(prefixes)
+    ]
+
+
 def test_a_near_miss_of_a_typed_option_is_understood_or_rejected():
     clean_values = {"DIR": "/a", "FILE": "/a", "N": "10", "TIME": "2026-03-01 14:30Z"}
     checked = 0
-    for command in (*COMMANDS.values(), *deploy.commands.values()):
+    for command in commands_in("backup", "deploy.commands"):
         for option in command.params:
             if option.type is click.STRING or not (clean := clean_values.get(option.metavar)):
                 continue
@@ -78,7 +85,7 @@ def near_misses(clean):
 
 def test_a_near_miss_of_a_number_duration_or_choice_is_understood_or_rejected():
     checked = 0
-    for command in (vardctl, *COMMANDS.values()):
+    for command in (vardctl, *commands_in("backup")):
         for option in parameters_of(command):
             if isinstance(option.type, click.Choice):
                 clean = option.type.choices[0]

@@ -1,8 +1,7 @@
-"""Checks settings and password files as Windows editors save them."""
+"""Checks settings as Windows editors save them."""
 
 import pytest
 
-from vard_http._cli.gateway import read_gateway_options
 from vard_http._config import ConfigError, load, table
 
 
@@ -28,13 +27,3 @@ def test_a_carriage_return_is_named_in_every_variable_without_its_value():
 def test_no_other_directory_is_used_silently(flags, environ, cause):
     with pytest.raises(ConfigError, match=cause):
         load(flags, environ)
-
-
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-@pytest.mark.parametrize("end", ["", "\n", "\r\n", "\r\n \r\n"])
-def test_a_password_file_gives_the_password(tmp_path, capsys, encoding, end):
-    file = tmp_path / "password"
-    file.write_bytes(f"sé cret {end}".encode(encoding))
-    upstream, _ = read_gateway_options(["--endpoints=a:1", "--user=u", f"--password-file={file}"])
-    assert upstream.password == "sé cret "
-    assert "ends with white space" in capsys.readouterr().err

@@ -9,7 +9,8 @@ from typing import Any, BinaryIO, Final
 from vard_http._backup.errors import DamagedFile, KeyNeeded, TransferError
 from vard_http._backup.locations.streams import as_file, blocks
 from vard_http._util import threads
-from vard_http._util.files import to_utf8
+from vard_http._util.invisible import INVISIBLE
+from vard_http._util.user_text import decode_text
 
 MAGIC: Final = b"age-encryption.org/v1\n"
 SUFFIX: Final = ".age"
@@ -122,7 +123,7 @@ def _parse_recipient(text: str) -> object:
     if text.startswith(_POST_QUANTUM_RECIPIENT):
         raise TransferError(_ONLY_X25519)
     try:
-        return pyrage.x25519.Recipient.from_str(text.strip())
+        return pyrage.x25519.Recipient.from_str(text.strip(INVISIBLE).strip())
     except (pyrage.RecipientError, UnicodeError):
         # The text may be the private key, so it is not repeated.
         raise TransferError(
@@ -133,9 +134,13 @@ def _parse_recipient(text: str) -> object:
 def _read_identities(path: Path) -> list[object]:
     import pyrage
 
-    with contextlib.suppress(pyrage.IdentityError, UnicodeError):
-        lines = map(str.strip, to_utf8(path.read_bytes()).decode().splitlines())
+    try:
+        text = decode_text(path.read_bytes(), path)
+    except ValueError as error:
+        raise TransferError(str(error)) from None
+    lines = [line.strip(INVISIBLE).strip() for line in text.splitlines()]
+    with contextlib.suppress(pyrage.IdentityError):
         if keys := [line for line in lines if line and not line.startswith("#")]:
             usable = (key for key in keys if not key.startswith(_UNSUPPORTED_IDENTITIES))
             return [pyrage.x25519.Identity.from_str(key) for key in usable]
-    raise TransferError(f"{path} is not an identity file as `age-keygen` writes it")
+    raise TransferError(f"{path} is not an identity file as `age-keygen` writes it, in UTF-8")

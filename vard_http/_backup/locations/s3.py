@@ -17,6 +17,7 @@ from botocore import exceptions
 
 from vard_http._backup.locations.location import Archived, StoredFile
 from vard_http._backup.locations.streams import as_file, blocks
+from vard_http._util.invisible import INVISIBLE, describe_invisible
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 PART_BYTES: Final = 8 << 20
@@ -59,6 +60,12 @@ _REASONS: Final = (
         (exceptions.NoCredentialsError, exceptions.PartialCredentialsError),
         "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
     ),
+    (
+        exceptions.ConfigParseError,
+        "AWS's credentials or config file cannot be parsed: save it as UTF-8 without a byte order"
+        " mark, and begin it with a line such as [default]",
+    ),
+    (exceptions.ProfileNotFound, "AWS's credentials and config files lack the AWS_PROFILE"),
     (exceptions.SSLError, "TLS with the S3 endpoint failed: check AWS_CA_BUNDLE"),
     (exceptions.ConnectionError, "cannot connect to the S3 endpoint"),
     (exceptions.ReadTimeoutError, "the S3 endpoint does not respond"),
@@ -79,11 +86,21 @@ def _as_os_error(url: str) -> Iterator[None]:
             raise Archived(errno.EIO, reason, url) from None
         number = _ERROR_NUMBERS.get(code, errno.EIO)
         shown = code if re.fullmatch(r"[A-Za-z0-9.]{1,64}", code) else "an error"
-        raise OSError(number, f"S3 responded with {shown}", url) from None
+        raise OSError(number, _with_likely_cause(f"S3 responded with {shown}"), url) from None
     except Exception as error:
         reasons = (reason for kinds, reason in _REASONS if isinstance(error, kinds))
         reason = next(reasons, f"the S3 request failed with {type(error).__name__}")
-        raise OSError(errno.EIO, reason, url) from None
+        raise OSError(errno.EIO, _with_likely_cause(reason), url) from None
+
+
+def _with_likely_cause(reason: str) -> str:
+    """Adds the name of an AWS variable that has an invisible character, which botocore keeps."""
+    for name, value in sorted(os.environ.items()):
+        visible = name.strip(INVISIBLE)
+        character = describe_invisible(name) or describe_invisible(value)
+        if character and visible.startswith("AWS_"):
+            return f"{reason}; {visible} has {character}"
+    return reason
 
 
 def _read_settings_files() -> Iterator[bytes]:

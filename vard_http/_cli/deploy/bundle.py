@@ -17,7 +17,6 @@ from vard_http._config.model import client_tls_settings, peer_tls_settings
 from vard_http._dial.tls import Tls
 from vard_http._dial.validity import first_to_expire
 from vard_http._server.backups import check_backup_settings
-from vard_http._util.files import to_utf8
 
 CONFIG_DIRECTORY: Final = Path("/etc/vard-http")
 DATA_DIRECTORY: Final = Path("/var/lib/vard-http")
@@ -48,6 +47,16 @@ def read_config(path: Path) -> Config:
         raise DeployError(f"{path}: {error}") from None
 
 
+def read_yaml_text(path: Path) -> str:
+    """Returns a configuration file's text, decoded as YAML prescribes. Raises DeployError."""
+    content = path.read_bytes()
+    try:
+        encoding = yaml.reader.Reader(content).encoding
+    except yaml.YAMLError as error:
+        raise DeployError(f"{path} is not text in UTF-8 or UTF-16") from error
+    return content.decode(str(encoding)).removeprefix("\N{BYTE ORDER MARK}")
+
+
 def read_bundle(folder: Path) -> Bundle:
     """Reads a member's folder, and rewrites its relative paths to the installed ones.
 
@@ -65,7 +74,7 @@ def read_bundle(folder: Path) -> Bundle:
         check_backup_settings(config)
     except ConfigError as error:
         raise DeployError(f"{path}: {error}") from None
-    text = to_utf8(path.read_bytes()).decode()
+    text = read_yaml_text(path)
     files: dict[str, bytes] = {}
     # A YAML alias gives two settings one node. Later ones go first, so that positions stay valid.
     settings = {node: key for key, node in _scalars(yaml.compose(text))}

@@ -45,7 +45,7 @@ class Authority:
         """Reads a CA from its certificate and key files. Raises OSError or DeployError."""
         key = load_key(key_file)
         try:
-            text = pem.certificates(cert_file.read_bytes())
+            text = pem.certificates(read_pem(cert_file))
             certificate = x509.load_pem_x509_certificate(text.encode())
         except ValueError:
             raise DeployError(f"{cert_file} has no certificate; restore it from a copy") from None
@@ -122,10 +122,18 @@ def new_key() -> Key:
     return ec.generate_private_key(ec.SECP256R1())
 
 
+def read_pem(path: Path) -> bytes:
+    """Returns the content of a PEM file. Raises OSError, and DeployError for its encoding."""
+    content = path.read_bytes()
+    if problem := pem.describe_encoding(content):
+        raise DeployError(f"{path} {problem}")
+    return content
+
+
 def load_key(path: Path) -> Key:
     """Reads an unencrypted EC key in PEM format. Raises OSError or DeployError."""
     try:
-        key = serialization.load_pem_private_key(pem.normalize(path.read_bytes()).encode(), None)
+        key = serialization.load_pem_private_key(pem.normalize(read_pem(path)).encode(), None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         key = None
     if not isinstance(key, Key):

@@ -7,23 +7,16 @@ from typing import Final
 
 import click
 
-from vard_http._backup.options import check_arguments, parse_path
+from vard_http._backup.options import parse_path
 from vard_http._cli.deploy.certificates import CA_DAYS, MAX_SERVER_DAYS
 from vard_http._cli.deploy.plan import Application, DeployError, PlannedMember
 from vard_http._cli.deploy.service import Installer
 from vard_http._cli.deploy.site import changing_site, create_site
 from vard_http._command_line.json_output import json_option
 from vard_http._util.formatting import pluralize
-from vard_http._util.output import is_closed_output
 from vard_http._util.terminal import write
 
-_commands: Final = click.Group(
-    context_settings={
-        "help_option_names": ["-h", "--help"],
-        "max_content_width": 100,
-        "show_default": True,
-    }
-)
+_SHOW_DEFAULTS: Final = {"show_default": True}
 _days_option: Final = click.option(
     "--days",
     type=click.IntRange(1, CA_DAYS),
@@ -41,24 +34,6 @@ _site_option: Final = click.option(
 )
 
 
-def main(argv: Sequence[str]) -> int:
-    """Runs the command that `argv` begins with, and returns its exit status."""
-    try:
-        check_arguments(argv[1:])
-        with _commands.make_context("vard-http", list(argv)) as context:
-            _commands.invoke(context)
-    except click.exceptions.Exit as finished:
-        return finished.exit_code
-    except click.ClickException as error:
-        error.show()
-        return error.exit_code
-    except (DeployError, OSError, UnicodeError) as error:
-        if not is_closed_output(error):
-            write(f"vard-http {argv[0]}: {error}", err=True)
-        return 1
-    return 0
-
-
 def _warn_of_long_validity(days: int) -> None:
     if days > MAX_SERVER_DAYS:
         write(
@@ -68,7 +43,7 @@ def _warn_of_long_validity(days: int) -> None:
         )
 
 
-@_commands.command()
+@click.command(context_settings=_SHOW_DEFAULTS)
 @click.option(
     "--member",
     "members",
@@ -109,7 +84,7 @@ def init(members: Sequence[str], out: Path, days: int) -> None:
     write(f"    . {shlex.quote(str(out / 'admin' / 'env'))}\n    vardctl auth setup")
 
 
-@_commands.command()
+@click.command(context_settings=_SHOW_DEFAULTS)
 @click.argument("name")
 @click.option(
     "--no-user",
@@ -129,7 +104,7 @@ def issue(name: str, no_user: bool, path: Path, days: int) -> None:
         write(f"    vardctl user passwd {name}")
 
 
-@_commands.command("add-member")
+@click.command("add-member", context_settings=_SHOW_DEFAULTS)
 @click.argument("text", metavar="NAME=HOST[:PORT][,ALIAS...]")
 @_site_option
 @_days_option
@@ -157,7 +132,7 @@ def add_member(text: str, path: Path, days: int) -> None:
     write("If you have changed their settings, such as for backups, change its settings too.")
 
 
-@_commands.command()
+@click.command(context_settings=_SHOW_DEFAULTS)
 @click.option(
     "--drop-names", is_flag=True, help="Renew even a certificate that loses a host or its user."
 )
@@ -194,7 +169,7 @@ def renew(path: Path, days: int, drop_names: bool = False) -> None:
     write("Copy each folder to its machine. For a member, repeat `vard-http install` there.")
 
 
-@_commands.command()
+@click.command(context_settings=_SHOW_DEFAULTS)
 @click.argument("folder", type=parse_path, default=".")
 @click.option("--replace-config", is_flag=True, help="Also replace the installed vard-http.yaml.")
 @click.option(

@@ -17,13 +17,14 @@ from vard_http._cli.deploy.bundle import (
     differing_settings,
     read_bundle,
     read_config,
+    read_yaml_text,
 )
 from vard_http._cli.deploy.handshakes import check_against_installed
 from vard_http._cli.deploy.plan import DeployError
 from vard_http._cli.deploy.templates import CONFIG_FILE
 from vard_http._dial.validity import first_to_expire
 from vard_http._storage import exists
-from vard_http._util.files import atomic_write, to_utf8
+from vard_http._util.files import atomic_write
 
 _SERVICE: Final = "vard-http"
 _USUAL_PROGRAM: Final = "/opt/vard-http/bin/vard-http"
@@ -166,7 +167,7 @@ class Installer:
         path = self._config_file
         if is_replaced:
             self._report(f"Replaced {path}. It applies after `systemctl restart {_SERVICE}`.")
-        elif names := differing_settings(to_utf8(path.read_bytes()).decode(), bundle.text):
+        elif names := differing_settings(read_yaml_text(path), bundle.text):
             self._report(f"Kept {path}, which differs in {', '.join(names)}. See --replace-config.")
 
     def _enable(self) -> None:

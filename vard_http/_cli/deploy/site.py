@@ -17,10 +17,17 @@ from cryptography import x509
 from msgspec.structs import replace
 
 from vard_http._cli.deploy import certificates, templates
-from vard_http._cli.deploy.certificates import Authority, Key, encode_certificate, encode_key
+from vard_http._cli.deploy.certificates import (
+    Authority,
+    Key,
+    encode_certificate,
+    encode_key,
+    read_pem,
+)
 from vard_http._cli.deploy.plan import ADMIN, Application, DeployError, Plan, PlannedMember
 from vard_http._dial import pem
-from vard_http._util.files import atomic_write, fsync_directory, to_utf8
+from vard_http._util.files import atomic_write, fsync_directory
+from vard_http._util.user_text import read_password_file
 
 _PLAN_FILE: Final = "ca/site.yaml"
 _AUTHORITIES: Final = ("ca", "peer-ca")
@@ -74,7 +81,7 @@ class Site:
                 # `install` then fails until the operator has supplied the missing certificate.
                 stem = member.name + ("-peer" if ca == "peer-ca" else "")
                 del self._pending[self._path / member.name / f"{stem}.pem"]
-                text = pem.certificates(trusted.read_bytes())  # The file may also have a key.
+                text = pem.certificates(read_pem(trusted))  # The file may also have a key.
                 self._pending[self._path / member.name / trusted.name] = text.encode()
         lines = {
             self._path / other.name / templates.CONFIG_FILE: templates.cluster_line
@@ -139,7 +146,7 @@ class Site:
     def lost_names(self) -> dict[Path, list[str]]:
         """Returns the names that `save` would take out of certificates, by file."""
         losses = {
-            path: certificates.names_in(path.read_bytes()) - certificates.names_in(content)
+            path: certificates.names_in(read_pem(path)) - certificates.names_in(content)
             for path, content in self._pending.items()
             if path in self._issued and path.exists()
         }
@@ -150,7 +157,7 @@ class Site:
         own_key = certificates.encode_public_key(self._authorities[ca].certificate)
         names = [*(member.name for member in self._plan.members), ADMIN.name]
         for path in filter(Path.exists, (self._path / name / f"{ca}.pem" for name in names)):
-            if not any(own_key in block.der for block in pem.parse_blocks(path.read_bytes())):
+            if not any(own_key in block.der for block in pem.parse_blocks(read_pem(path))):
                 return path
         return None
 
@@ -232,7 +239,7 @@ class Site:
 
         A cluster on the operator's own CA would reject the replacement.
         """
-        if path.exists() and self._authorities[ca].is_foreign(path.read_bytes()):
+        if path.exists() and self._authorities[ca].is_foreign(read_pem(path)):
             raise DeployError(
                 f"{path} is from another CA than {self._path / 'ca' / ca}.pem; renew it there,"
                 " or delete it to change to this CA"
@@ -246,8 +253,12 @@ class Site:
         return key
 
     def _password(self, path: Path) -> bytes:
-        if path.exists() and (existing := to_utf8(path.read_bytes()).strip()):
-            return existing
+        """Returns the password of a PKCS#12 file, without spaces at its ends, or makes one."""
+        try:
+            if path.exists() and (existing := read_password_file(path).encode().strip()):
+                return existing
+        except ValueError as error:
+            raise DeployError(str(error)) from None
         password = secrets.token_hex(12)
         self._pending[path] = f"{password}\n".encode()
         return password.encode()
@@ -262,7 +273,7 @@ class Site:
         authority = self._authorities[name]
         own_key = certificates.encode_public_key(authority.certificate)
         chain = list(map(encode_certificate, (authority.certificate, *issuers)))
-        blocks = pem.parse_blocks(path.read_bytes() if path.exists() else b"")
+        blocks = pem.parse_blocks(read_pem(path) if path.exists() else b"")
         others = [block.encode().encode() for block in blocks if own_key not in block.der]
         self._pending[path] = b"".join(dict.fromkeys(chain + others))
 

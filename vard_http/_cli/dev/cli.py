@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import tempfile
-from collections.abc import Sequence
 from pathlib import Path
 
 import click
@@ -15,10 +14,7 @@ from vard_http._cli.dev.session import DevSession, on_signals
 from vard_http._util.terminal import write
 
 
-@click.command(
-    context_settings={"max_content_width": 100, "help_option_names": ["-h", "--help"]},
-    epilog="Ctrl-C, SIGTERM, SIGHUP and `quit` stop all nodes. See docs/tools.md.",
-)
+@click.command(epilog="Ctrl-C, SIGTERM, SIGHUP and `quit` stop all nodes. See docs/tools.md.")
 @click.option(
     "--nodes", type=click.IntRange(1, MAX_NODES), metavar="N", help="Number of nodes (default: 3)."
 )
@@ -43,11 +39,6 @@ from vard_http._util.terminal import write
     " directory).",
 )
 @click.option(
-    "--plain",
-    is_flag=True,
-    help="Report resumed and restarted nodes with the messages of release 0.1, for old scripts.",
-)
-@click.option(
     "--logs",
     type=click.Choice(LEVELS),
     default="info",
@@ -56,11 +47,10 @@ from vard_http._util.terminal import write
 )
 @click.option("--standby", is_flag=True, help="Add a one-member standby that follows the cluster.")
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED, metavar="[-- FLAGS]...")
-def _dev(
+def dev(
     data_dir: Path | None,
     logs: str,
     standby: bool,
-    plain: bool,
     flags: tuple[str, ...],
     **plan_options: int | None,
 ) -> int:
@@ -71,7 +61,11 @@ def _dev(
     --election-timeout 500.
     """
     requested = {field: value for field, value in plan_options.items() if value is not None}
-    return asyncio.run(_run(requested, data_dir, logs, flags, plain, standby))
+    try:
+        return asyncio.run(_run(requested, data_dir, logs, flags, standby))
+    except (PlanError, msgspec.DecodeError) as error:
+        write(f"vard-http dev: {error}", err=True)
+        return click.UsageError.exit_code
 
 
 async def _run(
@@ -79,7 +73,6 @@ async def _run(
     data_dir: Path | None,
     level: str,
     flags: tuple[str, ...],
-    plain: bool,
     standby: bool,
 ) -> int:
     stop = asyncio.Event()
@@ -90,25 +83,7 @@ async def _run(
             data_dir = Path(cleanup.enter_context(temporary))
         data_dir.mkdir(parents=True, exist_ok=True)
         plan, sockets = reserve(requested, data_dir)
-        session = DevSession(plan, data_dir, level, flags, stop, plain)
+        session = DevSession(plan, data_dir, level, flags, stop)
         if standby:
             session.add_standby(flags)
         return await session.run(sockets)
-
-
-def main(argv: Sequence[str]) -> int:
-    """Runs the command, whose name is `argv[0]`, and returns the exit status.
-
-    The status is 0 after a requested stop, 1 if a node failed to start, and 2 for invalid
-    arguments.
-    """
-    name = "vard-http dev"
-    try:
-        status: int = _dev.main(list(argv[1:]), prog_name=name, standalone_mode=False)
-    except click.ClickException as error:
-        error.show()
-        return error.exit_code
-    except (PlanError, msgspec.DecodeError, OSError) as error:
-        write(f"{name}: {error}", err=True)
-        return 1 if isinstance(error, OSError) else 2
-    return status

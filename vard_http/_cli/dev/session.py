@@ -78,7 +78,7 @@ class DevSession:
     """Runs one cluster, once. It must be created inside the event loop.
 
     `level` is one of commands.LEVELS, and `flags` are passed to every node. The session ends when
-    `stop` is set. `plain` corresponds to the `--plain` option.
+    `stop` is set.
     """
 
     def __init__(
@@ -88,14 +88,11 @@ class DevSession:
         level: str,
         flags: Sequence[str],
         stop: asyncio.Event,
-        plain: bool = False,
     ) -> None:
         self._plan = plan
         self._data_dir = data_dir
         self._level = level
         self._stop = stop
-        self._plain = plain
-        self._paused: set[str] = set()
         self._members = {
             endpoint.number: MemberProcess(
                 endpoint.member_id,
@@ -235,11 +232,8 @@ class DevSession:
         if self._stop.is_set():
             return
         name = member.endpoint.name
-        was_paused = name in self._paused
-        self._paused.discard(name)
         match member.process:
             case Process.PAUSED:
-                self._paused.add(name)
                 self._report(f"{name} paused")
             case Process.DOWN:
                 status = member.status
@@ -253,9 +247,6 @@ class DevSession:
                         self._report(f"  {line}", "red")
                     self._failed = True
                     self._stop.set()
-            case Process.RUNNING if self._was_ready and self._plain:
-                how = "goes on" if was_paused else f"started again, process {member.pid}"
-                self._report(f"{name} {how}")
             case Process.RUNNING if self._was_ready:
                 self._report(f"{name} runs, process {member.pid}")
         self._report_changes()

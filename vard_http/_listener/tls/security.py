@@ -187,6 +187,8 @@ def _revoked_serials(path: str, _: FileVersion) -> frozenset[int]:
     from cryptography import x509  # Imported late: it takes 8 MB, and most members never need it.
 
     data = read_file(path)
+    if problem := pem.describe_encoding(data):
+        raise ValueError(f"the file {problem}")
     lists = [block.der for block in pem.parse_blocks(data) if block.label == "X509 CRL"]
     # A file without PEM blocks is one list in DER.
     parsed = map(x509.load_der_x509_crl, lists or [data])

@@ -9,8 +9,8 @@ from typing import Any, Final, Literal
 import msgspec
 import yaml
 
-from vard_http._util.files import to_utf8
 from vard_http._util.formatting import printable_path
+from vard_http._util.user_text import decode_text
 from vard_http._vardctl.output.formatting import encode_field
 from vard_http.client._tree import Tree, TreeEntry, clean_path, is_within, parents
 
@@ -162,8 +162,8 @@ def parse_file(text: bytes, file_format: FileFormat | None = None) -> DumpFile:
     DocumentError.
     """
     try:
-        text = to_utf8(text)
-    except UnicodeDecodeError as error:
+        text = decode_text(text, "it").encode()
+    except ValueError as error:
         raise DocumentError(f"not a dump: {error}") from error
     if file_format is None:
         file_format = "json" if text.lstrip()[:1] == b"{" else "yaml"
@@ -217,7 +217,7 @@ def _parse_yaml(text: bytes) -> DumpFile:
 
 def may_be_cut(text: bytes, file: DumpFile) -> bool:
     """Returns whether `text` is a YAML dump in which a cut at the end of a line would not show."""
-    return bool(file.taken) and to_utf8(text).startswith(b"format:")
+    return bool(file.taken) and decode_text(text, "it").startswith("format:")
 
 
 def document_of(file: DumpFile) -> Document:

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from vard_http._command_line.json_output import is_only_json, write_json
-from vard_http._util.invisible import INVISIBLE
+from vard_http._util.invisible import describe_invisible
 from vard_http._util.terminal import escape_controls, write
+from vard_http._util.user_text import NOT_UTF8, password_in
 from vard_http._vardctl.output.json_fields import with_uniform_fields
 from vard_http.client import ApiError, ClientError, ClusterUnavailable, RaftInternal, v3
 from vard_http.client._error_texts import ErrorText
@@ -142,13 +143,20 @@ def prompt_password(label: str, user: str) -> str:
             password = getpass.getpass(escape_controls(f"{label} for {user}: "))
     else:
         echo(f"{label}: ", end="")
-        password = sys.stdin.readline().removesuffix("\n").strip(INVISIBLE)
+        try:
+            password = password_in(sys.stdin.readline(), "the input")
+        except UnicodeError:
+            raise command_error(ExitCode.BAD_ARGUMENTS, f"the input {NOT_UTF8}") from None
+        except ValueError as error:
+            raise command_error(ExitCode.BAD_ARGUMENTS, str(error)) from None
         echo()
     return require_password(user, password)
 
 
 def require_password(user: str, password: str) -> str:
-    """Returns `password`. Raises CommandError if it is empty."""
+    """Returns `password`. Raises CommandError if it is empty or has an invisible character."""
+    if character := describe_invisible(password):
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"the password of {user} has {character}")
     if not password:
         reason = f"{user} needs a password, but got an empty one, so nothing was changed"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)

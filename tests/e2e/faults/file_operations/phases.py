@@ -25,7 +25,6 @@ from tests.harness.servers.processes import Endpoint
 from vard_http._backup.archive import read_backup
 from vard_http._backup.stopped_member import read_member
 from vard_http._cli import main as cli
-from vard_http._cli.backup import COMMANDS, run_command
 from vard_http._replica.disk.snapshot_receiver import SnapshotReceiver
 from vard_http._storage import StorageFull, files, revisions, schema, stored_index
 from vard_http.raft import HardState
@@ -271,21 +270,19 @@ def offline(command):
 
 
 def back_up(space):
-    return run_command(COMMANDS["backup"], [f"--data-dir={space.data}", str(space.backup)])
+    return cli.main(["backup", f"--data-dir={space.data}", str(space.backup)])
 
 
 def salvage(space):
-    return run_command(COMMANDS["salvage"], [f"--data-dir={space.data}", str(space.backup)])
+    return cli.main(["salvage", f"--data-dir={space.data}", str(space.backup)])
 
 
 def restore(space):
-    return run_command(COMMANDS["restore"], [f"--data-dir={space.data}", str(space.backup)])
+    return cli.main(["restore", f"--data-dir={space.data}", str(space.backup)])
 
 
 def import_(space):
-    return run_command(
-        COMMANDS["import"], [f"--data-dir={space.disk / 'etcd'}", f"--into={space.data}"]
-    )
+    return cli.main(["import", f"--data-dir={space.disk / 'etcd'}", f"--into={space.data}"])
 
 
 def check_backup(space, status):

@@ -123,7 +123,7 @@ def test_env_names_the_files_beside_it(shell, folder):
 
 
 def test_bad_input_is_named_and_changes_nothing(capsys):
-    names = ("../x", "a b", "", "é", "x" * 65, "CA", "admin", "root", "x\n")
+    names = ("../x", "a b", "", "é", "x" * 65, "CA", "admin", "root", "x\ny")
     hosts = ("", "0.0.0.0", "10.0.0.256", "h:443", "h:65534", "https://h", "h\t", "h,y=i", "::1%lo")
     members = [*(f"{name}=h" for name in names), *(f"x={host}" for host in hosts)]
     commands = [
@@ -143,13 +143,28 @@ def test_bad_input_is_named_and_changes_nothing(capsys):
     assert files() == before
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_files_may_be_saved_on_windows(encoding):
+def test_files_may_be_saved_on_windows():
     expected = read_bundle(SITE / "a").text.splitlines()
     for path in (*SITE.glob("ca/*"), *SITE.glob("a/*"), SITE / "admin/p12-password"):
-        path.write_text(path.read_text(), encoding, newline="\r\n")
+        path.write_text(path.read_text(), "utf-8-sig", newline="\r\n")
     assert main(["renew"]) == 0
     assert read_bundle(SITE / "a").text.splitlines() == expected
+
+
+def test_a_members_configuration_may_be_in_utf_16():
+    expected = read_bundle(SITE / "a").text
+    path = SITE / "a/vard-http.yaml"
+    path.write_text(path.read_text(), "utf-16")
+    assert read_bundle(SITE / "a").text == expected
+
+
+@pytest.mark.parametrize("name", ["ca/ca.pem", "a/a.pem", "a/ca.pem", "admin/p12-password"])
+def test_renewal_names_a_file_in_another_encoding_and_changes_nothing(name, capsys):
+    (SITE / name).write_text((SITE / name).read_text(), "utf-16")
+    before = files()
+    assert main(["renew"]) == 1
+    assert f"{name} is not text in UTF-8" in capsys.readouterr().err
+    assert files() == before
 
 
 @pytest.mark.parametrize("name", ["a/a.pem", "a/a-peer.pem", "admin/admin.pem"])

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from vard_http._cli.dev.cli import main
+from vard_http._cli.main import main
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,5 @@
 """Tests certificate, key, CA and CRL files as editors, templates and Windows write them."""
 
-import codecs
 import textwrap
 from pathlib import Path
 
@@ -31,8 +30,6 @@ FORMS = {
     "byte order marks": lambda text: before_each_block(text, "\N{BYTE ORDER MARK}").encode(),
     "CRLF": lambda text: text.replace("\n", "\r\n").encode(),
     "CR": lambda text: text.replace("\n", "\r").encode(),
-    "UTF-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
-    "UTF-16, big-endian": lambda text: codecs.BOM_UTF16_BE + text.encode("utf-16-be"),
     "indented": lambda text: textwrap.indent(text, "    ").encode(),
     "trailing spaces and blank lines": lambda text: text.replace("\n", " \t\n\n").encode(),
     "no final line ending": lambda text: text.replace("\n-----BEGIN", "-----BEGIN")[:-1].encode(),

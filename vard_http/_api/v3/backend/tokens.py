@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from vard_http._config import Config, ConfigError
+from vard_http._dial import pem
 from vard_http._gocompat.govalues import parse_duration, quote
 from vard_http._statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http._statemachine.mvcc.errors import INVALID_TOKEN, UNKNOWN, Status
 from vard_http._util import clocks
-from vard_http._util.files import to_utf8
 from vard_http._util.randomness import secure_rng
 
 DEFAULT_TOKEN_TTL_SECONDS: Final = 300.0
@@ -194,13 +194,14 @@ def _load_key_pair(_: str, private: bytes, public: bytes) -> tuple[Any, Any]:
     from cryptography.hazmat.primitives import serialization
     from cryptography.x509 import load_pem_x509_certificate
 
-    private = to_utf8(private)
-    public = to_utf8(public)
+    if problem := pem.describe_encoding(private or public):
+        raise ValueError(f"its file {problem}")
     if private:
-        key: Any = serialization.load_pem_private_key(private, None)
+        key: Any = serialization.load_pem_private_key(pem.normalize(private).encode(), None)
         return key, key.public_key()
     if not public:
         return None, None
+    public = pem.normalize(public).encode()
     if b"BEGIN CERTIFICATE" in public:
         return None, load_pem_x509_certificate(public).public_key()
     return None, serialization.load_pem_public_key(public)

@@ -145,12 +145,9 @@ def test_an_unknown_option_is_rejected(options: str) -> None:
         make_tokens(load([f"--auth-token={options}"], {}))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_key_file_may_come_from_windows(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, encoding: str
-) -> None:
+def test_a_key_file_may_come_from_windows(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     token = jwt_tokens(monkeypatch, tmp_path, "sign-method=ES256", "priv-key=key").make(("u", 7), 0)
     for option, path in (("priv-key", tmp_path / "key"), ("pub-key", tmp_path / "pub")):
-        path.write_text(path.read_text(), encoding, newline="\r\n")
+        path.write_text(path.read_text(), "utf-8-sig", newline="\r\n")
         reader = JwtTokens({"sign-method": "ES256", option: str(path)})
         assert reader.caller(enabled_auth(), token) == ("u", 7)
