@@ -1,6 +1,6 @@
 """Clients for both APIs of vard_http and etcd: this package exports those of v2, and `v3` its own.
 
-`Client` blocks and `AsyncClient` is for asyncio. They need only the standard library.
+`Client` blocks and `AsyncClient` is for asyncio. They import no library but h11.
 docs/guides/python-client.md is the user guide.
 
 Start with operations.py, which assembles the clients from the calls in keys.py, cluster.py and

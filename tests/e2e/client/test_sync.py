@@ -31,13 +31,13 @@ print(*sorted(name for name in sys.modules if name.startswith("vard_http.")
 """
 
 
-def test_the_client_imports_only_the_standard_library() -> None:
+def test_the_client_imports_no_library_but_h11() -> None:
     bare = subprocess.check_output(
         [sys.executable, "-c", "import sys; print(*{each.split('.')[0] for each in sys.modules})"],
         text=True,
     )
     loaded = subprocess.check_output([sys.executable, "-c", IMPORTS, bare], text=True)
-    assert loaded == "vard_http\n\n"
+    assert loaded == "h11 vard_http\n\n"
 
 
 def test_a_client_works_in_both_processes_after_a_fork(server: Server) -> None:

@@ -61,6 +61,14 @@ async def test_a_timeout_says_whether_the_request_was_sent(sent):
     assert failure.value.sent == sent
 
 
+@pytest.mark.parametrize("value", ["secret\r\nX: y", "secret\0"])
+async def test_an_invalid_header_is_refused_without_being_quoted(value):
+    async with responding(OK) as address:
+        with pytest.raises(ValueError, match="invalid method, path or header") as failure:
+            await HttpClient(None).send(Request("GET", f"http://{address}", "/", [("A", value)]))
+    assert "secret" not in str(failure.value)
+
+
 async def test_https_is_tunnelled_and_the_proxy_sees_only_its_own_credentials():
     authority = trustme.CA()
     server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

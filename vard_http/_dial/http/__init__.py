@@ -1,7 +1,8 @@
 """Implements the HTTP/1.1 client of members, the proxy, `vardctl` and the Python client.
 
-The standard library has none for asyncio. Importing aiohttp takes longer than most runs of
-`vardctl` do, and would stall a member that is already serving for a quarter of a second.
+h11 encodes and parses the messages. aiohttp is not used, because importing it takes longer than
+most runs of `vardctl` do, and would stall a member that is already serving for a quarter of a
+second.
 
 Start with client.py.
 """

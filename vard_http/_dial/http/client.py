@@ -9,6 +9,8 @@ from http import HTTPStatus
 from typing import Final, NamedTuple
 from urllib.parse import SplitResult
 
+import h11
+
 from vard_http._dial.dialing import (
     create_connection,
     host_of,
@@ -18,8 +20,8 @@ from vard_http._dial.dialing import (
 )
 from vard_http._dial.errors import describe_error
 from vard_http._dial.http.connection import Connection
-from vard_http._dial.http.request import Request, authority, credentials, encode_head
-from vard_http._dial.http.response import Response, read_head
+from vard_http._dial.http.request import Request, authority, credentials, make_head
+from vard_http._dial.http.response import Response
 from vard_http._dial.sockets import KEEPALIVE
 
 IDLE_TIMEOUT_SECONDS: Final = 90.0
@@ -83,14 +85,14 @@ class HttpClient:
         sent_before = False
         try:
             server = split_url(request.origin)
-            message = request.encode(server, self._proxy)
+            head = request.head(server, self._proxy)
             async with asyncio.timeout(timeout):
                 while True:
                     if not request.repeatable:
                         await _notice_closed_connections()
                     connection = await self._acquire(request.origin, server)
                     try:
-                        return await self._exchange(connection, request, message)
+                        return await self._exchange(connection, request, head)
                     except OSError as error:
                         # The server has probably just closed an idle connection.
                         is_stale = connection.reused and not isinstance(error, TimeoutError)
@@ -133,14 +135,15 @@ class HttpClient:
         for connection, _ in idle:
             await connection.closed.wait()
 
-    async def _exchange(self, connection: Connection, request: Request, message: bytes) -> Response:
+    async def _exchange(
+        self, connection: Connection, request: Request, head: h11.Request
+    ) -> Response:
         try:
-            await connection.write(message, self._timeouts.write)
+            await connection.write(head, request.body or b"", self._timeouts.write)
             if request.on_sent is not None:
                 request.on_sent(connection.half_close)
-            async with asyncio.timeout(self._timeouts.read):
-                head = await read_head(connection)
-            return Response(head, request.method, connection, self._timeouts.read, self.release)
+            response_head = await connection.read_head(self._timeouts.read)
+            return Response(response_head, connection, self._timeouts.read, self.release)
         except BaseException:
             connection.abort()
             raise
@@ -190,8 +193,8 @@ class HttpClient:
         headers = [("Host", address), *credentials("Proxy-Authorization", proxy)]
         inner = Connection(outer.origin)
         try:
-            await outer.write(encode_head("CONNECT", address, headers), None)
-            status = (await read_head(outer)).status
+            await outer.write(make_head("CONNECT", address, headers), b"", None)
+            status = (await outer.read_head(None)).status_code
             if status != HTTPStatus.OK:
                 raise ConnectionError(f"the proxy refused to connect, with status {status}")
             transport = await asyncio.get_running_loop().start_tls(

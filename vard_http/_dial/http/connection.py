@@ -4,14 +4,17 @@ import asyncio
 from contextlib import suppress
 from typing import Final, cast
 
+import h11
+
 MAX_HEAD_BYTES: Final = 1 << 20
 _WRITE_BYTES: Final = 1 << 16
-
-TRUNCATED_RESPONSE: Final = "the connection ended within the response"
+_READ_BYTES: Final = 1 << 16
+_MAX_REASON_CHARACTERS: Final = 80
+_END_OF_MESSAGE: Final = h11.EndOfMessage()
 
 
 class Connection(asyncio.Protocol):
-    """Writes and reads the bytes of one connection to an HTTP server.
+    """Sends requests on one connection to an HTTP server, and reads the responses with h11.
 
     Unlike asyncio's streams, it still delivers what arrived before the connection broke. A server
     may reject a large request, and reset the connection without reading the rest.
@@ -23,6 +26,7 @@ class Connection(asyncio.Protocol):
         self.origin = origin
         self.reused = False
         self.closed = asyncio.Event()
+        self._http = h11.Connection(h11.CLIENT, MAX_HEAD_BYTES)
         self._reader = asyncio.StreamReader(MAX_HEAD_BYTES)
         self._error: Exception | None = None
         self._received = False  # Data or EOF has arrived since the previous response.
@@ -76,9 +80,15 @@ class Connection(asyncio.Protocol):
     def is_idle(self) -> bool:
         """Returns whether it can take a request. Anything sent unrequested means it is closing."""
         is_closing = self._is_half_closed or self.transport.is_closing()
-        return not (self._unread_bytes or self._reader.at_eof() or is_closing)
+        has_unread = self._unread_bytes or self._http.trailing_data[0]
+        return not (has_unread or self._reader.at_eof() or is_closing)
+
+    def keeps_alive(self) -> bool:
+        """Returns whether the exchange is over, and neither side has asked to close."""
+        return self._http.our_state is self._http.their_state is h11.DONE
 
     def start_next_exchange(self) -> None:
+        self._http.start_next_cycle()
         self.reused = True
         self._received = False
         self._written = False
@@ -99,8 +109,10 @@ class Connection(asyncio.Protocol):
         if not self.closed.is_set():
             self.transport.abort()
 
-    async def write(self, message: bytes, timeout: float | None) -> None:
+    async def write(self, head: h11.Request, body: bytes, timeout: float | None) -> None:
         """Sends a request, unless the server responds first. `timeout` applies to each piece."""
+        send = self._http.send
+        message = send(head) + (send(h11.Data(body)) if body else b"") + send(_END_OF_MESSAGE)
         for start in range(0, len(message), _WRITE_BYTES):
             if self._received or self.transport.is_closing():
                 return
@@ -112,22 +124,36 @@ class Connection(asyncio.Protocol):
                 async with asyncio.timeout(timeout):
                     await self._changed.wait()
 
-    async def read(self, max_bytes: int) -> bytes:
-        """Returns the next bytes, or b"" after an orderly close. Raises OSError."""
-        data = await self._reader.read(max_bytes)
+    async def read_head(self, timeout: float | None) -> h11.Response:
+        """Returns the status and headers, skipping informational responses. Raises OSError."""
+        while not isinstance(event := await self.next_event(timeout), h11.Response):
+            pass
+        return event
+
+    async def next_event(self, timeout: float | None) -> object:
+        """Returns h11's next part of the response. `timeout` applies to each read.
+
+        Raises OSError.
+        """
+        try:
+            while (event := self._http.next_event()) is h11.NEED_DATA:
+                async with asyncio.timeout(timeout):
+                    self._http.receive_data(await self._read())
+        except h11.RemoteProtocolError as error:
+            _, has_ended = self._http.trailing_data
+            reason = f"invalid response: {str(error)[:_MAX_REASON_CHARACTERS]}"
+            raise ConnectionError(
+                "the connection ended within the response" if has_ended else reason
+            ) from None
+        return event
+
+    async def _read(self) -> bytes:
+        """Returns the next bytes, or b"" after an orderly close in a response. Raises OSError."""
+        data = await self._reader.read(_READ_BYTES)
+        self._unread_bytes -= len(data)
         if not data and self._error is not None:
             raise self._error
-        self._unread_bytes -= len(data)
+        if not data and self._http.their_state is h11.SEND_RESPONSE:
+            place = "within" if self._http.trailing_data[0] else "before"
+            raise ConnectionError(f"the connection ended {place} the response")
         return data
-
-    async def read_until(self, separator: bytes, eof_message: str = TRUNCATED_RESPONSE) -> bytes:
-        """Returns the bytes before `separator`, and consumes that too. Raises OSError."""
-        try:
-            data = await self._reader.readuntil(separator)
-        except asyncio.IncompleteReadError as error:
-            message = TRUNCATED_RESPONSE if error.partial else eof_message
-            raise self._error or ConnectionError(message) from None
-        except asyncio.LimitOverrunError:
-            raise ConnectionError("invalid response: a header is too long") from None
-        self._unread_bytes -= len(data)
-        return data.removesuffix(separator)

@@ -1,4 +1,4 @@
-"""Requests, and their encoding."""
+"""Requests, and the headers that they get by default."""
 
 import base64
 import re
@@ -6,6 +6,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 from urllib.parse import SplitResult, unquote_to_bytes
+
+import h11
 
 _ZONE: Final = re.compile(r"%.*(?=\])")
 
@@ -29,7 +31,7 @@ class Request:
     repeatable: bool = False
     on_sent: Callable[[Callable[[], None]], object] | None = None
 
-    def encode(self, server: SplitResult, proxy: SplitResult | None) -> bytes:
+    def head(self, server: SplitResult, proxy: SplitResult | None) -> h11.Request:
         """Adds Host, Content-Length, and the credentials in both URLs. Raises ValueError."""
         target = self.target
         given = {name.lower() for name, _ in self.headers}
@@ -40,18 +42,17 @@ class Request:
             target = f"http://{authority(server)}{target}"
             defaults += credentials("Proxy-Authorization", proxy)
         headers = [(name, value) for name, value in defaults if name.lower() not in given]
-        return encode_head(self.method, target, [*headers, *self.headers]) + (self.body or b"")
+        return make_head(self.method, target, [*headers, *self.headers])
 
 
-def encode_head(method: str, target: str, headers: Headers) -> bytes:
-    """Encodes the request line and the headers.
-
-    Raises ValueError for a line break, with which a value could add headers of its own.
-    """
-    lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in headers)]
-    if any("\r" in line or "\n" in line for line in lines):
-        raise ValueError("a line break in the head of a request")
-    return "\r\n".join([*lines, "", ""]).encode("latin-1")
+def make_head(method: str, target: str, headers: Headers) -> h11.Request:
+    """Returns the request line and the headers. Raises ValueError if HTTP does not allow them."""
+    fields = [(name.encode(), value.strip(" \t").encode("latin-1")) for name, value in headers]
+    try:
+        return h11.Request(method=method, target=target, headers=fields)
+    except h11.LocalProtocolError:
+        # h11's message would quote the header, which may hold a password.
+        raise ValueError("the request has an invalid method, path or header") from None
 
 
 def authority(url: SplitResult) -> str:

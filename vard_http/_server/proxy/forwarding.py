@@ -172,6 +172,9 @@ class ProxyHandler(RequestHandler):
                 log.warning(f"failed to direct request to {url}: {error}")
                 self._endpoints.mark_failed(url)
                 continue
+            except ValueError as error:
+                writer.respond(message_response(400, f"httpproxy: {error}"))
+                return
             metrics.handled[method, str(response.status)] += 1
             histogram = metrics.seconds.setdefault((method,), Histogram(REQUEST_BUCKETS_SECONDS))
             histogram.observe(clocks.monotonic() - start)

@@ -1,7 +1,7 @@
 """Provides clients for etcd's v3 API, as served by vard_http and by etcd.
 
-`Client` blocks and `AsyncClient` is for asyncio. Both use the JSON gateway, so they need only the
-standard library. docs/guides/python-client.md is the user guide.
+`Client` blocks and `AsyncClient` is for asyncio. Both use the JSON gateway, so they need no
+gRPC library. docs/guides/python-client.md is the user guide.
 
 Start with clients.py.
 """
