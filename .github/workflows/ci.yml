@@ -26,7 +26,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: .ci/install-packages
+      - run: scripts/install-programs ci-packages
       # `make` installs SeaweedFS and Helm with it.
       - uses: mamba-org/setup-micromamba@v2
         with:

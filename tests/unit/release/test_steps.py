@@ -28,7 +28,8 @@ PACKAGES = {
 
 def test_each_command_is_unique_and_names_a_target_or_a_script():
     assert len(set(COMMANDS)) == len(COMMANDS)
-    targets = re.findall(r"(?m)^(\w[\w./-]*):", (ROOT / "Makefile").read_text())
+    rules = "".join((ROOT / name).read_text() for name in ("Makefile", "scripts/maintenance.mk"))
+    targets = re.findall(r"(?m)^(\w[\w./-]*):", rules)
     for program, *arguments in map(str.split, COMMANDS):
         assert arguments[0] in targets if program == "make" else (ROOT / program).exists()
 

@@ -26,7 +26,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: .ci/install-packages
+      - run: scripts/install-programs ci-packages
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -80,7 +80,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: .ci/install-packages
+      - run: scripts/install-programs ci-packages
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
