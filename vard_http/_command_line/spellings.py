@@ -1,4 +1,4 @@
-"""Keeps the spellings of earlier releases and of other tools working, but out of the help."""
+"""Keeps the spellings of etcd's tools working, but out of the help."""
 
 import copy
 from collections.abc import Callable, Mapping, Sequence

@@ -17,8 +17,13 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import SplitResult, unquote, urlsplit
 
+from vard_http._util import system
+
 FALLBACK_DELAY_SECONDS: Final = 0.3
 """The next address is tried after this long, or as soon as an attempt has failed."""
+
+KEEPALIVE: Final = system.keepalive_options(idle_seconds=10, interval_seconds=5, probes=3)
+"""With these options the kernel detects within about 25 s that the host of a long poll is gone."""
 
 _AddressInfo: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
 _Protocol = TypeVar("_Protocol", bound=asyncio.Protocol)

@@ -7,7 +7,7 @@ NONCE_BITS: Final = 32
 OWNER_METADATA: Final = "vard-skip-notice"
 """A member removes a hand-back's fence only for a request with this gRPC metadata key.
 
-It is no secret, and only tells `vardctl` from `etcdctl`. The name is the one that 0.12 sends.
+It is no secret, and only tells `vardctl` from `etcdctl`.
 """
 
 STRICT_FENCES: Final = "fences 0.13.0"
@@ -31,7 +31,7 @@ def hand_back_fence(nonce: int) -> int:
 def alarms_of_hand_back(fence: int) -> tuple[int, int]:
     """Returns the IDs of all alarms that a hand-back may leave, with its fence last.
 
-    A member of 0.11 or 0.12 raises the first during a disarm, and keeps it if that is cancelled.
+    Data that 0.11 or 0.12 has written holds the first if a disarm was cancelled.
     """
     return fence ^ 1, fence
 

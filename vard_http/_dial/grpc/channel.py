@@ -8,14 +8,13 @@ from functools import partial
 from typing import Final, Generic, Self, TypeVar
 
 from vard_http import __version__
-from vard_http._dial.dialing import create_connection, host_of, port_of, split_url
+from vard_http._dial.dialing import KEEPALIVE, create_connection, host_of, port_of, split_url
 from vard_http._dial.errors import describe_error
 from vard_http._dial.grpc.connection import Connection
 from vard_http._dial.grpc.settings import ChannelSettings
 from vard_http._dial.grpc.status import CallFailed, Code
 from vard_http._dial.grpc.stream import PREFIX, Stream
 from vard_http._dial.http.request import authority
-from vard_http._dial.sockets import KEEPALIVE
 from vard_http._dial.tls import SYSTEM_TLS
 from vard_http._protobuf.protobuf import DecodeError, Message, decode, encode
 

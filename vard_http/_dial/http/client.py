@@ -12,6 +12,7 @@ from urllib.parse import SplitResult
 import h11
 
 from vard_http._dial.dialing import (
+    KEEPALIVE,
     create_connection,
     host_of,
     port_of,
@@ -22,7 +23,6 @@ from vard_http._dial.errors import describe_error
 from vard_http._dial.http.connection import Connection
 from vard_http._dial.http.request import Request, authority, credentials, make_head
 from vard_http._dial.http.response import Response
-from vard_http._dial.sockets import KEEPALIVE
 
 IDLE_TIMEOUT_SECONDS: Final = 90.0
 """An unused connection stays open this long, as in Go."""
