@@ -1,6 +1,6 @@
 """Where the release before this one has the modules and names that tests look up by their path.
 
-Empty the table when the next release is archived.
+Empty the tables when the next release is archived.
 """
 
 import re
@@ -26,6 +26,7 @@ PREVIOUS_PATHS = {
     "_protobuf": "_base.pb",
     "_rejoin": "_features.rejoin",
     "_replica": "_member.replica",
+    "_replica.server_replica": "_member.replica.start",
     "_resize": "_features.resize",
     "_standby": "_features.standby",
     "_statemachine": "_member.statemachine",
@@ -35,6 +36,11 @@ PREVIOUS_PATHS = {
     "_vardctl": "_programs.ctl",
 }
 """Maps a present dotted path within the package, or a prefix of it, to the one in that release."""
+
+PREVIOUS_ATTRIBUTES = {
+    "_replica.replica.Replica": {"ready_handler": "_handler", "writer": "_writer"},
+}
+"""By class: maps the present name of an attribute that the simulator reads to its earlier one."""
 
 
 def previous_path(path):

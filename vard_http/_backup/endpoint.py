@@ -22,7 +22,7 @@ async def authorize(service: Service, request: Request) -> Response | None:
     try:
         # Such a member runs on only for this backup, and may have no quorum to ask.
         if not service.replica.are_files_gone:
-            await service.replica.read_barrier()
+            await service.replica.requests.read_barrier()
     except ReplicaError as error:
         return without_cors(message_response(503, error.cause, service.v2_api.cluster_id))
     # Check after the read barrier, when this member knows every user that the backup will contain.

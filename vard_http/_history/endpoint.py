@@ -97,7 +97,7 @@ async def history(service: Service, request: Request) -> Response:
         if (query.partial or query.undo) and not service.replica.is_standby:
             # A member that lags would leave out the latest changes. For v3, the Range waits.
             try:
-                await service.replica.read_barrier()
+                await service.replica.requests.read_barrier()
             except ReplicaError as error:
                 return message_response(503, error.cause)
         rejection = await _check_v2_read(service, request, query.key, recursive=query.below)

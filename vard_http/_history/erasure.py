@@ -21,7 +21,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from vard_http._replica.start import ServerReplica
+from vard_http._replica.server_replica import ServerReplica
 from vard_http._statemachine.purges import PurgeApplier
 from vard_http._storage import StorageError
 from vard_http._util.files import atomic_write
@@ -84,9 +84,9 @@ class HistoryEraser:
             await self._delete_rows()
             self._rows_deleted_index = index
         # Check the space first: this is retried forever, and each attempt may change the leader.
-        await replica.run_storage_job(storage.require_space_for_copy)
+        await replica.disk.run_job(storage.require_space_for_copy)
         await self._stagger_rewrite()
-        await replica.run_storage_job(storage.rewrite)
+        await replica.disk.run_job(storage.rewrite)
         await asyncio.to_thread(self._record, index)
 
     async def _delete_rows(self) -> None:
@@ -95,16 +95,16 @@ class HistoryEraser:
         storage = replica.storage
         await self._wait_for_sweep()
         last_index = await self._snapshot()
-        while await replica.run_storage_job(partial(storage.compact, last_index)):
+        while await replica.disk.run_job(partial(storage.compact, last_index)):
             pass
         number: int | None = 0
         while number is not None:
-            number = await replica.run_storage_job(partial(storage.erase_deleted_keys, number))
+            number = await replica.disk.run_job(partial(storage.erase_deleted_keys, number))
         # A follower that is receiving an older snapshot restarts with the new one.
-        while await replica.run_storage_job(storage.release_snapshots):
+        while await replica.disk.run_job(storage.release_snapshots):
             pass
-        for span in await replica.run_storage_job(storage.history.spans):
-            await replica.run_storage_job(partial(storage.history.scrub, span))
+        for span in await replica.disk.run_job(storage.history.spans):
+            await replica.disk.run_job(partial(storage.history.scrub, span))
 
     async def _wait_for_sweep(self) -> None:
         """Waits until the compacted rows that the purge covers are deleted, in all stores."""
@@ -122,10 +122,10 @@ class HistoryEraser:
         while True:
             # A new leader may have replaced uncommitted entries with fewer.
             index = min(index, state.log.last_index)
-            self._replica.request_snapshot(index)
+            self._replica.disk.request_snapshot(index)
             # During a write, the core's snapshot may be ahead of the stored one. So read it in a
             # storage job, which runs between two writes.
-            if await self._replica.run_storage_job(lambda: state.snapshot.index) >= index:
+            if await self._replica.disk.run_job(lambda: state.snapshot.index) >= index:
                 return index
             await asyncio.sleep(POLL_SECONDS)
 

@@ -38,7 +38,7 @@ async def authorize(service: Service, request: Request) -> Response | None:
         # The purge must cover every acknowledged write, and the caller is checked against that
         # state.
         try:
-            await service.replica.read_barrier()
+            await service.replica.requests.read_barrier()
         except ReplicaError as error:
             return without_cors(message_response(503, error.cause))
     rejection = await require_administrator(service.v2_api, request)
@@ -88,7 +88,9 @@ async def _propose(service: Service, prefix: bytes) -> Response:
     revision = revisions.revision
     compacted = max(0, revisions.compacted)
     body = purges.encode(Purge(prefix, replica.store.index, revision, replica.change_time_ns()))
-    index = await await_callback(partial(replica.propose, ApplierCommand(purges.KIND, body)))
+    index = await await_callback(
+        partial(replica.proposals.propose, ApplierCommand(purges.KIND, body))
+    )
     # A member that was added but has never started has no name.
     started = (member for member in replica.cluster.members.values() if member.name)
     members = [{"name": member.name, "clientURLs": member.client_urls} for member in started]

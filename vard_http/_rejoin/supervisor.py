@@ -52,10 +52,10 @@ async def start_from_snapshot(replica: ServerReplica, raft: Raft, member: int) -
     with contextlib.suppress(TimeoutError):  # The disk may have no space for one.
         async with asyncio.timeout(TIMEOUT_SECONDS):
             while not raft.snapshot_index:
-                replica.request_snapshot(replica.applied)
+                replica.disk.request_snapshot(replica.applied)
                 await asyncio.sleep(CHECK_INTERVAL_SECONDS)
             raft.restart_snapshot_transfer(member)
-            replica.schedule()
+            replica.scheduler.schedule()
 
 
 class _Duplicate(MembershipError):
@@ -110,7 +110,7 @@ class Supervisor:
         is_confirmed = False
         if query.confirm and replica.is_leader:
             with contextlib.suppress(ReplicaError):
-                await replica.read_barrier()
+                await replica.requests.read_barrier()
                 is_confirmed = replica.is_leader
         self._record_acknowledgements()
         members = read_logged(replica).members
@@ -120,7 +120,7 @@ class Supervisor:
         raft_log = self._raft.state.log
         commit_index = replica.commit_index
         compared = {commit_index, *(index for index in query.compare if index < commit_index)}
-        is_stalled = replica.disk_stalled_seconds() > replica.settings.election_timeout
+        is_stalled = replica.writer.stalled_seconds() > replica.settings.election_timeout
         stored_term = raft_log.term_at(raft_log.durable_index)
         return Report(
             format_id(replica.cluster_id),

@@ -23,5 +23,5 @@ from vard_http._replica.metrics import REQUEST_BUCKETS_SECONDS as REQUEST_BUCKET
 from vard_http._replica.metrics import Histogram as Histogram
 from vard_http._replica.metrics import Latency as Latency
 from vard_http._replica.metrics import Rate as Rate
-from vard_http._replica.start import ServerReplica as ServerReplica
+from vard_http._replica.server_replica import ServerReplica as ServerReplica
 from vard_http._replica.start import start_replica as start_replica

@@ -1,4 +1,4 @@
-"""`Replica`, through which the APIs propose commands and read linearizably.
+"""`Replica`, which holds the components of a running member and answers for its Raft state.
 
 A Replica appends commands to the Raft log, applies committed entries to its state machine, and
 returns their outcomes. Its constructor creates and connects the components that do this work. Each
@@ -7,7 +7,6 @@ has its own module, and `loop` decides when they run.
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from functools import partial
 from typing import Any, Final, Generic
 
 from vard_http._peer import Handshake, InboundConnection, Transport, check
@@ -39,8 +38,8 @@ CATCH_UP_POLL_SECONDS: Final = 0.01
 class Replica(Generic[M]):
     """A running member of the cluster. Use it only from within the event loop.
 
-    The APIs use its methods and properties. Only `server`, which passes them to components, and
-    the endpoints that report on them may read `raft`, `transport`, `storage` and `machine`.
+    The APIs write through `proposals` and read through `requests`. They do not use `raft`,
+    `transport`, `storage` or `machine`, which are for `_server`, the features and the reports.
 
     The `finished` future completes when the replica stops by itself. Its result is None after the
     member's removal. Its exception is StorageFailed if the storage failed, UnknownCommand if this
@@ -76,14 +75,16 @@ class Replica(Generic[M]):
         self.metrics = Metrics()
         self.traffic = Traffic(transport.active_since)
 
-        writer = StorageWriter(storage, self.metrics, SnapshotReceiver(storage, machine, clock))
-        scheduler = CycleScheduler(writer)
+        self.writer = StorageWriter(
+            storage, self.metrics, SnapshotReceiver(storage, machine, clock)
+        )
+        self.scheduler = CycleScheduler(self.writer)
         self.leadership = Leadership(
             clock=clock,
             raft=raft,
             transport=transport,
             metrics=self.metrics,
-            schedule=scheduler.schedule,
+            schedule=self.scheduler.schedule,
             election_timeout=settings.election_timeout,
         )
         self._context = context = ReplicaContext(
@@ -94,30 +95,31 @@ class Replica(Generic[M]):
             raft=raft,
             machine=machine,
             transport=transport,
-            scheduler=scheduler,
+            scheduler=self.scheduler,
             leadership=self.leadership,
             metrics=self.metrics,
             traffic=self.traffic,
             finished=self.finished,
         )
-        requests = WaitingRequests(context)
-        disk = Disk(context, storage, writer, requests.proposals.pending.total_bytes)
+        self.requests = requests = WaitingRequests(context)
+        self.disk = disk = Disk(
+            context, storage, self.writer, requests.proposals.pending.total_bytes
+        )
         membership = Membership(context, requests, lambda: self.applied)
-        self._writer = writer
-        self._handler = ReplicaReadyHandler(
+        self.ready_handler = ReplicaReadyHandler(
             context, disk, requests, membership, applied, self.applies_need_storage
         )
-        self._raft_loop = RaftLoop(context, disk, requests, membership, self._handler)
+        self.raft_loop = RaftLoop(context, disk, requests, membership, self.ready_handler)
         # A burst can start just before a heartbeat is due. The second interval is a margin.
         timing = raft.state.settings
         burst_ms = timing.election_timeout - 2 * timing.heartbeat_interval
         transport.bursts.set_max_delay(burst_ms / 1000)
         transport.register_callbacks(
-            on_reply=self._raft_loop.receive, on_removed=membership.presence.on_removed
+            on_reply=self.raft_loop.receive, on_removed=membership.presence.on_removed
         )
         transport.has_sent_withdrawn = requests.proposals.has_sent_withdrawn
 
-        # The assembly passes these to the components that need them.
+        # Other packages get these, and the components above, as they need them.
         self.quota = disk.quota
         self.key_memory = disk.key_memory
         self.proposals = requests.proposals
@@ -126,32 +128,6 @@ class Replica(Generic[M]):
         self.quorum_check = membership.admission.quorum_check
         self.presence = membership.presence
         self.published = membership.presence.published
-
-        # These are bound methods rather than wrappers, which saves a call per request.
-        self.schedule = scheduler.schedule
-        self.schedule_proposal = scheduler.schedule_proposal
-        self.propose = self.proposals.propose
-        self.propose_as_leader = self.proposals.propose_as_leader
-        self.register_batch_source = self.proposals.register_batch_source
-        self.on_leader_change = self.leadership.add_observer
-        self.transfer_leadership = self.leadership.transfer
-        self.read = requests.read
-        self.can_join_read = requests.reads.can_join
-        self.read_barrier = requests.read_barrier
-        self.confirm_quorum = requests.confirm_quorum
-        self.when_free = writer.when_free
-        self.is_disk_stalled = writer.is_stalled
-        self.disk_stalled_seconds = writer.stalled_seconds
-        self.applying_paused = self._handler.paused
-        self.read_rows = disk.read_rows
-        self.offload_read = disk.offload
-        self.submit_storage_job = disk.submit_job
-        self.run_storage_job = disk.run_job
-        self.snapshot_transfers = partial(disk.snapshotter.sender.progress, raft)
-        self.request_snapshot = disk.request_snapshot
-        self.connect_reverse = transport.connect_reverse
-        self.receive = self._raft_loop.receive
-        self.raft_time_ms = self._raft_loop.raft_time_ms
 
     def applies_need_storage(self) -> bool:
         """Returns whether the next entry may write to the storage itself when it is applied."""
@@ -171,7 +147,7 @@ class Replica(Generic[M]):
     @property
     def applied(self) -> int:
         """Returns the index of the last entry that the state machine has applied."""
-        return self._handler.applied
+        return self.ready_handler.applied
 
     @property
     def leader(self) -> int:
@@ -239,7 +215,7 @@ class Replica(Generic[M]):
     @property
     def is_ready_leader(self) -> bool:
         """Works like `is_current_leader`, but is false while entries wait for a long command."""
-        return self._handler.is_ready_leader
+        return self.ready_handler.is_ready_leader
 
     async def while_leading(self, job: Callable[[], Coroutine[Any, Any, object]]) -> None:
         """Starts `job` in each term that this member leads, and cancels it when that term ends.
@@ -285,7 +261,7 @@ class Replica(Generic[M]):
     @property
     def is_writing(self) -> bool:
         """Returns whether the storage thread has a job, and thus the storage for itself."""
-        return self._writer.busy
+        return self.writer.busy
 
     @property
     def is_storage_busy(self) -> bool:
@@ -304,7 +280,7 @@ class Replica(Generic[M]):
         settings = self.settings
         is_behind = self.raft.state.is_backlogged
         limit = settings.election_timeout if is_behind else settings.request_timeout
-        if self.disk_stalled_seconds() > limit:
+        if self.writer.stalled_seconds() > limit:
             return "the disk does not respond"
         if self.leadership.cannot_commit:
             return "no quorum has stored the latest write: its disks or links are too slow"
@@ -312,16 +288,16 @@ class Replica(Generic[M]):
 
     async def write_pending_slice(self) -> None:
         """Writes some of what has been applied but not stored. Raises StorageError."""
-        await self.run_storage_job(self.storage.write_slice)
+        await self.disk.run_job(self.storage.write_slice)
 
     def after_slice(self, callback: Callable[[None], None]) -> None:
         """Calls `callback` once a long command has had the chance to continue."""
-        if self._handler.is_blocked:
-            self.when_free(callback)
+        if self.ready_handler.is_blocked:
+            self.writer.when_free(callback)
         else:
             asyncio.get_running_loop().call_soon(callback, None)
 
-    # The peer listener uses this method and `receive`.
+    # The peer listener uses this method.
 
     def accept_peer(self, handshake: Handshake, connection: InboundConnection) -> None:
         """Checks and registers a peer's inbound connection. Raises HandshakeRejected."""
@@ -341,30 +317,30 @@ class Replica(Generic[M]):
 
     def hold(self) -> None:
         """Queues the peers' messages until `start`, so that the member does not vote meanwhile."""
-        self._context.scheduler.scheduled = True
+        self.scheduler.scheduled = True
 
     def start(self) -> None:
         """Starts the member. `published` completes when it is ready to serve clients."""
         self.has_started = True
         self.presence.update_peers()
         self.presence.publish()
-        self._context.scheduler.wake()
+        self.scheduler.wake()
 
     @property
     def is_halted(self) -> bool:
-        return self._raft_loop.stopped
+        return self.raft_loop.stopped
 
     def halt(self) -> None:
         """Stops writing, applying and sending immediately, as a crash does."""
-        self._raft_loop.stop()
+        self.raft_loop.stop()
 
     async def stop(self) -> None:
         """Transfers leadership if possible, then closes the transport and the storage."""
-        if not self._raft_loop.stopped:
+        if not self.raft_loop.stopped:
             await self.leadership.transfer()
             await self._store_applied_entries()
             self.record_commit()
-        self._raft_loop.stop()
+        self.raft_loop.stop()
         await self.transport.close()
         if not self.storage.close():
             log.error("storage unresponsive; exiting")

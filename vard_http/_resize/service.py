@@ -58,7 +58,7 @@ class ResizeService:
     async def _leads(self) -> bool:
         try:
             if self._replica.is_leader:
-                await self._replica.read_barrier()
+                await self._replica.requests.read_barrier()
         except ReplicaError:
             return False
         return self._replica.is_leader
@@ -102,6 +102,6 @@ class ResizeService:
             case RemoveMember(member):
                 await replica.reconfiguration.remove(member)
             case TransferLeadership(member):
-                await replica.transfer_leadership(member)
+                await replica.leadership.transfer(member)
             case Refuse(reason):
                 raise MembershipError(reason)

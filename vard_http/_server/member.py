@@ -451,7 +451,7 @@ class Member:
 
         def make_listener(reverse: ReverseConnections | None = None) -> PeerListener:
             return PeerListener(
-                replica.receive,
+                replica.raft_loop.receive,
                 self._loss_detector.accept_peer,
                 partial(PeerHttpConnection, self.peers, limiter, partial(make_listener, reverse)),
                 guard,

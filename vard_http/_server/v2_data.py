@@ -34,7 +34,7 @@ async def agree_on_v2_data(replica: ServerReplica, setting: str) -> None:
     while (command := _required_change(replica.store, setting)) is not None:
         # Another member may win the race. The next iteration then checks its value.
         with contextlib.suppress(ReplicaError, StoreError):
-            await await_callback(partial(replica.propose, command))
+            await await_callback(partial(replica.proposals.propose, command))
 
 
 def _required_change(store: Store, setting: str) -> Command | None:

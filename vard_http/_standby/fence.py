@@ -75,7 +75,7 @@ class Fence:
             async with local.fence_lock:
                 if local.state.phase is Phase.FENCING:
                     # During a pause of this member, another leader may have aborted the takeover.
-                    await local.replica.read_barrier()
+                    await local.replica.requests.read_barrier()
                     await self._connection.set_fence(pb.AlarmAction.ACTIVATE, self._id)
             await first_of(self.advance(), local.until(lambda: local.state.phase not in FENCED))
             await asyncio.sleep(CHECK_INTERVAL_SECONDS)

@@ -141,7 +141,9 @@ class LocalCopy:
         is_state = isinstance(command, commands.SetState) and self.is_upgraded
         kind = commands.KIND_STANDBY_STATE if is_state else commands.KIND_STANDBY
         entry = ApplierCommand(kind, body)
-        start = partial(self.replica.propose_as_leader, entry, valid=lambda: self.is_leading)
+        start = partial(
+            self.replica.proposals.propose_as_leader, entry, valid=lambda: self.is_leading
+        )
         if not await await_callback(start):
             raise Interrupted("the standby's state has changed meanwhile")
         self.progress.reach(self.revision)

@@ -217,7 +217,8 @@ class StandbyService:
                 raise Refused("this cluster is not a standby")
             if query.action in STANDBY_ACTIONS:
                 raise Refused("the cluster has been promoted")
-            await replica.read_barrier()  # "Promoted" promises that the cluster accepts writes.
+            # "Promoted" promises that the cluster accepts writes.
+            await replica.requests.read_barrier()
             status = self.status()
             if status.state == "fenced":
                 raise Refused(f"{status.problem}: {status.advice}")
@@ -225,7 +226,8 @@ class StandbyService:
         if replica.is_leader:
             return await self._answer_as_leader(query)
         status = await self._forward(query)
-        await replica.read_barrier()  # Whoever is told of the promotion can write here at once.
+        # Whoever is told of the promotion can write here at once.
+        await replica.requests.read_barrier()
         return status
 
     async def _confirmed(self, status: Status) -> Status:
@@ -234,7 +236,7 @@ class StandbyService:
             return status
         try:
             async with asyncio.timeout(_QUORUM_TIMEOUT_SECONDS):
-                await self._replica.read_barrier()
+                await self._replica.requests.read_barrier()
         except (ReplicaError, TimeoutError):
             return replace(status, healthy=False, problem=NO_LEADER, advice=START_MEMBERS)
         if self._replica.mvcc.alarms.has(AlarmType.NOSPACE):

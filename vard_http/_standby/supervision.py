@@ -134,7 +134,7 @@ async def _compare_with_old_source(local: LocalCopy, source: Source, url: str) -
     except CallFailed:
         return "unknown"
     status = await source.standby_status(url)
-    await local.replica.read_barrier()
+    await local.replica.requests.read_barrier()
     promoted = promoted_revision(local.store)
     own = OwnHistory(local.replica.cluster_id, promoted, was_forced(local.store), local.revision)
     return compare(own, revision, status)

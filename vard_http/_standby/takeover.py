@@ -95,7 +95,7 @@ class Takeover:
     async def perform(self, query: Query) -> str:
         """Returns what "finish" still waits for. Raises Refused and Interrupted."""
         try:
-            await self._local.replica.read_barrier()
+            await self._local.replica.requests.read_barrier()
             try:
                 return await self._perform(query)
             except Replaced as error:

@@ -124,7 +124,7 @@ async def transfer_leadership(replica: ServerReplica, to: int | None) -> Respons
     """
     if not replica.is_leader:
         return message_response(409, "This member is not the leader")
-    if to != replica.me and not await replica.transfer_leadership(to):
+    if to != replica.me and not await replica.leadership.transfer(to):
         return message_response(503, "The leadership transfer timed out")
     leader = format_id(replica.leader)
     log.info("leadership transferred at a client's request", to=leader)

@@ -216,7 +216,7 @@ async def move_leader(peers: PeerRelay, service: Service, request: Request) -> R
         return await transfer_leadership(replica, to)
     with suppress(TimeoutError, ReplicaError):
         async with asyncio.timeout(_FORWARD_TIMEOUT_SECONDS):
-            await replica.read_barrier()  # A follower may not know of a revoked role yet.
+            await replica.requests.read_barrier()  # A follower may not know of a revoked role yet.
             if rejection := await require_administrator(service.v2_api, request):
                 return rejection
             if reply := await peers.forward_transfer(to):

@@ -87,7 +87,7 @@ def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
     store = replica.store
     root = service.v2_api.store.peek(store_path(b"/"))
     metrics = replica.metrics
-    now = replica.raft_time_ms()
+    now = replica.raft_loop.raft_time_ms()
     counts = {
         method.decode(): histogram.counts for method, histogram in service.v2_api.durations.items()
     }
@@ -107,7 +107,7 @@ def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
         },
         "snapshots": {
             format_id(id): {"sent": sent, "expected": expected}
-            for id, (sent, expected) in replica.snapshot_transfers().items()
+            for id, (sent, expected) in replica.disk.snapshot_transfers().items()
         },
         "members": [
             {

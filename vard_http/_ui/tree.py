@@ -62,7 +62,7 @@ async def tree(service: Service, request: Request) -> Response:
     if node_format.is_base64 and b"quorum" in form.values:
         try:
             async with asyncio.timeout(_QUORUM_TIMEOUT_SECONDS):
-                await service.replica.read_barrier()
+                await service.replica.requests.read_barrier()
         except (TimeoutError, ReplicaError):
             return message_response(503, "This member has no contact with a quorum")
     access = await read_access_for(service, request, key, recursive=recursive)

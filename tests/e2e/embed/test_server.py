@@ -147,7 +147,7 @@ async def test_a_blocking_client_works_inside_async_with():
 async def test_a_shared_loop_runs_the_member_and_is_left_without_tasks():
     tasks = asyncio.all_tasks()
     async with Server(shared_loop=True) as server:
-        await server.member.replica.read_barrier()
+        await server.member.replica.requests.read_barrier()
         assert server.member.client_urls == server.endpoints
         with pytest.raises(RuntimeError, match="only `async with`"):
             server.pause()

@@ -19,6 +19,7 @@ from vard_http._replica import ReplicaError, ServerReplica
 from vard_http._replica.clock import Clock
 from vard_http._replica.disk.quota import Quota
 from vard_http._replica.disk.snapshotter import Snapshotter
+from vard_http._replica.key_memory import KeyMemory
 from vard_http._replica.replica import Replica
 from vard_http._replica.settings import CATCH_UP_ENTRIES, ReplicaSettings
 from vard_http._replica.start import bootstrap_entries
@@ -88,7 +89,7 @@ class Network:
 
     def _arrive(self, source: int, target: int, message: AnyMessage) -> None:
         if self.reaches(source, target):
-            self.replicas[target].receive(source, message)
+            self.replicas[target].raft_loop.receive(source, message)
 
 
 class InMemoryTransport(Transport):
@@ -177,7 +178,9 @@ def make_replica(
 def make_snapshotter(replica: ServerReplica, quota: Quota, **settings: int) -> Snapshotter:
     """Returns a second snapshotter for `replica`, with `quota` and the changed `settings`."""
     context = replace(replica._context, settings=replace(replica.settings, **settings), clock=time)
-    return Snapshotter(context, replica.storage, quota)
+    return Snapshotter(
+        context, replica.storage, quota, KeyMemory(replica.machine, context.settings)
+    )
 
 
 async def wait_until_ready(*replicas: ServerReplica) -> None:
@@ -191,7 +194,7 @@ async def start_with_first_as_leader(replicas: Sequence[ServerReplica]) -> None:
     """Starts the replicas, makes the first one campaign, and waits until all are ready."""
     for replica in replicas:
         replica.start()
-    replicas[0].receive(replicas[1].me, TimeoutNow(replicas[0].term))
+    replicas[0].raft_loop.receive(replicas[1].me, TimeoutNow(replicas[0].term))
     await wait_until_ready(*replicas)
 
 
@@ -203,12 +206,12 @@ def put(value: bytes = b"v", key: bytes = KEY) -> Command:
 def propose(replica: ServerReplica, command: Command | None = None) -> asyncio.Future[Outcome]:
     """Proposes `command`, by default `put()`, and returns a future of its outcome."""
     future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-    replica.propose(command or put(), future.set_result)
+    replica.proposals.propose(command or put(), future.set_result)
     return future
 
 
 def read(replica: ServerReplica) -> asyncio.Future[ReplicaError | None]:
     """Starts a linearizable read. The future's result is None once the store may be read."""
     future: asyncio.Future[ReplicaError | None] = asyncio.get_running_loop().create_future()
-    replica.read(future.set_result)
+    replica.requests.read(future.set_result)
     return future

@@ -40,7 +40,7 @@ async def _lists(service: Service, request: Request) -> Response:
     if request.method == b"PUT":
         result: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         try:
-            replica.propose(ApplierCommand(KIND, request.body), result.set_result)
+            replica.proposals.propose(ApplierCommand(KIND, request.body), result.set_result)
         except UnsupportedByCluster as error:
             return message_response(409, str(error))
         return message_response(200, str(await result))

@@ -60,6 +60,7 @@ class Member:
         self.quota = Quota(self.machine, 0, lambda: 1 << 40, lambda: FreeSpace(0, 0))
         self.key_memory = KeyMemory(self.machine, ReplicaSettings("fuzz", (), 1, 1.0))
         self.peer_clocks = PeerClocks(StoppedTime)
+        self.proposals = self.requests = self
         self.commands: list[Command] = []
         self._proposed: list[tuple[Command, Callback]] = []
         self._reads: list[ReadCallback] = []

@@ -47,9 +47,10 @@ class _Leader(Member):
     def __init__(self, *, is_leader: bool) -> None:
         super().__init__()
         self.is_leader = is_leader
+        self.leadership = self
         self.vard_clients = self.machine.clients
 
-    def on_leader_change(self, observer: object) -> None:
+    def add_observer(self, observer: object) -> None:
         """Ignores the observer, because leadership never changes here."""
 
     @property

@@ -230,7 +230,7 @@ async def test_etcd_a_single_node_acknowledges_before_its_log_is_safe(tmp_path: 
             copies.append(shutil.copytree(data, tmp_path / f"{number}"))
             done.set()
 
-        node.propose(put(b"v", b"/1/%d" % number), on_applied)
+        node.proposals.propose(put(b"v", b"/1/%d" % number), on_applied)
         await done.wait()
     await node.stop()
     for number, copy in enumerate(copies):

@@ -109,7 +109,7 @@ async def test_v4_a_crash_while_the_snapshot_is_replaced_loses_data(
     async with single_member(data, snapshot_count=10) as node:
         acknowledged = await write(node, 15)
         crashes = Crashes(data, monkeypatch)
-        node.propose(put(b"last", b"/1/last"), lambda _: None)
+        node.proposals.propose(put(b"last", b"/1/last"), lambda _: None)
         await write(node, 15, first=15)
         await until(lambda: node.raft.state.snapshot.index > 20)
     monkeypatch.undo()

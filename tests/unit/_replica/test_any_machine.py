@@ -57,7 +57,7 @@ async def trio(tmp_path: Path) -> AsyncIterator[Trio]:
     trio = [replica_of(new_storage(tmp_path / f"{me}", me, 3), network) for me in (1, 2, 3)]
     for replica in trio:
         replica.start()
-    trio[1].receive(trio[0].me, TimeoutNow(trio[1].term))
+    trio[1].raft_loop.receive(trio[0].me, TimeoutNow(trio[1].term))
     await asyncio.gather(*(replica.presence.published for replica in trio))
     yield trio
     for replica in trio:
@@ -66,7 +66,7 @@ async def trio(tmp_path: Path) -> AsyncIterator[Trio]:
 
 async def test_members_replicate_a_custom_state_machine(trio: Trio) -> None:
     future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-    trio[0].propose("word", future.set_result)
+    trio[0].proposals.propose("word", future.set_result)
     position = await future
     assert trio[0].machine.words[position] == "word"
     await until(lambda: all("tick" in replica.machine.words for replica in trio))
@@ -77,10 +77,10 @@ async def test_members_replicate_a_custom_state_machine(trio: Trio) -> None:
 async def test_entries_are_committed_while_a_long_command_is_applied(trio: Trio) -> None:
     outcomes: list[object] = []
     for word in ("long", "short"):
-        trio[0].propose(word, outcomes.append)
+        trio[0].proposals.propose(word, outcomes.append)
     await until(lambda: all(replica.raft.commit_index > replica.applied for replica in trio))
     committed = trio[0].raft.commit_index
-    trio[0].propose("shorter", outcomes.append)
+    trio[0].proposals.propose("shorter", outcomes.append)
     await until(lambda: all(replica.raft.commit_index > committed for replica in trio))
     assert outcomes == []
     for replica in trio:

@@ -128,7 +128,7 @@ async def test_invalid_proposals_from_a_peer_are_dropped(
     junk.append(Proposal(NORMAL, bytes(8) + leader.machine.encode(rootless)))
     valid = Proposal(NORMAL, bytes(8) + encode(put(b"sound")))
     index = leader.store.index
-    leader.receive(
+    leader.raft_loop.receive(
         next(replica.me for replica in trio if replica is not leader), Propose((*junk, valid))
     )
     await until(lambda: all(replica.store.index == index + 1 for replica in trio))
@@ -163,7 +163,8 @@ async def test_a_command_that_is_slow_on_all_members_causes_no_election(
     assert [(replica.term, replica.leader) for replica in replicas] == leaders_before
     followers = [replica for replica in replicas if not replica.is_leader]
     assert all(
-        replica.raft_time_ms() - replica.raft.state.leader_contact < 5000 for replica in followers
+        replica.raft_loop.raft_time_ms() - replica.raft.state.leader_contact < 5000
+        for replica in followers
     )
     await asyncio.gather(*(replica.stop() for replica in replicas))
 
@@ -279,7 +280,7 @@ async def test_a_snapshot_is_sent_faster_than_the_log_grows(tmp_path):
             # Proposing in the core puts the entry into the very next Ready.
             command = leader.machine.encode(put(bytes(400_000)))
             leader.raft.propose([Proposal(NORMAL, bytes(REQUEST_NUMBER_BYTES) + command)])
-            leader.schedule()
+            leader.scheduler.schedule()
         return send(messages)
 
     leader.transport.send = send_and_write
@@ -312,7 +313,7 @@ async def test_the_log_is_retained_on_disk_during_a_snapshot_transfer(tmp_path, 
         await propose(leader, put(b"v" * 10_000))
     assert state.log.offset > sent + 20, "the log in memory stays short"
     assert (leader.storage.first_index <= sent) == bool(chunks)
-    assert list(leader.snapshot_transfers()) == [isolated.me] * bool(chunks)
+    assert list(leader.disk.snapshot_transfers()) == [isolated.me] * bool(chunks)
     installed = []
     install = isolated.storage.install_snapshot
     isolated.storage.install_snapshot = lambda meta, *others: (
@@ -322,7 +323,7 @@ async def test_the_log_is_retained_on_disk_during_a_snapshot_transfer(tmp_path, 
     network.chunks = 1000
     network.cut.clear()
     await until(lambda: have_converged(replicas))
-    await until(lambda: not leader.snapshot_transfers())
+    await until(lambda: not leader.disk.snapshot_transfers())
     assert (installed == [sent]) == bool(chunks)
     await until(lambda: leader.storage.first_index > sent + 20)
     for replica in replicas:

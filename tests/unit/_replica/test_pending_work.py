@@ -120,7 +120,7 @@ async def test_storage_jobs_do_not_postpone_a_snapshot(storage):
             snapshotter.submit(lambda: None, lambda outcome: None)
             snapshotter.run_slice()
 
-    await replica.run_storage_job(run_slices_with_a_job_each)
+    await replica.disk.run_job(run_slices_with_a_job_each)
     assert replica.raft.state.snapshot.index == replica.raft.state.last_delivered
     await replica.stop()
 
@@ -142,7 +142,7 @@ async def test_the_log_stays_small_while_every_cycle_appends_megabytes(
     for _ in range(50):
         await asyncio.gather(*(propose(replica, large) for _ in range(16)))
     sql = "SELECT sum(length(entries) + value_bytes) FROM log"
-    ((log_bytes,),) = await replica.run_storage_job(lambda: storage._database.query(sql))
+    ((log_bytes,),) = await replica.disk.run_job(lambda: storage._database.query(sql))
     await replica.stop()
     assert log_bytes < 4 * RETAINED_LOG_BYTES
 

@@ -99,7 +99,7 @@ async def test_a_timeout_names_a_lost_connection_as_the_cause(tmp_path: Path) ->
     network.cut.add(follower.me)
     proposed = propose(follower)
     clock.ahead += follower.settings.request_timeout
-    follower.schedule()
+    follower.scheduler.schedule()
     outcome = await proposed
     assert isinstance(outcome, ReplicaError)
     assert outcome.cause == TIMED_OUT + b", possibly due to connection lost"

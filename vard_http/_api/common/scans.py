@@ -88,7 +88,7 @@ def timed(
 async def flush_history(replica: ServerReplica) -> bool:
     """Waits until all recorded key history is on disk. Returns False if it cannot be written."""
     # Entries are applied during writes, so under load there would always be more.
-    with replica.applying_paused():
+    with replica.ready_handler.paused():
         with suppress(StorageFull):
             while replica.key_history.has_pending and not replica.are_files_gone:
                 await replica.write_pending_slice()
@@ -103,7 +103,7 @@ async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) 
 
     def attempt(callback: Callable[[T | Exception], None]) -> None:
         if replica.is_storage_busy:
-            replica.when_free(lambda _: attempt(callback))
+            replica.writer.when_free(lambda _: attempt(callback))
             return
         try:
             callback(read())

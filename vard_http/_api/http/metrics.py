@@ -272,7 +272,7 @@ def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:
     yield family("vard_corrupt_alarm", {(format_id(id),): 1 for id in corrupt}, "member")
     yield family("vard_database_size_bytes", replica.storage.file_bytes)
     yield family("vard_disk_free_bytes", replica.quota.free_bytes())
-    yield family("vard_disk_stalled_seconds", replica.disk_stalled_seconds())
+    yield family("vard_disk_stalled_seconds", replica.writer.stalled_seconds())
     memory = replica.key_memory
     enforced = "true" if memory.is_enforced else "false"
     yield family("vard_key_memory_ratio", {(enforced,): memory.level}, "enforced")
@@ -287,7 +287,7 @@ def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:
     v3 = replica.mvcc.size
     yield family("vard_quota_used_bytes", max(v2, v3) if replica.quota.limit else v3)
     yield family("vard_raft_term", replica.term)
-    transfers = {(format_id(id),): each for id, each in replica.snapshot_transfers().items()}
+    transfers = {(format_id(id),): each for id, each in replica.disk.snapshot_transfers().items()}
     expected = {to: each.expected_bytes for to, each in transfers.items()}
     sent = {to: each.sent_bytes for to, each in transfers.items()}
     yield family("vard_snapshot_expected_bytes", expected, "To")

@@ -40,7 +40,7 @@ async def _linearizable_read(replica: ServerReplica) -> str | None:
     if reason := replica.disk_failure:
         return reason
     try:
-        await replica.read_barrier()
+        await replica.requests.read_barrier()
     except ReplicaError as error:
         return error.cause.decode()
     return await _serializable_read(replica)

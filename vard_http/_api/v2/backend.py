@@ -145,8 +145,8 @@ class MemberBackend:
         self.watch = store.watch
         self.raft_position = replica.raft_position
         store.on_deliver_error(lambda error: log.error("a watcher failed", exc_info=error))
-        self.read_index: Callable[[ReadCallback], None] = replica.read
-        self.read_barrier = replica.read_barrier
+        self.read_index: Callable[[ReadCallback], None] = replica.requests.read
+        self.read_barrier = replica.requests.read_barrier
 
     def propose(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
         if self._replica.is_standby:
@@ -158,7 +158,7 @@ class MemberBackend:
         else:
             if (now := self._replica.peer_clocks.stamp(command.now)) != command.now:
                 command = replace(command, now=now)
-            self._replica.propose(AuthoredCommand(by, command), callback)
+            self._replica.proposals.propose(AuthoredCommand(by, command), callback)
 
     @property
     def cluster(self) -> Cluster:
@@ -202,7 +202,7 @@ class MemberBackend:
                 return FILES_GONE
             if replica.leader == NOBODY:
                 return "RAFT NO LEADER"
-            if reason := replica.disk_failure or await read_failure(replica.read_barrier):
+            if reason := replica.disk_failure or await read_failure(replica.requests.read_barrier):
                 return reason
         self.store.get(b"/", now=0)
         return ""

@@ -41,7 +41,7 @@ class RequestProposer:
         self._replica = replica
         self._accounts = Accounts(replica.store)
         self._pending: set[PendingRequest] = set()
-        replica.on_leader_change(self._leader_changed)
+        replica.leadership.add_observer(self._leader_changed)
 
     def submit(self, client: bytes, request: Request, reply: Reply) -> None:
         """Submits a request.
@@ -70,7 +70,7 @@ class RequestProposer:
             return
         pending = PendingRequest(client, request.number, reply)
         self._pending.add(pending)
-        replica.propose_as_leader(command, functools.partial(self._on_outcome, pending))
+        replica.proposals.propose_as_leader(command, functools.partial(self._on_outcome, pending))
 
     def _lack_of_room(self, command: ClientRequest) -> bytes:
         """Returns why a write does not fit, or b"" if it does."""
@@ -119,7 +119,7 @@ class RequestProposer:
         """
         replica = self._replica
         if replica.leader not in (NOBODY, replica.me) and self._pending:
-            replica.read(functools.partial(self._on_caught_up, list(self._pending)))
+            replica.requests.read(functools.partial(self._on_caught_up, list(self._pending)))
 
     def _on_caught_up(
         self, pending: Iterable[PendingRequest], failure: ReplicaError | None

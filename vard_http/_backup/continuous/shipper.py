@@ -186,7 +186,7 @@ class Shipper:
 
         That happens if all disks go back to an earlier image, or a clone of the machines has run.
         """
-        await self._replica.read_barrier()
+        await self._replica.requests.read_barrier()
         self._observe()
         listed = set(pieces)
         if any(map(self._contradicts, listed - self._compared)):
@@ -277,7 +277,7 @@ class Shipper:
     async def _replicate(self) -> None:
         if self._progress != self._replicated.progress:
             command = ApplierCommand(backup_progress.KIND, backup_progress.encode(self._progress))
-            await await_callback(partial(self._replica.propose_as_leader, command))
+            await await_callback(partial(self._replica.proposals.propose_as_leader, command))
 
     # Segments.
 

@@ -18,7 +18,7 @@ def require_space(replica: ServerReplica, directory: Path, size: int) -> None:
 
 async def require_current_data(replica: ServerReplica) -> None:
     """Waits for every write acknowledged so far. Raises ReplicaError and TransferError."""
-    await replica.read_barrier()
+    await replica.requests.read_barrier()
     if (AlarmType.CORRUPT, replica.me) in replica.mvcc.alarms.raised:
         # Backups of wrong data would replace the good ones.
         raise TransferError("this member has the CORRUPT alarm")

@@ -158,7 +158,7 @@ class Room:
             self._replica.quota.refresh()
             done(None)
 
-        await await_callback(lambda done: self._replica.when_free(partial(refresh, done)))
+        await await_callback(lambda done: self._replica.writer.when_free(partial(refresh, done)))
 
     @property
     def _knows_own_backups(self) -> bool:

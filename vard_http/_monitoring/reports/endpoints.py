@@ -185,7 +185,7 @@ class ReportEndpoints:
         if self._replica.leader != NOBODY:
             with contextlib.suppress(TimeoutError, ReplicaError):
                 async with asyncio.timeout(CATCH_UP_TIMEOUT_SECONDS):
-                    await await_callback(self._replica.read)
+                    await await_callback(self._replica.requests.read)
 
 
 def _handler(query_type: type[Q], compute: Callable[[Request, Q], Awaitable[Any]]) -> Handler:

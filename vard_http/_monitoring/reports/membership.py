@@ -82,7 +82,7 @@ class MembershipReport:
             responding = set()
         else:
             responding = set(state.peers()).difference(state.status.unheard)
-        hangs = replica.disk_stalled_seconds() >= replica.settings.request_timeout
+        hangs = replica.writer.stalled_seconds() >= replica.settings.request_timeout
         if not (hangs or replica.quota.disk_full):
             responding.add(replica.me)
         return responding

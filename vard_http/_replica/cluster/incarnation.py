@@ -154,7 +154,7 @@ class IncarnationGuard:
                 body = incarnation.encode(self._applier.history or self._new_history())
                 command = ApplierCommand(incarnation.KIND, body)
                 with contextlib.suppress(ReplicaError):
-                    await await_callback(partial(replica.propose_as_leader, command))
+                    await await_callback(partial(replica.proposals.propose_as_leader, command))
                     continue
             await asyncio.sleep(POLL_SECONDS)
         self.settled.set()

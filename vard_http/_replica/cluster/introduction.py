@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from vard_http._replica.cluster.join import SslContextFactory, fetch_cluster
-from vard_http._replica.start import ServerReplica
+from vard_http._replica.server_replica import ServerReplica
 from vard_http._util.logger import Logger
 from vard_http.raft import NOBODY
 

@@ -9,6 +9,7 @@ from typing import TypeVar
 from vard_http._replica.callbacks import await_callback
 from vard_http._replica.context import ReplicaContext
 from vard_http._replica.disk.quota import Quota, free_bytes
+from vard_http._replica.disk.snapshot_sender import TransferProgress
 from vard_http._replica.disk.snapshotter import Snapshotter
 from vard_http._replica.disk.writer import StorageWriter
 from vard_http._replica.key_memory import KeyMemory
@@ -41,6 +42,7 @@ class Disk:
         )
         self.key_memory = KeyMemory(context.machine, settings)
         self.snapshotter = Snapshotter(context, storage, self.quota, self.key_memory)
+        self._raft = context.raft
         self._schedule = context.scheduler.schedule
         self._loop = asyncio.get_running_loop()
 
@@ -74,6 +76,10 @@ class Disk:
         """Requests a snapshot once entry `index` is applied, unless the latest one covers it."""
         self.snapshotter.requested_index = index
         self._schedule()
+
+    def snapshot_transfers(self) -> dict[int, TransferProgress]:
+        """Maps each member that is getting a snapshot to how far that has come."""
+        return self.snapshotter.sender.progress(self._raft)
 
     def _call_in_loop(self, done: Callable[[T], object], result: T) -> None:
         with contextlib.suppress(RuntimeError):  # The event loop may have been closed.

@@ -106,9 +106,9 @@ class Snapshotter:
         context: ReplicaContext,
         storage: Storage,
         quota: Quota,
-        key_memory: KeyMemory | None = None,
+        key_memory: KeyMemory,
     ) -> None:
-        self._memory = key_memory or KeyMemory(context.machine, context.settings)
+        self._memory = key_memory
         self._clock = context.clock
         self._raft = context.raft
         self._machine = context.machine

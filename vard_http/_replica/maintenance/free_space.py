@@ -60,18 +60,18 @@ def run_paced(
     def rest(outcome: object) -> None:
         asyncio.get_running_loop().call_later(seconds, done, outcome)
 
-    replica.submit_storage_job(timed_step, rest)
+    replica.disk.submit_job(timed_step, rest)
 
 
 async def shrink_file(replica: Replica[Any]) -> None:
     """Returns the pages that are free now to the file system. Raises StorageError."""
     storage = replica.storage
     # Writes may keep freeing pages, so the work is limited to what there is now.
-    remaining = (await replica.run_storage_job(storage.space)).page_count
+    remaining = (await replica.disk.run_job(storage.space)).page_count
     step = partial(run_paced, replica, partial(storage.vacuum, SLICE_PAGES))
     while remaining > 0 and await await_callback(step):
         remaining -= SLICE_PAGES
-    await replica.run_storage_job(partial(storage.checkpoint, truncate=True))
+    await replica.disk.run_job(partial(storage.checkpoint, truncate=True))
 
 
 async def keep_file_small(replica: Replica[Any]) -> None:

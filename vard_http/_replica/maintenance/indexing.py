@@ -30,9 +30,9 @@ async def keep_index_stored(replica: Replica[Any]) -> None:
         while storage.index_due and not replica.quota.low_on_space:
             applied = replica.applied
             try:
-                seconds = await replica.run_storage_job(timed_slice)
+                seconds = await replica.disk.run_job(timed_slice)
             except StorageError:
                 break  # The replica reports a full or failed disk, and the next check tries again.
             await asyncio.sleep(seconds)
-            if replica.applied != applied or replica.snapshot_transfers():
+            if replica.applied != applied or replica.disk.snapshot_transfers():
                 await asyncio.sleep(seconds * BUSY_REST_FACTOR)

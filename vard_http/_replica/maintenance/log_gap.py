@@ -15,7 +15,7 @@ from typing import Final
 from vard_http._protobuf.messages import TxnRequest
 from vard_http._replica.callbacks import await_callback
 from vard_http._replica.errors import ReplicaError
-from vard_http._replica.start import ServerReplica
+from vard_http._replica.server_replica import ServerReplica
 from vard_http._statemachine import ApplierCommand, UnsupportedByCluster
 from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http._statemachine.mvcc.log.commands import KIND_V3, encode_command
@@ -56,7 +56,7 @@ async def _append_no_ops(replica: ServerReplica, count: int) -> None:
     """Commits empty transactions, which change nothing and which every version can apply."""
     command = ApplierCommand(KIND_V3, encode_command(TxnRequest(), replica.clock.time_ns(), ""))
     for _ in range(count - 1):
-        replica.propose_as_leader(command, lambda _: None)
+        replica.proposals.propose_as_leader(command, lambda _: None)
     # The store returns a timeout as the outcome of an entry that it skips.
     with contextlib.suppress(StatusError):
-        await await_callback(lambda done: replica.propose_as_leader(command, done))
+        await await_callback(lambda done: replica.proposals.propose_as_leader(command, done))

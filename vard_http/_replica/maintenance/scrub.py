@@ -21,10 +21,10 @@ async def scrub(replica: Replica[Any]) -> None:
     has_more = True
     while has_more:
         await asyncio.sleep(REST_SECONDS)
-        if replica.snapshot_transfers():
+        if replica.disk.snapshot_transfers():
             continue  # A transfer needs the disk, and verifies all that it reads.
         try:
-            has_more = await replica.run_storage_job(partial(_verify_slice, replica.storage))
+            has_more = await replica.disk.run_job(partial(_verify_slice, replica.storage))
         except StorageFull:
             continue  # No job runs while the disk is full.
         except StorageFailed:

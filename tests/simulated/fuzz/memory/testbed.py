@@ -47,7 +47,7 @@ class Testbed:
         for _ in range(2):
             await run_loop(25)
             confirmed = asyncio.get_running_loop().create_future()
-            self.member.replica.read(confirmed.set_result)
+            self.member.replica.requests.read(confirmed.set_result)
             await confirmed
         await self.finish_disk_reads()
 
@@ -57,7 +57,7 @@ class Testbed:
         reader = replica.storage.reader
         while True:
             idle = asyncio.Event()
-            replica.offload_read(lambda: None, idle.set)
+            replica.disk.offload(lambda: None, idle.set)
             submitted = reader._submitted
             await idle.wait()
             await run_loop(25)
@@ -72,14 +72,14 @@ class Testbed:
     @contextlib.contextmanager
     def without_consensus(self):
         """Makes writes, linearizable reads and rejections wait, as during an election."""
-        raft_loop = self.member.replica._raft_loop
+        raft_loop = self.member.replica.raft_loop
         raft_loop.stopped = True
         try:
             yield
         finally:
             raft_loop.stopped = False
             raft_loop._scheduler.scheduled = False
-            self.member.replica.schedule()
+            self.member.replica.scheduler.schedule()
 
 
 @contextlib.asynccontextmanager

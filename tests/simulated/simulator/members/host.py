@@ -144,7 +144,7 @@ class Host(Machine):
             self.world.moments.reach(self, REPLICATING)
         if replica.v3.staged is not None:
             self.world.moments.reach(self, RECEIVING)
-        if replica._handler.is_inside_command and not replica.is_writing:
+        if replica.ready_handler.is_inside_command and not replica.is_writing:
             # Unless a slice takes time, nothing can happen between two.
             self.process.pause(self.slice_ms * SECOND // 1000)
             self.world.count("entry applied in slices")

@@ -136,9 +136,9 @@ class _Probe:
 
     def install(self):
         replica = self._replica
-        write = replica._writer.write
+        write = replica.writer.write
         append = replica.storage.append
-        persist_chunk = replica._writer.receiver.persist
+        persist_chunk = replica.writer.receiver.persist
         send = replica.transport.send
 
         def observed_write(ready, written):
@@ -167,9 +167,9 @@ class _Probe:
             return send(messages)
 
         self._guard_the_writing_connection()
-        replica._writer.write = observed_write
+        replica.writer.write = observed_write
         replica.storage.append = observed_append
-        replica._writer.receiver.persist = observed_persist_chunk
+        replica.writer.receiver.persist = observed_persist_chunk
         replica.transport.send = observed_send
         self._host.process.after_callback = self._after_callback
         self._host.process.after_transaction = self._after_transaction

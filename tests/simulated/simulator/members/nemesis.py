@@ -100,14 +100,14 @@ async def small_quota(world, host, rng):
 
         def refresh():
             if replica.is_storage_busy:  # A write may begin before the callback of `when_free`.
-                replica.when_free(lambda _: refresh())
+                replica.writer.when_free(lambda _: refresh())
             elif not replica.is_halted:
                 replica.quota.refresh()
 
         with _setting(replica.quota, "limit", 1):
-            process.call_soon(replica.when_free, lambda _: refresh())
+            process.call_soon(replica.writer.when_free, lambda _: refresh())
             await asyncio.sleep(rng.uniform(0, 2))
-        process.call_soon(replica.when_free, lambda _: refresh())
+        process.call_soon(replica.writer.when_free, lambda _: refresh())
 
 
 async def slow_disk(world, host, rng):

@@ -271,7 +271,7 @@ def test_a_preferred_member_leads_only_once_it_has_applied_its_log():
         other, _, preferred = world.hosts
         leader = await start(world, (1, 1, 2))
         await world.api.call(leader, "Maintenance/MoveLeader", MoveLeaderRequest(other.replica.me))
-        with preferred.replica.applying_paused():
+        with preferred.replica.ready_handler.paused():
             assert not (await load(world, 8, rate=10, hosts=[other])).errors
             assert leader_of(world) is other
         await asyncio.sleep(1)

@@ -2,7 +2,9 @@
 
 import functools
 import importlib
+import operator
 import os
+import pkgutil
 import re
 import sys
 import tempfile
@@ -12,7 +14,7 @@ from typing import NamedTuple
 
 from loadtest.releases import VERSIONS, unpack
 from tests.harness.paths import ROOT
-from tests.harness.previous_paths import previous_path
+from tests.harness.previous_paths import PREVIOUS_ATTRIBUTES, previous_path
 
 _UNPACKED = ROOT / "build" / "renamed-releases"
 """It stays there with its bytecode, which takes seconds to compile."""
@@ -55,4 +57,8 @@ def earlier_release(version):
     release = Release(package)
     release.module("_cli.main")
     release.module("_server.member")
+    for path, attributes in PREVIOUS_ATTRIBUTES.items():
+        owner = pkgutil.resolve_name(release.path(path))
+        for present, previous in attributes.items():
+            setattr(owner, present, property(operator.attrgetter(previous)))
     return release

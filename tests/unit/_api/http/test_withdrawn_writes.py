@@ -50,7 +50,7 @@ def election(api):
     with mock.patch.object(Leadership, "leader_reachable", False):
         yield
     replica.leadership.has_leader_since = replica.clock.monotonic()
-    replica.schedule()
+    replica.scheduler.schedule()
 
 
 def post(path, **message):
@@ -179,7 +179,7 @@ async def test_a_client_that_has_left_leaves_the_queue(
                 leaving = await send(api, request)
                 await until(lambda: replica.proposals.queued)
                 await leave_and_wait(leaving, close)
-            replica.schedule()
+            replica.scheduler.schedule()
         else:
             leaving = await send(api, request)
             if moment == "waiting":
@@ -223,7 +223,7 @@ async def test_a_late_cleanup_does_not_delete_the_key_of_a_holder(aiohttp_client
             await leave_and_wait(leaving, close)
             unlock = asyncio.create_task(api.post_v3("lock/unlock", {"key": holder["key"]}))
             await until(lambda: len(replica.proposals.queued) == 2)
-        replica.schedule()
+        replica.scheduler.schedule()
         await unlock
         assert await settled_keys(api) == [to_base64("name/1")]
 
@@ -248,7 +248,7 @@ async def test_a_waiter_keeps_its_key_only_if_the_lock_precedes_a_delayed_cleanu
             unlock = asyncio.create_task(api.post_v3("lock/unlock", {"key": released}))
             await until(lambda: replica.proposals.queued)
             await leave_and_wait(leaving, close)
-        replica.schedule()
+        replica.scheduler.schedule()
         await unlock
         if is_released:
             assert await settled_keys(api) == ([to_base64("name/1")] if loses_leader else [])

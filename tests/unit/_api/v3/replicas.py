@@ -58,7 +58,7 @@ def command_of(request: Message) -> ApplierCommand:
 
 async def write(replica: ServerReplica, request: Message) -> Any:
     """Proposes `request` and returns its response. Raises StatusError."""
-    return await await_callback(lambda done: replica.propose(command_of(request), done))
+    return await await_callback(lambda done: replica.proposals.propose(command_of(request), done))
 
 
 async def put(replica: ServerReplica, key: bytes, value: bytes = b"v", lease: int = 0) -> int:

@@ -17,7 +17,7 @@ async def blocked_disk(replica, storage, monkeypatch):
     await until(lambda: not replica.is_storage_busy)
     disk = DiskSpy(storage, monkeypatch)
     disk.gate.clear()
-    replica.propose(put(), lambda _: None)
+    replica.proposals.propose(put(), lambda _: None)
     await until(lambda: disk.threads)
     yield disk
     disk.gate.set()
@@ -25,12 +25,12 @@ async def blocked_disk(replica, storage, monkeypatch):
 
 async def test_proposals_wait_for_the_end_of_the_write(replica, blocked_disk, monkeypatch):
     monkeypatch.setattr(scheduler, "MAX_PROPOSAL_DELAY_SECONDS", 3600)
-    await until(lambda: not replica._context.scheduler._is_timer_set)
+    await until(lambda: not replica.scheduler._is_timer_set)
     log_end = replica.log_end
     outcomes = []
     for _ in range(3):
-        replica.propose(put(), outcomes.append)
-        replica.schedule()  # A cycle for another reason does not take them either.
+        replica.proposals.propose(put(), outcomes.append)
+        replica.scheduler.schedule()  # A cycle for another reason does not take them either.
         await asyncio.sleep(0)
     assert replica.log_end == log_end
     blocked_disk.gate.set()
@@ -40,6 +40,6 @@ async def test_proposals_wait_for_the_end_of_the_write(replica, blocked_disk, mo
 async def test_proposals_enter_the_log_while_the_disk_hangs(replica, blocked_disk):
     last_index, _ = replica.log_end
     for count in range(1, 4):
-        replica.propose(put(), lambda _: None)
+        replica.proposals.propose(put(), lambda _: None)
         await until(lambda count=count: replica.log_end[0] >= last_index + count)
     assert not blocked_disk.appended

@@ -44,7 +44,7 @@ async def test_no_proposal_completes_before_it_is_durable(
 ) -> None:
     completed: list[tuple[int, bool]] = []
     for _ in range(3):
-        replica.propose(
+        replica.proposals.propose(
             put(), lambda _: completed.append((replica.applied, replica.applied in disk.durable))
         )
     await until(lambda: len(completed) == 3)
@@ -90,8 +90,8 @@ async def test_a_failing_callback_does_not_affect_other_requests(replica: Server
     def fail(_: object) -> None:
         raise RuntimeError("a broken connection")
 
-    replica.propose(put(), fail)
-    replica.read(fail)
+    replica.proposals.propose(put(), fail)
+    replica.requests.read(fail)
     assert isinstance(await propose(replica), Event)
     assert not replica.finished.done()
 

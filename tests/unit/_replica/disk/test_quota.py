@@ -132,7 +132,7 @@ async def test_space_used_by_a_snapshot_is_not_available_for_writes(
             decisions.append(limited.rejects(2 * MB))
         rejected.set_result(decisions)
 
-    replica.when_free(take_snapshot)
+    replica.writer.when_free(take_snapshot)
     decisions = await rejected
     assert len(decisions) > 4
     assert all(decisions)
@@ -158,7 +158,7 @@ async def test_a_snapshot_reuses_the_space_of_an_interrupted_one(
             snapshotter.run_slice()
         grown.set_result(storage.file_bytes - before)
 
-    replica.when_free(take_snapshot)
+    replica.writer.when_free(take_snapshot)
     assert await grown < MB
     assert replica.raft.state.snapshot.index
 

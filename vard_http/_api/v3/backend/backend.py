@@ -96,7 +96,7 @@ class V3Backend:
 
         # These are bound methods rather than wrappers, which saves a call for each request.
         self.propose = self._quota.propose
-        self.when_free = replica.when_free
+        self.when_free = replica.writer.when_free
         self.after_slice = replica.after_slice
         self.has_space = self._quota.has_space
         self.confirm_space = self._quota.confirm_space
@@ -152,11 +152,11 @@ class V3Backend:
         As in etcd, a read fails if the leader changes meanwhile, and the client has to retry.
         """
         replica = self._replica
-        if replica.can_join_read(self._read_group, replica.clock.monotonic()):
+        if replica.reads.can_join(self._read_group, replica.clock.monotonic()):
             self._read_group.append(done)
         else:
             self._read_group = _ReadGroup([done])
-            replica.read(self._read_group, fail_on_leader_change=True)
+            replica.requests.read(self._read_group, fail_on_leader_change=True)
 
     # Responses.
 

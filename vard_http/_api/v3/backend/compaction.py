@@ -135,7 +135,7 @@ class Compactor:
         rules = self._applier.history_rules
         if revisions.is_age_check_due(rules, now):
             search = partial(revisions.check_age, rules, now)
-            self._replica.offload_read(search, partial(self._sweep, now))
+            self._replica.disk.offload(search, partial(self._sweep, now))
         else:
             self._sweep(now)
 
@@ -145,7 +145,7 @@ class Compactor:
             return
         replica = self._replica
         if replica.is_writing:
-            replica.when_free(partial(self._sweep, now))
+            replica.writer.when_free(partial(self._sweep, now))
             return
         self._end_slow_readers()
         fit_deleted_keys_to_memory(

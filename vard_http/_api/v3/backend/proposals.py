@@ -126,7 +126,7 @@ class Proposer:
         self._checked_cluster: Cluster | None = None
         self._batches_supported = False
         """Caches whether all members of `_checked_cluster` can apply batches."""
-        replica.register_batch_source(self._take_batches)
+        replica.proposals.register_batch_source(self._take_batches)
 
     def propose(
         self,
@@ -177,7 +177,7 @@ class Proposer:
         ):
             batch = _PendingBatch()
             self._batches.append(batch)
-            self._replica.schedule_proposal()
+            self._replica.scheduler.schedule_proposal()
         batch.requests.append((request, peer, done, user, call))
         batch.writes.append(write)
         batch.records.append(record)
@@ -274,7 +274,7 @@ class Proposer:
             done(outcome)
 
         try:
-            self._replica.propose(command, applied, _SingleWrite(call))
+            self._replica.proposals.propose(command, applied, _SingleWrite(call))
         except UnsupportedByCluster:
             raise not_capable(self._replica) from None
         if reservation is not None:

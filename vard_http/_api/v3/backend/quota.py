@@ -321,7 +321,7 @@ class SpaceQuota:
         """Brings the store's size up to date, or returns why that has failed."""
         replica = self._replica
         try:
-            await replica.read_barrier()
+            await replica.requests.read_barrier()
         except ReplicaError as error:
             return error.with_traceback(None)
         # The compactor would subtract these rows too, but it may be busy deleting others.

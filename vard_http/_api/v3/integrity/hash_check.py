@@ -301,7 +301,7 @@ class HashCheck:
         body = commands.encode_command(request, replica.clock.time_ns(), "")
         command = ApplierCommand(commands.KIND_ACCESS, commands.encode_user_command("", body))
         with contextlib.suppress(ReplicaError, StatusError, UnsupportedByCluster):
-            await await_callback(lambda done: replica.propose_as_leader(command, done))
+            await await_callback(lambda done: replica.proposals.propose_as_leader(command, done))
             log.error("CORRUPT alarm raised: see `vardctl check`", member=format_id(member))
             self._seen.alarmed.add(member)
             return True

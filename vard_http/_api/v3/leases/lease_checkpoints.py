@@ -149,7 +149,7 @@ class LeaseCheckpointer:
             return False
         command = ApplierCommand(KIND_CHECKPOINTS, encode_checkpoints(checkpoints))
         try:
-            self._replica.propose_as_leader(command, done, valid)
+            self._replica.proposals.propose_as_leader(command, done, valid)
         except UnsupportedByCluster:
             return False
         return True

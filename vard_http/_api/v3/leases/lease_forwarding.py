@@ -110,7 +110,7 @@ class LeaseForwarder:
         """The next batch is sent early if this attempt succeeds."""
         self._closed = False
         self._loop = asyncio.get_running_loop()
-        replica.on_leader_change(self._leader_changed)
+        replica.leadership.add_observer(self._leader_changed)
 
     def submit(
         self,

@@ -247,7 +247,7 @@ class Lessor:
         if compact_to:
             with contextlib.suppress(UnsupportedByCluster):
                 command = self._command(pb.CompactionRequest(revision=compact_to))
-                self._replica.propose_as_leader(
+                self._replica.proposals.propose_as_leader(
                     command, lambda _: None, partial(self._may_change_data, term)
                 )
 
@@ -284,7 +284,7 @@ class Lessor:
 
         try:
             command = self._command(pb.LeaseRevokeRequest(ID=lease.id))
-            self._replica.propose_as_leader(command, done, still_expired)
+            self._replica.proposals.propose_as_leader(command, done, still_expired)
         except UnsupportedByCluster as error:
             done(error)
 
@@ -301,7 +301,7 @@ class Lessor:
         def confirmed(error: ReplicaError | None) -> None:
             done(error is None and self._current_term() is term)
 
-        self._replica.confirm_quorum(confirmed)
+        self._replica.requests.confirm_quorum(confirmed)
 
     def _current_term(self) -> _Term | None:
         """Returns the lessor's state for the current term, and creates it if necessary.

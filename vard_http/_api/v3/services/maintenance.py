@@ -170,7 +170,7 @@ class MaintenanceService(RpcService):
             raise errors.NOT_LEADER.error()
         if target not in replica.voters:
             raise _BAD_TRANSFEREE.error()
-        if target != replica.me and not await replica.transfer_leadership(target):
+        if target != replica.me and not await replica.leadership.transfer(target):
             raise errors.TIMED_OUT.error()
         return pb.Headed()
 

@@ -97,7 +97,7 @@ class _Snapshots(Situation):
         """The follower is applying a long entry, behind which others wait."""
         host = self.rng.choice(self.followers)
         puts = [pb.RequestOp(request_put=pb.PutRequest(b"long/%d" % n)) for n in range(30)]
-        handler = host.replica._handler
+        handler = host.replica.ready_handler
         with patch.object(host, "slice_ms", 30):
             await self.write(pb.TxnRequest([], puts))
             await self.world.moments.until(SLICE, seconds=0.3)

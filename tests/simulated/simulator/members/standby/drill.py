@@ -179,7 +179,7 @@ class Drill(Script):
         outcomes = []
         for command in outdated:
             entry = ApplierCommand(commands.KIND_STANDBY, commands.encode_standby_command(command))
-            host.process.call_soon(host.replica.propose_as_leader, entry, outcomes.append)
+            host.process.call_soon(host.replica.proposals.propose_as_leader, entry, outcomes.append)
         await until(lambda: len(outcomes) == len(outdated), seconds=PATIENCE_SECONDS)
         require(not any(outcomes), "the_standby_is_exact", outcomes)
 

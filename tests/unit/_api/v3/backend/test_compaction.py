@@ -37,7 +37,7 @@ def idle_replica(rows, clock=None):
             clean_up=lambda **_: None,
             history=SimpleNamespace(deletion_limits=DeletionLimits()),
         ),
-        submit_storage_job=lambda _, done: jobs.append(done),
+        disk=SimpleNamespace(submit_job=lambda _, done: jobs.append(done)),
         jobs=jobs,
     )
 

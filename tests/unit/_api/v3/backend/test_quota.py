@@ -47,7 +47,7 @@ class Members:
         """Exceeds the quota with two revisions of one key, and returns the second."""
         await put(self.leader, b"k", VALUE)
         revision = await put(self.leader, b"k", VALUE)
-        await self.follower.read_barrier()
+        await self.follower.requests.read_barrier()
         return revision
 
     async def compact(self, revision):
@@ -72,9 +72,9 @@ class Members:
 
     async def alarms(self):
         """Returns the alarms, once the follower has finished its earlier checks."""
-        await self.follower.read_barrier()
+        await self.follower.requests.read_barrier()
         await until(lambda: not self.follower.v3.store.revisions.size_includes_compacted)
-        await self.follower.read_barrier()
+        await self.follower.requests.read_barrier()
         return (await write(self.follower, pb.AlarmRequest())).alarms
 
 
@@ -127,7 +127,7 @@ async def test_a_write_that_does_not_fit_is_rejected_and_raises_the_alarm(member
 
 async def test_compacted_revisions_raise_no_alarm_before_they_are_swept(members):
     await members.compact(await members.put_twice())
-    await members.follower.read_barrier()
+    await members.follower.requests.read_barrier()
     members.quota.check_growth()
     assert await members.alarms() == []
 
@@ -135,7 +135,7 @@ async def test_compacted_revisions_raise_no_alarm_before_they_are_swept(members)
 async def test_the_alarm_follows_a_compaction_that_has_freed_too_little(members):
     await put(members.leader, b"other", VALUE)
     await members.compact(await members.put_twice())
-    await members.follower.read_barrier()
+    await members.follower.requests.read_barrier()
     members.quota.check_growth()
     assert await members.alarms() == [pb.AlarmMember(members.follower.me, pb.AlarmType.NOSPACE)]
 

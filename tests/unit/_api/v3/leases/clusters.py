@@ -38,7 +38,7 @@ class Member:
         self.clock = AdjustableClock()
         storage = new_storage(directory / str(number), number, size)
         self.replica = make_replica(storage, network, settings=NO_ELECTIONS, clock=self.clock)
-        self.confirm_quorum = self.replica.confirm_quorum
+        self.confirm_quorum = self.replica.requests.confirm_quorum
         self.host = V3Backend(self.replica, 1 << 20, 1 << 30, MemoryBudget())
         self.lessor = Lessor(self.replica, None)
         self.forwarder = LeaseForwarder(
@@ -122,5 +122,5 @@ async def elect(member, replaced, network=None):
     await until(lambda: member.replica.applied == replaced.replica.raft.state.log.last_index)
     if network is not None:
         network.cut = {replaced.replica.me}
-    member.replica.receive(replaced.replica.me, TimeoutNow(member.replica.term))
+    member.replica.raft_loop.receive(replaced.replica.me, TimeoutNow(member.replica.term))
     await until(lambda: member.replica.is_ready_leader)

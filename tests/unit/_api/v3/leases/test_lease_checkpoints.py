@@ -111,7 +111,7 @@ async def test_a_restarted_leader_ignores_a_checkpoint_that_its_log_has_cleared(
 
     def during_write():
         # A peer's message and a proposal make the first commit of the term wait for another write.
-        replica.receive(2, ReadIndex(1))
+        replica.raft_loop.receive(2, ReadIndex(1))
         propose(replica)
         restarted.prepare_grant()
 

@@ -35,7 +35,7 @@ class Follower:
             ),
             is_leader=False,
             leader=2,
-            on_leader_change=self._observers.append,
+            leadership=SimpleNamespace(add_observer=self._observers.append),
         )
         self._forwarder = LeaseForwarder(self._replica, None, send_queries)
         self.close = self._forwarder.close

@@ -81,7 +81,9 @@ async def test_a_deposed_leader_neither_confirms_nor_revokes(tmp_path):
 async def test_a_leader_renews_nothing_if_its_quorum_round_times_out(tmp_path):
     async with cluster(tmp_path) as (_, first, _, _):
         await first.grant(7, 20)
-        first.replica.confirm_quorum = lambda done: done(ReplicaError(b"request timed out"))
+        first.replica.requests.confirm_quorum = lambda done: done(
+            ReplicaError(b"request timed out")
+        )
         assert await first.resolve(RENEW) is None
 
 
@@ -90,7 +92,7 @@ async def test_a_leaders_proposal_does_not_survive_into_its_next_term(tmp_path):
         proposals = first.replica.proposals
         outcomes = []
         proposals._flush_leader_only = lambda: None  # No Ready cycle runs in between.
-        first.replica.propose_as_leader(put(), outcomes.append)
+        first.replica.proposals.propose_as_leader(put(), outcomes.append)
         await elect(second, first)
         await elect(first, second)
         del proposals._flush_leader_only
@@ -102,7 +104,7 @@ async def test_expiry_of_v2_keys_is_not_forwarded_to_the_next_leader(tmp_path):
     async with cluster(tmp_path) as (network, first, second, _):
         now = first.clock.time_ns()
         with_ttl = Set(now, b"/1/k", b"v", expires=now + 10**12)
-        await await_callback(partial(first.replica.propose, with_ttl))
+        await await_callback(partial(first.replica.proposals.propose, with_ttl))
         proposals = first.replica.proposals
         proposals.flush = lambda: None  # This happens during a leadership transfer.
         await until(lambda: bool(proposals.pending))
@@ -124,7 +126,7 @@ async def test_a_pause_without_an_election_does_not_count_against_leases(tmp_pat
 async def hold_rounds(leader):
     """Collects the leader's quorum rounds for the test to confirm, and waits for the first."""
     rounds = []
-    leader.replica.confirm_quorum = rounds.append
+    leader.replica.requests.confirm_quorum = rounds.append
     await until(lambda: bool(rounds))
     return rounds
 
@@ -134,7 +136,7 @@ async def test_leases_age_at_full_speed_while_slow_rounds_keep_completing(tmp_pa
         await leader.grant(7, 600)
         rounds = await hold_rounds(leader)
         await until(lambda: len(rounds) >= 10)
-        leader.replica.confirm_quorum = leader.confirm_quorum
+        leader.replica.requests.confirm_quorum = leader.confirm_quorum
         for confirmed in rounds[:10]:
             leader.clock.ahead += 0.4
             confirmed(None)
@@ -147,7 +149,7 @@ async def test_a_keepalive_in_time_saves_a_lease_that_expires_during_its_round(t
         await leader.grant(7, 600)
         rounds = await hold_rounds(leader)
         results = leader.resolve(RENEW)
-        leader.replica.confirm_quorum = leader.confirm_quorum
+        leader.replica.requests.confirm_quorum = leader.confirm_quorum
         leader.age_leases(601)
         rounds[0](None)  # This is the periodic check's round, which began before the keepalive.
         assert not leader.replica.proposals.pending
@@ -220,7 +222,7 @@ async def test_a_renewal_overtakes_a_revocation_that_is_not_appended_yet(tmp_pat
         await until(lambda: bool(proposals.pending))
         assert await leader.resolve(RENEW) == [600]
         del proposals._flush_leader_only
-        leader.replica.schedule()
+        leader.replica.scheduler.schedule()
         await until(lambda: not proposals.pending)
         assert leader.has(7)
         leader.age_leases(601)

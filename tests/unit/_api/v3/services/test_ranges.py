@@ -36,8 +36,8 @@ class Reader(Client):
     def __init__(self, server: GrpcServer, replica: ServerReplica) -> None:
         super().__init__(server=server)
         self.confirmations: list[ReadCallback] = []
-        self.real_read = replica.read
-        replica.read = lambda done, fail_on_leader_change=False: self.confirmations.append(done)
+        self.real_read = replica.requests.read
+        replica.requests.read = lambda done, **_: self.confirmations.append(done)
         self.stream = -1
 
     def calls(self, method: str, request: Message, count: int = 1) -> bytes:
@@ -110,12 +110,12 @@ async def test_a_write_before_the_confirmation_is_in_the_response(reader: Reader
 async def test_a_leader_change_fails_every_unconfirmed_range(
     reader: Reader, replica: ServerReplica
 ) -> None:
-    replica.read = reader.real_read
+    replica.requests.read = reader.real_read
     reader.send(reader.calls("KV/Range", LINEARIZABLE, 3))
     v2_errors = []
-    replica.read(v2_errors.append)
+    replica.requests.read(v2_errors.append)
     replica.leadership.record_change()
-    await replica.read_barrier()
+    await replica.requests.read_barrier()
     assert v2_errors == [None]
     reader.confirm()
     assert reader.transport.written.count(b"etcdserver: leader changed") == 3

@@ -327,7 +327,7 @@ async def test_the_digest_can_be_read_while_a_write_hangs(
     # Emptying the cache forces the digest to read from disk.
     rows._cache = ValueCache(0)
     disk_works = threading.Event()
-    hanging = asyncio.create_task(replica.run_storage_job(lambda: disk_works.wait(TIMEOUT_SECONDS)))
+    hanging = asyncio.create_task(replica.disk.run_job(lambda: disk_works.wait(TIMEOUT_SECONDS)))
     await until(lambda: replica.storage.worker.is_busy_in_other_thread)
     assert orjson.loads((await handler._state()).body)["digest"] == expected
     disk_works.set()

@@ -190,7 +190,7 @@ class RecoveringQuota(SpaceQuota):
 
     async def _await_decision(self, request: Message) -> StatusError | None:
         # A member that lags may not have applied the deletion that has made room.
-        await self._replica.read_barrier()
+        await self._replica.requests.read_barrier()
         while not self._allows(request, added_bytes(request)):
             full = next(filter(partial(self._exceeds, request=request), self._enforced), None)
             if full is None:
