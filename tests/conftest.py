@@ -19,6 +19,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import structlog
 from hypothesis import HealthCheck, settings
 
 from tests.harness.thread_switches import apply_switch_interval
@@ -115,6 +116,13 @@ def _tier_of(item):
     markers = [marker.name for node in item.listchain() for marker in node.own_markers]
     default = "smoke" if _folder_of(item) == "unit" else "slow"
     return next((name for name in reversed(markers) if name in TIERS), default)
+
+
+@pytest.fixture(autouse=True)
+def _no_lasting_log_setup():
+    """A test that runs the server's command in this process would take `caplog` from later ones."""
+    yield
+    structlog.reset_defaults()
 
 
 @pytest.fixture(autouse=True)

@@ -39,6 +39,11 @@ PREVIOUS_PATHS = {
 
 PREVIOUS_ATTRIBUTES = {
     "_replica.replica.Replica": {"ready_handler": "_handler", "writer": "_writer"},
+    "_replica.server_replica.ServerReplica": {
+        "incarnation_guard": "history_guard",
+        "incarnation_id": "history_id",
+    },
+    "raft.incarnation.IncarnationClaim": {"incarnation": "history"},
 }
 """By class: maps the present name of an attribute that the simulator reads to its earlier one."""
 

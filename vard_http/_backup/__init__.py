@@ -2,8 +2,9 @@
 
 command.py defines `vard-http backup`, `restore`, `inspect` and `import`. archive.py is the backup
 file format, etcd/ reads etcd's own files, and new_cluster.py turns either into a data directory.
-places/ stores and encrypts files, continuous/ ships the log, and recovery/ finds a state in them.
-online.py copies between running servers, with copy_v2.py (its rule is in ledger.py) and copy_v3.py.
+locations/ stores and encrypts files, continuous/ ships the log, and recovery/ finds a state in
+them. online.py copies between running servers, with copy_v2.py (its rule is in ledger.py) and
+copy_v3.py.
 
 Start with archive.py.
 """

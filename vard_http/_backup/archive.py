@@ -69,7 +69,7 @@ class Header(msgspec.Struct, frozen=True, omit_defaults=True):
     time_ns: int = 0
     timeline: int = 0
     estimated_bytes: int = 0
-    history_tag: int = 0
+    incarnation_tag: int = msgspec.field(default=0, name="history_tag")
     previous_ns: int = 0
     """A scheduled backup's member has begun no other since this time, which exposes a clone's."""
 
@@ -249,7 +249,7 @@ class Content(msgspec.Struct, frozen=True):
             self.term,
             self.store.index,
             self.revision,
-            history_tag=tag_of(self.machine.history_id.history),
+            incarnation_tag=tag_of(self.machine.incarnation_applier.incarnation),
         )
 
 

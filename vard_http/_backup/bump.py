@@ -76,7 +76,7 @@ def sufficient_amount(revision: int, amount: int, highest: int) -> int:
 def bump_above_location(
     content: Content, amount: int, source: Source, file: StoredFile | None
 ) -> Content:
-    """Works like `bump_revision`, but the result is above every revision in the source's place.
+    """Works like `bump_revision`, but the result is above every revision in the source's location.
 
     `file` is the single file that the content is from, if any. Other members may read a copy of it
     from another directory, so there the operator has to give all of them the larger amount.
@@ -86,7 +86,7 @@ def bump_above_location(
     highest, notes = _highest_revision(source, is_optional=file is not None)
     total = total_bump(content.revision, amount, highest)
     if total > amount:
-        found = f"{source.place.path()} has a backup of revision {highest}"
+        found = f"{source.location.path()} has a backup of revision {highest}"
         if file is not None:
             total = sufficient_amount(content.revision, amount, highest)
             raise TransferError(
@@ -98,7 +98,7 @@ def bump_above_location(
 
 
 def _highest_revision(source: Source, *, is_optional: bool) -> tuple[int, list[str]]:
-    """Returns the highest revision of any cluster in a place, and notes on what is unknown."""
+    """Returns the highest revision of any cluster in a location, and notes on what is unknown."""
     unknown = "--bump-revision cannot take {} into account"
     try:
         catalog = read_catalog(source)

@@ -9,7 +9,7 @@ from vard_http._api.http.service import Service
 from vard_http._api.v2.admin_access import require_administrator
 from vard_http._backup.archive import VERSIONS, Header, write_archive
 from vard_http._backup.locations.times import truncate_time
-from vard_http._backup.scheduled.preconditions import history_tag
+from vard_http._backup.scheduled.preconditions import incarnation_tag
 from vard_http._replica import ReplicaError, ServerReplica
 
 
@@ -54,7 +54,7 @@ async def backup_parts(
         time_ns=truncate_time(replica.clock.time_ns()),
         timeline=machine.backup.progress.timeline,
         estimated_bytes=machine.snapshot_bytes,
-        history_tag=history_tag(replica),
+        incarnation_tag=incarnation_tag(replica),
         previous_ns=previous_ns,
     )
     chunks = unless_replaced(replica, chain(machine.freeze(), machine.freeze_persistent()))

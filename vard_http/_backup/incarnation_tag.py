@@ -16,10 +16,10 @@ _TOP_BIT: Final = 1 << (_BITS - 1)
 _UNTAGGED_TIMELINE_BITS: Final = 48
 
 
-def tag_of(history: Incarnation | None) -> int:
-    if history is None or history.origin == "continued":
+def tag_of(incarnation: Incarnation | None) -> int:
+    if incarnation is None or incarnation.origin == "continued":
         return 0
-    return _TOP_BIT | history.id % _TOP_BIT
+    return _TOP_BIT | incarnation.id % _TOP_BIT
 
 
 def new_timeline_id(tag: int) -> int:

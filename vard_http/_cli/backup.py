@@ -17,9 +17,9 @@ from vard_http._backup.download import download_backup
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd import read_data_directory
 from vard_http._backup.etcd.apply_rules import Release, parse_release
-from vard_http._backup.locations.address import is_url, locate, require_no_hidden_place
+from vard_http._backup.locations.address import is_url, locate, require_no_hidden_location
 from vard_http._backup.locations.encryption import Identities, Recipients
-from vard_http._backup.locations.location import Place, StoredFile
+from vard_http._backup.locations.location import Location, StoredFile
 from vard_http._backup.locations.saving import file_address, save_backup
 from vard_http._backup.locations.transfer import Source
 from vard_http._backup.new_cluster import (
@@ -29,9 +29,9 @@ from vard_http._backup.new_cluster import (
     plan_cluster,
 )
 from vard_http._backup.options import ConnectionOptions, read_password
-from vard_http._backup.recovery.inspection import inspect_file, inspect_place
+from vard_http._backup.recovery.inspection import inspect_file, inspect_location
 from vard_http._backup.recovery.report_text import render_report
-from vard_http._backup.recovery.restore import read_file, read_place
+from vard_http._backup.recovery.restore import read_file, read_location
 from vard_http._backup.recovery.target import Target, describe_state
 from vard_http._backup.restore_options import restore_options
 from vard_http._backup.salvage import salvage_member
@@ -187,12 +187,12 @@ def restore(
     data_dir = data_dir or Path(f"{name}.vard")
     prepare_target(data_dir)
     identities = Identities(identity_files)
-    place, stored = _locate(file)
-    source = Source(place, identities)
+    location, stored = _locate(file)
+    source = Source(location, identities)
     if stored is None:
         target = Target(to_revision, to_time)
-        print_status(f"looking for {target} in {place.path()}")
-        content = read_place(source, target, cluster, data_dir)
+        print_status(f"looking for {target} in {location.path()}")
+        content = read_location(source, target, cluster, data_dir)
     elif to_time is not None or cluster:
         raise TransferError(
             f"--to-time and --cluster need a backup location, but {file} is a single file"
@@ -237,9 +237,9 @@ def inspect(
     missing. The newest state is rebuilt in $TMPDIR. `vard-http snapshot status` does the same.
     """
     identities = Identities(identity_files)
-    place, stored = _locate(address)
-    source = Source(place, identities)
-    reports = [inspect_file(source, stored)] if stored else inspect_place(source, cluster)
+    location, stored = _locate(address)
+    source = Source(location, identities)
+    reports = [inspect_file(source, stored)] if stored else inspect_location(source, cluster)
     problems = [problem for report in reports for problem in report.problems]
     if as_json or write_out == "json":
         document = msgspec.to_builtins(reports[0] if stored else {"backups": reports})
@@ -323,11 +323,11 @@ def import_(
     raise click.UsageError("give --from and --to, or --data-dir and --into")
 
 
-def _locate(address: str) -> tuple[Place, StoredFile | None]:
-    place, stored = locate(address)
+def _locate(address: str) -> tuple[Location, StoredFile | None]:
+    location, stored = locate(address)
     if stored is not None:
-        require_no_hidden_place(address)
-    return place, stored
+        require_no_hidden_location(address)
+    return location, stored
 
 
 def _create_member(

@@ -84,15 +84,15 @@ class LossDetector:
             # A forced start may be the remedy, and must then know of one without the flag.
             self._store(self._notes)
             raise
-        self.note_history()
+        self.note_incarnation()
 
-    def note_history(self) -> None:
+    def note_incarnation(self) -> None:
         """Records the incarnation in the notes, and drops obsolete ones.
 
         A repair needs the incarnation even if the database is damaged.
         """
         notes = self._notes
-        incarnation = self._replica.history_guard.claim().history
+        incarnation = self._replica.incarnation_guard.claim().incarnation
         is_needed = (
             notes != Notes()
             or (self._flags.auto_rejoin and incarnation is not None)
@@ -249,7 +249,7 @@ class LossDetector:
             acknowledged = max(report.acknowledged_by(local.member_id) for report in related)
             cause = describe_loss(outcome.proof, local, acknowledged)
             verdict = replace(self._verdict(cause, acknowledged), survivor=outcome.survivor)
-            self._store(Notes(local.claim.history, verdict))
+            self._store(Notes(local.claim.incarnation, verdict))
         flags = self._flags
         return DataLost(
             verdict.cause, local.member_id, flags.name, flags.peer_urls, verdict.survivor
@@ -258,11 +258,11 @@ class LossDetector:
     def _stop(self, outcome: Exit, local: Data, reports: Reports) -> StartError:
         self._replica.halt()
         if outcome.is_final and outcome.cause is Cause.SUPERSEDED:
-            forced = responses(reports)[outcome.peers[0]].claim.history
-            self._store(Notes(local.claim.history, superseded_by=forced))
+            forced = responses(reports)[outcome.peers[0]].claim.incarnation
+            self._store(Notes(local.claim.incarnation, superseded_by=forced))
         elif outcome.is_final:
             verdict = self._verdict("other members have committed different entries")
-            self._store(Notes(local.claim.history, replace(verdict, has_diverged=True)))
+            self._store(Notes(local.claim.incarnation, replace(verdict, has_diverged=True)))
         return exit_error(outcome, local, self._flags, reports)
 
     def _verdict(self, cause: str, acknowledged: int = 0) -> OutdatedNote:

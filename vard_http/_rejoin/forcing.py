@@ -40,11 +40,11 @@ def may_force(
     local = DataToForce(
         cluster_id=format_id(me.cluster_id),
         member_id=format_id(me.node_id),
-        claim=IncarnationClaim(logged.history),
+        claim=IncarnationClaim(logged.incarnation),
         members=[list_member(member, voters=()) for member in logged.members.values()],
         last_entry=logged.last_entry,
         was_flag_set=bool(
-            flags and read_notes(Path(flags.data_dir)).had_force_flag(logged.history)
+            flags and read_notes(Path(flags.data_dir)).had_force_flag(logged.incarnation)
         ),
     )
     warnings = threads.run_blocking(_find_objections(local, flags or Flags(), make_context))

@@ -13,7 +13,7 @@ from vard_http._rejoin.start.facts import (
     NoData,
 )
 from vard_http._rejoin.start.outcomes import Cause, Exit, Proof, Reason
-from vard_http._replica.cluster.incarnation import describe_history, describe_peers
+from vard_http._replica.cluster.incarnation import describe_incarnation, describe_peers
 from vard_http._replica.errors import OtherIncarnation, StartError, add_command
 from vard_http._storage.notes import NOTES
 
@@ -69,7 +69,7 @@ _TEXTS: Final = {
         " this one lacks; remove that setting, and repair their disks, which hang or are full. To"
         f" abandon those writes, stop the others, {_FORCE_AGAIN}"
     ),
-    Cause.OTHER_HISTORY: (
+    Cause.OTHER_INCARNATION: (
         "this member has data of {ours}, but {theirs}; it accepts only its own incarnation"
     ),
     Cause.DIVERGED: (
@@ -167,14 +167,13 @@ def exit_error(outcome: Exit, local: Local, flags: Flags, reports: Reports) -> S
                 " which needs a quorum, first remove the member that has it now, if any, and run"
                 f" `vardctl member update {owner.id} URL`"
             )
-        case Cause.OTHER_HISTORY, _:
+        case Cause.OTHER_INCARNATION, _:
             return OtherIncarnation(flags.data_dir, ours, theirs)
         case Cause.RESTORED_BESIDE_CLUSTER, _:
             return OtherIncarnation(flags.data_dir, "a restored backup", theirs)
         case Cause.SUPERSEDED, Data(superseded_by=stored):
-            theirs = (
-                f"{theirs or f'there is {describe_history(stored)}'}, which has removed this member"
-            )
+            theirs = theirs or f"there is {describe_incarnation(stored)}"
+            theirs += ", which has removed this member"
             go_back = (
                 f"stop the members of that incarnation, delete {NOTES} on those of this one, and"
                 " start them"
@@ -227,11 +226,13 @@ def _backup_command(flags: Flags) -> str:
 
 
 def _ours(local: Local) -> str:
-    return describe_history(local.history if isinstance(local, NoData) else local.claim.history)
+    return describe_incarnation(
+        local.incarnation if isinstance(local, NoData) else local.claim.incarnation
+    )
 
 
 def _theirs(reason: Reason, reports: Reports) -> str:
     peers = responses(reports).items()
     return describe_peers(
-        {url: report.claim.history for url, report in peers if url in reason.peers}
+        {url: report.claim.incarnation for url, report in peers if url in reason.peers}
     )

@@ -17,7 +17,7 @@ from vard_http._rejoin.report import (
 from vard_http._rejoin.start.facts import Data, Flags, LogFacts
 from vard_http._replica import ServerReplica
 from vard_http._replica.cluster.logged import read_logged
-from vard_http._statemachine import Member
+from vard_http._statemachine import MemberRecord
 from vard_http._storage.notes import Notes, OutdatedNote
 from vard_http.raft import NORMAL
 from vard_http.raft.state import State
@@ -41,7 +41,9 @@ def read_flags(config: Config) -> Flags:
     )
 
 
-def list_member(member: Member, voters: Collection[int], acknowledged: int = 0) -> ListedMember:
+def list_member(
+    member: MemberRecord, voters: Collection[int], acknowledged: int = 0
+) -> ListedMember:
     return ListedMember(
         format_id(member.id),
         member.peer_urls,
@@ -62,7 +64,7 @@ def read_data(
     `committed` is `last_committed` from before the reports were asked for.
     """
     state = replica.raft.state
-    claim = replica.history_guard.claim()
+    claim = replica.incarnation_guard.claim()
     members = read_logged(replica).members
     verdict = _valid_verdict(replica, notes, members.get(replica.me))
     indexes = {
@@ -80,23 +82,25 @@ def read_data(
             has_conflict=state.has_conflict,
         ),
         is_new=state.current_term == BOOTSTRAP_TERM and not state.snapshot.index,
-        is_restored=replica.history_guard.is_restored,
+        is_restored=replica.incarnation_guard.is_restored,
         has_started_raft=replica.has_started,
         is_serving=replica.published.done(),
-        superseded_by=notes.superseded_by if claim.history == notes.history else None,
+        superseded_by=notes.superseded_by if claim.incarnation == notes.incarnation else None,
         was_outdated=verdict is not None and not verdict.has_diverged,
         had_diverged=verdict is not None and verdict.has_diverged,
     )
 
 
-def _valid_verdict(replica: ServerReplica, notes: Notes, me: Member | None) -> OutdatedNote | None:
+def _valid_verdict(
+    replica: ServerReplica, notes: Notes, me: MemberRecord | None
+) -> OutdatedNote | None:
     verdict = notes.verdict
     if verdict is None:
         return None
-    claim = replica.history_guard.claim()
+    claim = replica.incarnation_guard.claim()
     is_same_data = (
         (verdict.cluster_id, verdict.member_id) == (replica.cluster_id, replica.me)
-        and claim.history in (notes.history, None)  # --force-new-cluster begins another.
+        and claim.incarnation in (notes.incarnation, None)  # --force-new-cluster begins another.
         and replica.raft.state.log.last_index < verdict.required_index
     )
     # A leader of 0.8 reports no first run, and 0.9.0 took that for another process's.

@@ -162,7 +162,7 @@ class Repair:
             local = NoData(
                 new_cluster_id=port.report.cluster_id if port.report.is_pristine else None,
                 own_urls=await self._learn_urls(reports),
-                history=self._former_incarnation(),
+                incarnation=self._former_incarnation(),
                 backups=self._backups,
                 is_dialed=is_dialed,
                 trusts_minority=self._has_waited(reports) and not has_had_data,
@@ -212,12 +212,12 @@ class Repair:
         if not exists(self._data_dir):
             return None
         try:
-            return read_notes(self._data_dir).history
+            return read_notes(self._data_dir).incarnation
         except StorageDamaged as error:
             if self._known_notes is None:
                 # The files must not give way to an unknown cluster, so no repair can help.
                 raise StorageError(str(error)) from error
-            return self._known_notes.history
+            return self._known_notes.incarnation
 
     async def _wait(self, cause: Cause, reason: str) -> None:
         request = self._request_addition

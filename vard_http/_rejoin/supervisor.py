@@ -28,7 +28,7 @@ from vard_http._replica import MembershipError, ReplicaError, ServerReplica
 from vard_http._replica.cluster.join import SslContextFactory
 from vard_http._replica.cluster.logged import read_logged
 from vard_http._replica.cluster.succession import predecessors, rejoining
-from vard_http._statemachine import Member
+from vard_http._statemachine import MemberRecord
 from vard_http._util.logger import Logger
 from vard_http.raft import Raft
 
@@ -135,7 +135,7 @@ class Supervisor:
             is_duplicate=is_duplicate,
             member_id=format_id(replica.me),
             last_entry=(raft_log.last_term, raft_log.last_index),
-            claim=replica.history_guard.claim(),
+            claim=replica.incarnation_guard.claim(),
             term=replica.term,
             committed=tuple(digests(self._raft.state, compared)),
             has_force_flag=self._has_force_flag,
@@ -168,7 +168,7 @@ class Supervisor:
         elif found.members or found.token != token:
             raise MembershipError(f"another process responds at this member's URL, {url}")
 
-    def _listed(self, member: Member) -> ListedMember:
+    def _listed(self, member: MemberRecord) -> ListedMember:
         return list_member(member, self._replica.voters, self._acknowledged.get(member.id, 0))
 
     def _record_acknowledgements(self) -> None:
@@ -193,7 +193,7 @@ class Supervisor:
                 except MembershipError as error:
                     log.warning("a step failed and will be repeated", cause=str(error))
 
-    async def _advance(self, successor: Member) -> None:
+    async def _advance(self, successor: MemberRecord) -> None:
         cluster = self._replica.cluster
         old = next(predecessors(cluster, successor), None)
         if old is not None and old in cluster.members:

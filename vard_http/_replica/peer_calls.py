@@ -117,13 +117,13 @@ class PeerCalls:
         client: HttpClient,
         cluster_id: int,
         me: int,
-        get_history_id: Callable[[], int],
+        get_incarnation_id: Callable[[], int],
         urls_of: Callable[[int], Sequence[str]],
     ) -> None:
         self._client = client
         self._cluster_id = cluster_id
         self._me = me
-        self._get_history_id = get_history_id
+        self._get_incarnation_id = get_incarnation_id
         self._urls_of = urls_of
         self._pending: list[bytes] = []
 
@@ -178,7 +178,7 @@ class PeerCalls:
     def _address(self, member: int) -> list[tuple[str, str]]:
         ids = {
             "x-etcd-cluster-id": self._cluster_id,
-            "x-vard-history-id": self._get_history_id(),
+            "x-vard-history-id": self._get_incarnation_id(),
             "x-raft-to": member,
         }
         return [(name, f"{value:x}") for name, value in ids.items() if value]

@@ -75,16 +75,16 @@ class ServerReplica(Replica[ServerMachine]):
         return self.machine.supports(kind)
 
     @cached_property
-    def history_guard(self) -> IncarnationGuard:
+    def incarnation_guard(self) -> IncarnationGuard:
         return IncarnationGuard(self)
 
     @property
-    def history_id(self) -> int:
+    def incarnation_id(self) -> int:
         """Returns the ID of the cluster's incarnation, or 0 until that is committed.
 
         A restored or forced cluster never has the ID of its origin.
         """
-        own_incarnation = self.history_guard.claim().history
+        own_incarnation = self.incarnation_guard.claim().incarnation
         return 0 if own_incarnation is None else own_incarnation.id
 
     @cached_property
@@ -94,7 +94,7 @@ class ServerReplica(Replica[ServerMachine]):
             return () if listed is None else listed.peer_urls
 
         client = self.transport.http
-        return PeerCalls(client, self.cluster_id, self.me, lambda: self.history_id, urls_of)
+        return PeerCalls(client, self.cluster_id, self.me, lambda: self.incarnation_id, urls_of)
 
     async def compare_clocks(self) -> None:
         """Keeps `peer_clocks` up to date from when this member is published, until cancelled."""
@@ -120,7 +120,7 @@ class ServerReplica(Replica[ServerMachine]):
         """
         source = handshake.source
         cluster = self.machine.cluster
-        ours = self.history_guard.claim_for(handshake)
+        ours = self.incarnation_guard.claim_for(handshake)
         link = (source, bool(handshake.stream))
         last = self._accepted.get(link)
         if last is not None and last[0] is handshake and last[1] is cluster and last[2] is ours:
@@ -128,13 +128,13 @@ class ServerReplica(Replica[ServerMachine]):
             return
         # This comes first: a removal in another incarnation must not make the peer drop its data.
         if handshake.cluster_id == self.cluster_id:
-            self.history_guard.check_peer(handshake)
+            self.incarnation_guard.check_peer(handshake)
         super().accept_peer(handshake, connection)
         if source in cluster.members and not handshake.is_offer:
             self._accepted[link] = (handshake, cluster, ours)
 
     def start(self) -> None:
-        self.transport.register_claim(self.history_guard.claim)
+        self.transport.register_claim(self.incarnation_guard.claim)
         self.quorum_check.register_calls(self.calls)
         super().start()
 

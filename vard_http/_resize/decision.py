@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Set
 from typing import NamedTuple
 
 from vard_http._resize.messages import NoReply, Replies, from_leader
-from vard_http._statemachine import Member
+from vard_http._statemachine import MemberRecord
 
 
 class RemoveMember(NamedTuple):
@@ -19,12 +19,12 @@ class Refuse(NamedTuple):
     reason: str
 
 
-def members_at(members: Collection[Member], urls: Set[str]) -> list[Member]:
+def members_at(members: Collection[MemberRecord], urls: Set[str]) -> list[MemberRecord]:
     return [member for member in members if not urls.isdisjoint(member.peer_urls)]
 
 
 def next_step(
-    members: Collection[Member],
+    members: Collection[MemberRecord],
     leaving_urls: Set[str],
     leader: int,
     healthy: Set[int],

@@ -18,13 +18,13 @@ from vard_http._backup import TransferError
 from vard_http._backup.continuous.service import ContinuousBackup
 from vard_http._backup.continuous.shipper import Schedule
 from vard_http._backup.endpoint import backup_parts
-from vard_http._backup.locations.address import is_url, open_place
+from vard_http._backup.locations.address import is_url, open_location
 from vard_http._backup.locations.encryption import Recipients
 from vard_http._backup.locations.transfer import Destination
 from vard_http._backup.scheduled.directory import BackupDirectory, BackupFile
 from vard_http._backup.scheduled.own_files import OwnFiles
 from vard_http._backup.scheduled.preconditions import (
-    history_tag,
+    incarnation_tag,
     require_current_data,
     require_space,
 )
@@ -53,11 +53,11 @@ MAX_RETRY_SECONDS: Final = 600.0
 
 
 def check_backup_settings(config: Config) -> None:
-    """Raises ConfigError for an invalid place or key, without accessing anything."""
+    """Raises ConfigError for an invalid location or key, without accessing anything."""
     if not config.backup_dir:
         return
     try:
-        open_place(config.backup_dir)
+        open_location(config.backup_dir)
     except TransferError as error:
         raise verification_error(f"--backup-dir: {error}") from None
     try:
@@ -82,8 +82,8 @@ def make_backups(
 
 
 def _destination(replica: ServerReplica, config: Config) -> Destination:
-    place = open_place(config.backup_dir, partial(require_space, replica))
-    return Destination(place, Recipients(config.backup_recipient))
+    location = open_location(config.backup_dir, partial(require_space, replica))
+    return Destination(location, Recipients(config.backup_recipient))
 
 
 class ScheduledBackups:
@@ -95,13 +95,13 @@ class ScheduledBackups:
         self._status = BackupStatus(config.backup_dir, config.backup_interval, continuous=False)
         self._room = Room(
             replica,
-            destination.place,
+            destination.location,
             self._status,
             config.backup_keep,
             lambda size: self._directory.free(size, self._now()),
         )
-        self._place = self._room.place
-        destination = destination._replace(place=self._place)
+        self._location = self._room.location
+        destination = destination._replace(location=self._location)
         self._own = OwnFiles(Path(config.data_dir))
         self._directory = BackupDirectory(
             destination, config.name, replica.me, replica.clock.monotonic, self._own
@@ -124,8 +124,8 @@ class ScheduledBackups:
             await self._find_newest()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._room.run())
-            await self._replica.history_guard.settled.wait()
-            self._directory.history_tag = history_tag(self._replica)
+            await self._replica.incarnation_guard.settled.wait()
+            self._directory.incarnation_tag = incarnation_tag(self._replica)
             await self._back_up_forever()
 
     async def _back_up_forever(self) -> None:
@@ -149,7 +149,7 @@ class ScheduledBackups:
             await self._find_newest()
             if not self._seconds_until_due():
                 self._newest = newest = await self._back_up()
-                log.info("backup written", path=self._place.path(newest.name), bytes=newest.size)
+                log.info("backup written", path=self._location.path(newest.name), bytes=newest.size)
             await self._rotate()
             await self._room.make()
         except Exception as error:
@@ -158,7 +158,7 @@ class ScheduledBackups:
             self._status.record_success("backup")
 
     async def _back_up(self) -> BackupFile:
-        """Returns a new backup once the place lists it as intact."""
+        """Returns a new backup once the location lists it as intact."""
         last = self._written
         is_replacement = last is not None and 0 <= self._now() - last.time_ns < self._interval_ns
         if last and is_replacement and not self._backoff.is_over:
@@ -170,7 +170,7 @@ class ScheduledBackups:
         self._written = written = await self._write()
         if is_replacement:
             self._backoff.record_replacement()
-        await self._verify(written, listing_pauses(self._place))
+        await self._verify(written, listing_pauses(self._location))
         return written
 
     async def _verify(self, file: BackupFile, pauses: Sequence[float]) -> None:
@@ -192,7 +192,7 @@ class ScheduledBackups:
         return self._status.metrics(self._now() - newest.time_ns, newest.time_ns, newest.size)
 
     async def _find_newest(self) -> None:
-        self._directory.history_tag = history_tag(self._replica)
+        self._directory.incarnation_tag = incarnation_tag(self._replica)
         try:
             self._newest = await threads.in_thread(self._directory.newest, self._now())
         except OSError:
@@ -202,7 +202,7 @@ class ScheduledBackups:
         for file in sorted(foreign - self._foreign):
             log.error(
                 "this member did not write a backup under its name",
-                path=self._place.path(file.name),
+                path=self._location.path(file.name),
             )
         self._foreign = foreign
         self._status.foreign_files = len(foreign)

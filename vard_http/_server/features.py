@@ -174,8 +174,8 @@ def rejoin(
     urls = [url for name in initial if name != config.name for url in initial[name]]
 
     async def establish_incarnation() -> None:
-        await replica.history_guard.establish()
-        detector.note_history()
+        await replica.incarnation_guard.establish()
+        detector.note_incarnation()
 
     return Feature(
         peer_methods={REJOIN_PATH: supervisor.handle},

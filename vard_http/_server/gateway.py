@@ -31,7 +31,7 @@ from vard_http._server.process import (
     unless_stopped,
 )
 from vard_http._server.routes import PROCESS_ROUTES, V2_ROUTES
-from vard_http._statemachine import Cluster, Member
+from vard_http._statemachine import Cluster, MemberRecord
 from vard_http._util.logger import Logger
 from vard_http._util.system import raise_open_file_limit
 from vard_http.client.transport.endpoints import Endpoints
@@ -135,7 +135,7 @@ def _gateway_cluster(config: Config) -> Cluster:
     members = {}
     for number, url in enumerate(config.advertise_client_urls or config.listen_client_urls):
         gateway_id = member_id([url], "gateway")
-        members[gateway_id] = Member(gateway_id, (url,), f"gateway-{number}", (url,))
+        members[gateway_id] = MemberRecord(gateway_id, (url,), f"gateway-{number}", (url,))
     major, minor, _ = config.claim_version.split(".", 2)
     return Cluster(members, version=f"{major}.{minor}.0")
 

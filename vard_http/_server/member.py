@@ -315,7 +315,7 @@ class Member:
         successor._former_peers = peers
         successor._doubt = str(error) if isinstance(error, StorageInDoubt) else ""
         if self._is_loaded:
-            successor._former_notes = Notes(self.replica.history_guard.claim().history)
+            successor._former_notes = Notes(self.replica.incarnation_guard.claim().incarnation)
         return successor
 
     def halt(self) -> None:
@@ -553,7 +553,7 @@ async def _wait_until_ready(
 ) -> None:
     """Waits until this member is published and v2's keys can be served. Raises StartError."""
     await asyncio.shield(replica.published)
-    await replica.history_guard.settled.wait()
+    await replica.incarnation_guard.settled.wait()
     if replica.voters != (replica.me,):
         await replica.peer_clocks.compared.wait()
     await wait_until_rejoined(replica)

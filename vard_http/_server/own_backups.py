@@ -18,7 +18,7 @@ from vard_http._backup import TransferError
 from vard_http._backup.archive import SUFFIX, ArchiveReader
 from vard_http._backup.continuous.pieces import FULL, parse_piece
 from vard_http._backup.locations import encryption
-from vard_http._backup.locations.address import locate, open_place
+from vard_http._backup.locations.address import locate, open_location
 from vard_http._backup.locations.location import StoredFile
 from vard_http._backup.locations.times import STAMP_PATTERN, format_time
 from vard_http._backup.locations.transfer import Source
@@ -49,9 +49,9 @@ def find_newer_backup(config: Config, cluster_id: str) -> Backups:
 
     Blocks. `cluster_id` is that of the flags.
     """
-    source = Source(open_place(config.backup_dir), encryption.Identities())
+    source = Source(open_location(config.backup_dir), encryption.Identities())
     try:
-        candidates = _newest_first(source.place.files())
+        candidates = _newest_first(source.location.files())
         own = (series for series in candidates if _may_be_own(source, series, config, cluster_id))
         newest = next(own, None)
     except NotADirectoryError:
@@ -60,7 +60,7 @@ def find_newer_backup(config: Config, cluster_id: str) -> Backups:
         return BackupsUnknown(f"it cannot be read ({error})")
     if newest is None:
         return NoNewerBackup()
-    path = source.place.path(newest.full_backup)
+    path = source.location.path(newest.full_backup)
     if config.initial_restore and _restore_reaches(config, newest, path):
         return NoNewerBackup()
     arguments = (
@@ -120,16 +120,16 @@ def _restore_reaches(config: Config, newest: _Series, path: str) -> bool:
     address = normpath(options["file"])
     if address == normpath(config.backup_dir):
         # Without --cluster, the command refuses to choose among several.
-        labels = (newest.timeline.label, newest.timeline.history) if newest.timeline else ()
+        labels = (newest.timeline.label, newest.timeline.incarnation) if newest.timeline else ()
         is_latest = options["to_revision"] is None and options["to_time"] is None
         return is_latest and options["cluster"] in ("", *labels)
     if address == normpath(path) and newest.timeline is None:
         return True
     with contextlib.suppress(TransferError, OSError):
-        place, file = locate(options["file"])
+        location, file = locate(options["file"])
         if file is not None:
             single = read_single(
-                Source(place, encryption.Identities(options["identity_files"])), file
+                Source(location, encryption.Identities(options["identity_files"])), file
             )
             return single.is_timed and single.time_ns >= newest.time_ns
     return False

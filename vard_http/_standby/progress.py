@@ -30,7 +30,7 @@ def stored_bound_ns(replica: ServerReplica) -> int:
     A seeding erases the time of the last verification. No copy is older than its cluster.
     """
     state = replica.mvcc.standby
-    incarnation = replica.machine.history_id.history
+    incarnation = replica.machine.incarnation_applier.incarnation
     return (state.verified_at_ns if state else 0) or (incarnation.time_ns if incarnation else 0)
 
 

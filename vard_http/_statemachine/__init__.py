@@ -16,7 +16,7 @@ from vard_http._statemachine.protocol import ChangeContext as ChangeContext
 from vard_http._statemachine.protocol import Cluster as Cluster
 from vard_http._statemachine.protocol import M as M
 from vard_http._statemachine.protocol import Machine as Machine
-from vard_http._statemachine.protocol import Member as Member
+from vard_http._statemachine.protocol import MemberRecord as MemberRecord
 from vard_http._statemachine.protocol import UnknownCommand as UnknownCommand
 from vard_http._statemachine.protocol import UnsupportedByCluster as UnsupportedByCluster
 from vard_http._statemachine.protocol import decode_change_context as decode_change_context

@@ -29,7 +29,7 @@ class IncarnationApplier:
     kinds = (KIND,)
 
     def __init__(self) -> None:
-        self.history: Incarnation | None = None
+        self.incarnation: Incarnation | None = None
         self.is_confirmed = False
 
     @property
@@ -42,17 +42,19 @@ class IncarnationApplier:
     def apply(self, index: int, kind: str, body: bytes) -> int:
         incarnation = decode(body)
         if incarnation.index:
-            self.history = incarnation
+            self.incarnation = incarnation
             self.is_confirmed = True
-        elif self.history is None:
-            self.history = msgspec.structs.replace(incarnation, index=index)
+        elif self.incarnation is None:
+            self.incarnation = msgspec.structs.replace(incarnation, index=index)
         return index
 
     def freeze(self) -> Iterator[bytes]:
-        return iter([] if self.history is None else [encode((self.history, self.is_confirmed))])
+        return iter(
+            [] if self.incarnation is None else [encode((self.incarnation, self.is_confirmed))]
+        )
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        self.history, self.is_confirmed = next(map(_decode_chunk, chunks), (None, False))
+        self.incarnation, self.is_confirmed = next(map(_decode_chunk, chunks), (None, False))
 
     def digest(self) -> Iterator[str]:
         """Yields an empty digest, because the ID is not data: an exact restore has another one."""

@@ -8,7 +8,7 @@
 | `key_history` | `by`: a v2 command with its author | its own chunks |
 | `purges` | `history purge` | one chunk, after the first purge |
 | `backup_progress` | `backup progress` | one chunk, once a continuous backup has run |
-| `history_id` | `history id` | one chunk, once the incarnation has an ID |
+| `incarnation_applier` | `history id` | one chunk, once the incarnation has an ID |
 | v3 store (`statemachine/mvcc/`) | several kinds; see `appliers` | its own chunks; see `appliers` |
 
 `sync` carries the leader's time. It is the only command that makes v2 keys expire.
@@ -115,11 +115,11 @@ class ServerMachine:
         histories = [applier for applier in appliers if isinstance(applier, KeyHistoryApplier)]
         self._v3 = next((each for each in appliers if isinstance(each, V3Applier)), None)
         self.backup = BackupProgressApplier()
-        self.history_id = IncarnationApplier()
+        self.incarnation_applier = IncarnationApplier()
         self.appliers: tuple[Applier, ...] = (
             *appliers,
             *(PurgeApplier(self.store, applier.changes) for applier in histories),
-            *((self.backup, self.history_id) if self._v3 else ()),
+            *((self.backup, self.incarnation_applier) if self._v3 else ()),
         )
         self._by_kind = {kind: applier for applier in self.appliers for kind in applier.kinds}
         self.cluster: Cluster = read_cluster(self.store)

@@ -12,7 +12,7 @@ import orjson
 from msgspec.structs import replace
 
 from vard_http._config.identity import format_id
-from vard_http._statemachine.protocol import Cluster, Member, decode_change_context
+from vard_http._statemachine.protocol import Cluster, MemberRecord, decode_change_context
 from vard_http._statemachine.v2 import Directory, Node, Store, StoreError
 from vard_http.raft import Change
 
@@ -65,17 +65,17 @@ def _children(node: Node | Directory | None) -> Mapping[bytes, Node | Directory]
     return node.children if isinstance(node, Directory) else {}
 
 
-def _parse_members(members: Mapping[bytes, Node | Directory]) -> Iterable[tuple[int, Member]]:
+def _parse_members(members: Mapping[bytes, Node | Directory]) -> Iterable[tuple[int, MemberRecord]]:
     for name, node in members.items():
         raft = _json(_children(node).get(b"raftAttributes"))
         if not raft:
             continue  # A member has published its attributes just after its removal.
         urls = tuple(raft.get("peerURLs") or ())
-        member = Member(int(name, 16), urls, learner=raft.get("isLearner", False))
+        member = MemberRecord(int(name, 16), urls, learner=raft.get("isLearner", False))
         yield member.id, with_attributes(member, _value(_children(node).get(b"attributes")))
 
 
-def with_attributes(member: Member, value: bytes | None) -> Member:
+def with_attributes(member: MemberRecord, value: bytes | None) -> MemberRecord:
     """Returns `member` with the attributes that it has published, such as its name.
 
     `value` is a result of `attributes`, or None if the member has not published yet.

@@ -24,7 +24,7 @@ UNFINISHED: Final = object()
 """`Machine.apply` returns this until it has applied the last slice of a long command."""
 
 
-class Member(msgspec.Struct, frozen=True):
+class MemberRecord(msgspec.Struct, frozen=True):
     """Describes one server. `name` and `client_urls` are empty until its first start.
 
     A `learner` receives the log but has no vote until it is promoted. `commands` lists the command
@@ -52,13 +52,13 @@ class Cluster(msgspec.Struct, frozen=True):
     change, and identifies the same membership on all members.
     """
 
-    members: Mapping[int, Member] = {}
+    members: Mapping[int, MemberRecord] = {}
     removed: frozenset[int] = frozenset()
     version: str | None = None
     changed_at: int = 0
 
     @property
-    def voters(self) -> Sequence[Member]:
+    def voters(self) -> Sequence[MemberRecord]:
         """Returns the members that are not learners."""
         return [member for member in self.members.values() if not member.learner]
 

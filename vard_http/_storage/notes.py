@@ -35,20 +35,20 @@ class OutdatedNote(msgspec.Struct, frozen=True):
 
 
 class Notes(msgspec.Struct, frozen=True, omit_defaults=True):
-    history: Incarnation | None = None
+    incarnation: Incarnation | None = msgspec.field(default=None, name="history")
     verdict: OutdatedNote | None = None
     superseded_by: Incarnation | None = None
     """The incarnation of a forced cluster that has removed this member."""
     force_flag: bool | None = None
     """Whether the last start had --force-new-cluster. 0.9 does not record it."""
 
-    def had_force_flag(self, history: Incarnation | None) -> bool:
+    def had_force_flag(self, incarnation: Incarnation | None) -> bool:
         """Returns whether the last start had --force-new-cluster.
 
         A forced incarnation implies the flag, until a start of it without the flag is noted.
         """
-        if history is not None and history.origin == "forced":
-            return history != self.history or self.force_flag is not False
+        if incarnation is not None and incarnation.origin == "forced":
+            return incarnation != self.incarnation or self.force_flag is not False
         return bool(self.force_flag)
 
 

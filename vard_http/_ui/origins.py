@@ -11,7 +11,7 @@ from typing import Final
 from vard_http._api.common.request import Headers
 from vard_http._config.urls import is_ip
 from vard_http._gocompat.urls import without_port
-from vard_http._statemachine import Member
+from vard_http._statemachine import MemberRecord
 
 CSRF_HEADER: Final = b"x-vard-ui"
 """A form cannot send this header, and a script from another origin needs a preflight for it."""
@@ -35,7 +35,7 @@ class OriginPolicy:
     may belong to an attacker who has pointed it at this member (DNS rebinding).
     """
 
-    def __init__(self, members: Iterable[Member], hosts: Collection[bytes]) -> None:
+    def __init__(self, members: Iterable[MemberRecord], hosts: Collection[bytes]) -> None:
         matches = [_URL.fullmatch(url) for member in members for url in member.client_urls]
         urls = [match.group(1, 2, 3) for match in matches if match is not None]
         self.connectable = tuple(sorted({match[0] for match in matches if match is not None}))

@@ -29,11 +29,11 @@ class IncarnationClaim(msgspec.Struct, frozen=True, omit_defaults=True):
     The default conflicts with no other claim.
     """
 
-    history: Incarnation | None = None
+    incarnation: Incarnation | None = msgspec.field(default=None, name="history")
     committed_without_id: Number = 0
-    """Without `history`: the log is committed up to here, and has no ID so far."""
+    """Without `incarnation`: the log is committed up to here, and has no ID so far."""
     predates_ids: bool = False
-    """Without `history`: a version that has no such IDs has taken part in the log."""
+    """Without `incarnation`: a version that has no such IDs has taken part in the log."""
     first_run: Number = 0
     """A random number, if the process has started on a directory that had never taken part."""
 
@@ -42,13 +42,13 @@ class IncarnationClaim(msgspec.Struct, frozen=True, omit_defaults=True):
 
         A member that merely lags has no conflict, however old its claim is.
         """
-        return self._excludes(other.history) or other._excludes(self.history)
+        return self._excludes(other.incarnation) or other._excludes(self.incarnation)
 
     def _excludes(self, incarnation: Incarnation | None) -> bool:
         if incarnation is None:
             return False
-        if self.history is not None:
-            return self.history.id != incarnation.id
+        if self.incarnation is not None:
+            return self.incarnation.id != incarnation.id
         if self.predates_ids and incarnation.origin != "continued":
             return True
         return 0 < incarnation.index <= self.committed_without_id

@@ -31,14 +31,14 @@ def clock(monkeypatch):
 
 
 @pytest.fixture
-def place(tmp_path):
-    return tmp_path / "place"
+def location(tmp_path):
+    return tmp_path / "location"
 
 
 @pytest.fixture
-def member(place, tmp_path):
+def member(location, tmp_path):
     def member(name="data", **settings):
-        defaults = {"backup_dir": place, "backup_continuous": True}
+        defaults = {"backup_dir": location, "backup_continuous": True}
         return Server(data_dir=tmp_path / name, **defaults | settings)
 
     return member

@@ -40,8 +40,8 @@ from tests.harness.servers.processes import start_server
 from tests.harness.servers.transfers import cluster_created_by, run
 from tests.harness.waiting import wait_until
 from vard_http._backup.download import NoBackupEndpoint
-from vard_http._backup.locations import s3 as s3_place
-from vard_http._backup.locations.address import open_place
+from vard_http._backup.locations import s3 as s3_location
+from vard_http._backup.locations.address import open_location
 from vard_http._backup.locations.encryption import Recipients
 from vard_http._backup.locations.s3 import PART_BYTES
 from vard_http._backup.locations.transfer import Destination
@@ -67,10 +67,10 @@ def s3():
 
 @pytest.mark.ci
 def test_a_cluster_comes_back_from_an_encrypted_bucket(s3, tmp_path):
-    place = f"{URL}/a b/continuous"
+    location = f"{URL}/a b/continuous"
     flags = [f"--backup-recipient={new_key(tmp_path / name)}" for name in ("one", "two")]
     with running_cluster(
-        "vard", 3, [*flags, f"--backup-dir={place}", "--backup-continuous"]
+        "vard", 3, [*flags, f"--backup-dir={location}", "--backup-continuous"]
     ) as old:
         wait_until_shipped(old.leader().endpoint.client_url)
         revision = v3.put(old.leader(), "k", "good value")
@@ -78,18 +78,18 @@ def test_a_cluster_comes_back_from_an_encrypted_bucket(s3, tmp_path):
         leader = old.leader()
         v3.put(leader, "k", "mistake")
         wait_until_shipped(leader.endpoint.client_url)
-    bucket = open_place(place)
+    bucket = open_location(location)
     plain = b""
     for file in bucket.files():
         stored = bucket.open(file.name).read()
         assert b"good value" not in stored
         plain += subprocess.check_output(["age", "-d", "-i", tmp_path / "one"], input=stored)
     assert b"good value" in plain
-    (report,) = inspect(place)["backups"]
+    (report,) = inspect(location)["backups"]
     assert (report["revision"], report["verified"], len(report["restorable"])) == (3, False, 1)
     options = ["--identity", tmp_path / "two", "--to-revision", revision]
     options += ["--bump-revision=1000", "--mark-compacted"]
-    with cluster_created_by(3, "restore", place, *options) as new:
+    with cluster_created_by(3, "restore", location, *options) as new:
         assert [v3.get(server, "k") for server in new.servers] == ["good value"] * 3
         assert v3.put(new.leader(), "k", "next") == revision + 1001
 
@@ -115,23 +115,23 @@ def test_an_interrupted_upload_leaves_nothing(is_encrypted, s3, tmp_path):
         yield bytes(2 * PART_BYTES)
         raise TimeoutError
 
-    place = open_place(f"{URL}/interrupted")
+    location = open_location(f"{URL}/interrupted")
     recipients = Recipients([new_key(tmp_path / "key")] if is_encrypted else [])
     with pytest.raises(TimeoutError):
-        Destination(place, recipients).store("file", parts())
-    assert not any(place.files())
+        Destination(location, recipients).store("file", parts())
+    assert not any(location.files())
     assert not s3.list_multipart_uploads(Bucket=BUCKET).get("Uploads")
 
 
 def test_only_own_unfinished_uploads_are_discarded(s3):
-    place = open_place(f"{URL}/killed")
+    location = open_location(f"{URL}/killed")
     data = os.urandom(PART_BYTES + 1)
-    uploads = {name: place.create(name) for name in ("ours-1", "theirs-1")}
+    uploads = {name: location.create(name) for name in ("ours-1", "theirs-1")}
     for upload in uploads.values():
         upload.write(data)
-    place.discard_unfinished("ours-")
+    location.discard_unfinished("ours-")
     uploads["theirs-1"].publish()
-    assert place.open("theirs-1").read() == data
+    assert location.open("theirs-1").read() == data
     assert not s3.list_multipart_uploads(Bucket=BUCKET).get("Uploads")
 
 
@@ -169,30 +169,30 @@ def test_the_manuals_policy_is_enough(s3, member, monkeypatch):
         return "AccessDenied"
 
     reject_requests(monkeypatch, error_code)
-    place = f"{URL}/PREFIX"
-    with member(backup_dir=place, backup_interval="100ms", backup_keep=1) as server:
+    location = f"{URL}/PREFIX"
+    with member(backup_dir=location, backup_interval="100ms", backup_keep=1) as server:
         ship(server, "ab")
-        wait_until(lambda: not any("-r1-" in file.name for file in open_place(place).files()))
-        run("backup", "--endpoint", server.endpoint, place)
+        wait_until(lambda: not any("-r1-" in file.name for file in open_location(location).files()))
+        run("backup", "--endpoint", server.endpoint, location)
         assert not metric(server.endpoint, "failures_total")
     is_reader = True
-    assert keys(place) == "ab"
-    assert all(report["verified"] for report in inspect(place)["backups"])
+    assert keys(location) == "ab"
+    assert all(report["verified"] for report in inspect(location)["backups"])
     assert "AccessDenied" in rejection(f"{URL}/other")
 
 
-def test_a_manual_backup_does_not_take_the_name_of_a_place(s3, member):
-    place = f"{URL}/prod.example"
+def test_a_manual_backup_does_not_take_the_name_of_a_location(s3, member):
+    location = f"{URL}/prod.example"
     with member(backup_dir="", backup_continuous=False) as server:
-        assert f"{place}/manual-" in run("backup", "--endpoint", server.endpoint, place)
-        run("backup", "--endpoint", server.endpoint, f"{place}.backup")
+        assert f"{location}/manual-" in run("backup", "--endpoint", server.endpoint, location)
+        run("backup", "--endpoint", server.endpoint, f"{location}.backup")
     assert s3.head_object(Bucket=BUCKET, Key="prod.example.backup")
-    with member(backup_dir=place) as server:
+    with member(backup_dir=location) as server:
         ship(server, "a")
-    assert keys(place) == "a"
+    assert keys(location) == "a"
 
 
-def test_a_snapshot_of_etcd_does_not_take_the_name_of_a_place(s3, member):
+def test_a_snapshot_of_etcd_does_not_take_the_name_of_a_location(s3, member):
     with member(backup_dir="", backup_continuous=False) as server:
         as_etcd = NoBackupEndpoint("404", server.endpoint)
         with mock.patch("vard_http._backup.download.download_backup", side_effect=as_etcd):
@@ -200,7 +200,7 @@ def test_a_snapshot_of_etcd_does_not_take_the_name_of_a_place(s3, member):
             assert "needs a file name" in run_with_environment(arguments, dict(os.environ)).err
 
 
-def test_a_place_wins_over_an_object_of_its_name(s3):
+def test_a_location_wins_over_an_object_of_its_name(s3):
     files = sorted((SAMPLES / "plain").iterdir())
     s3.put_object(Bucket=BUCKET, Key="both", Body=files[0].read_bytes())
     assert keys(f"{URL}/both") == ""
@@ -213,9 +213,9 @@ def test_a_place_wins_over_an_object_of_its_name(s3):
 
 
 def test_archived_objects_block_only_what_needs_them(s3, member, monkeypatch):
-    place = f"{URL}/glacier"
-    with member(backup_dir=place) as server:
-        run("backup", "--endpoint", server.endpoint, place)
+    location = f"{URL}/glacier"
+    with member(backup_dir=location) as server:
+        run("backup", "--endpoint", server.endpoint, location)
         ship(server, "a")
     for name in ("old.backup", "notes"):
         s3.put_object(Bucket=BUCKET, Key=f"glacier/{name}", Body=b"x")
@@ -224,11 +224,11 @@ def test_archived_objects_block_only_what_needs_them(s3, member, monkeypatch):
         monkeypatch,
         lambda _, request: re.search(archived, request.get("Key", "")) and "InvalidObjectState",
     )
-    assert keys(place) == "a"
-    assert inspect(place, status=1)["backups"][0]["verified"]
+    assert keys(location) == "a"
+    assert inspect(location, status=1)["backups"][0]["verified"]
     archived = "full"
-    label = inspect(place, status=1)["backups"][0]["timeline"]
-    assert "from its archive" in rejection(place, "--cluster", label)
+    label = inspect(location, status=1)["backups"][0]["timeline"]
+    assert "from its archive" in rejection(location, "--cluster", label)
 
 
 def test_a_download_resumes_while_it_makes_progress(s3, monkeypatch):
@@ -243,10 +243,10 @@ def test_a_download_resumes_while_it_makes_progress(s3, monkeypatch):
 
     monkeypatch.setattr(StreamingBody, "read", breaking)
     limit = 1
-    assert open_place(URL).open("download").read() == data
+    assert open_location(URL).open("download").read() == data
     limit = 0
     with pytest.raises(OSError, match="ConnectionResetError"):
-        open_place(URL).open("download").read()
+        open_location(URL).open("download").read()
 
 
 @pytest.mark.ci
@@ -264,12 +264,12 @@ def test_a_rotated_credentials_file_is_read_again(s3, tmp_path, monkeypatch):
     file = tmp_path / "credentials"
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(file))
-    place = open_place(URL)
+    location = open_location(URL)
     file.write_text(f"[default]\naws_access_key_id={ACCESS_KEY}\naws_secret_access_key=expired")
     with pytest.raises(OSError, match="SignatureDoesNotMatch"):
-        place.stat("ready")
+        location.stat("ready")
     file.write_text(file.read_text().replace("expired", SECRET_KEY))
-    assert place.stat("ready")
+    assert location.stat("ready")
 
 
 def test_sts_gets_the_region(rejecting_store, tmp_path):
@@ -288,7 +288,7 @@ def test_sts_gets_the_region(rejecting_store, tmp_path):
 
 
 def test_parts_are_equal_up_to_70_gib_and_hold_400():
-    sizes = list(map(s3_place._part_bytes, range(10_000)))
+    sizes = list(map(s3_location._part_bytes, range(10_000)))
     assert sizes.count(PART_BYTES) * PART_BYTES > 70 << 30
     assert sum(sizes) > 400 << 30
 
@@ -358,12 +358,12 @@ def test_backups_expire_in_any_storage_class(
 
     def names():
         put(server, "k")
-        return [file.name for file in open_place(place).files() if ".backup" in file.name]
+        return [file.name for file in open_location(location).files() if ".backup" in file.name]
 
     monkeypatch.setattr(BaseClient, "_make_api_call", move_all_but_the_newest)
-    place = f"{URL}/{storage_class}-{is_continuous}"
+    location = f"{URL}/{storage_class}-{is_continuous}"
     with member(
-        backup_dir=place,
+        backup_dir=location,
         backup_continuous=is_continuous,
         backup_interval="300ms",
         backup_keep=3,

@@ -37,25 +37,25 @@ def raft_index(server):
     return int(json.loads(fetch(f"{server.endpoint}/v3/maintenance/status", b"{}"))["raftIndex"])
 
 
-def last_index(place, kind):
-    return int(max(place.glob(f"*-{kind}-*")).name.split("-")[3])
+def last_index(location, kind):
+    return int(max(location.glob(f"*-{kind}-*")).name.split("-")[3])
 
 
-def test_an_idle_cluster_uploads_nothing_although_its_log_grows(member, place):
+def test_an_idle_cluster_uploads_nothing_although_its_log_grows(member, location):
     with member(backup_interval="100ms") as server, Client([server.endpoint]) as client:
         ship(server, "")
         client.set("mortal", "x", ttl=3600)
         ship(server, "a")
-        wait_until(lambda: any(place.glob("*-full-*-r2-*")))
-        wait_until(lambda: last_index(place, "log") >= last_index(place, "full"))
-        files = set(place.iterdir())
+        wait_until(lambda: any(location.glob("*-full-*-r2-*")))
+        wait_until(lambda: last_index(location, "log") >= last_index(location, "full"))
+        files = set(location.iterdir())
         index = raft_index(server)
         wait_until(lambda: raft_index(server) > index + 4)
-        assert set(place.iterdir()) == files
+        assert set(location.iterdir()) == files
         assert metric(server.endpoint, "age_seconds") == 0
 
 
-def test_a_long_outage_ends_with_a_full_backup(member, place, tmp_path, monkeypatch):
+def test_a_long_outage_ends_with_a_full_backup(member, location, tmp_path, monkeypatch):
     monkeypatch.setattr(backlog, "MAX_BACKLOG_BYTES", 50_000)
     with member() as server:
         ship(server, "a")
@@ -66,10 +66,10 @@ def test_a_long_outage_ends_with_a_full_backup(member, place, tmp_path, monkeypa
             assert metric(server.endpoint, "age_seconds") > 0
         ship(server, "e")
         wait_until(lambda: not metric(server.endpoint, "failing"))
-    (report,) = inspect(place)["backups"]
+    (report,) = inspect(location)["backups"]
     assert [span["to_revision"] for span in report["restorable"]] == [2, 6]
-    assert keys(place) == "abcde"
-    error = run("restore", place, "--to-revision=3", "--data-dir", tmp_path / "new", status=1)
+    assert keys(location) == "abcde"
+    error = run("restore", location, "--to-revision=3", "--data-dir", tmp_path / "new", status=1)
     assert "was interrupted" in error
     assert "give --to-revision 2" in error
 
@@ -90,14 +90,14 @@ def test_a_store_that_hangs_delays_neither_writes_nor_the_stop(member, monkeypat
 
 
 @pytest.mark.parametrize("pattern", ["*", "*-log-*-r2-*", "*-full-*"])
-def test_deleted_files_are_replaced_by_a_full_backup(pattern, member, place, monkeypatch):
+def test_deleted_files_are_replaced_by_a_full_backup(pattern, member, location, monkeypatch):
     monkeypatch.setattr(shipper, "AUDIT_INTERVAL_SECONDS", 0)
     with member() as server:
         ship(server, "ab")
-        for file in list(place.glob(pattern)):
+        for file in list(location.glob(pattern)):
             file.unlink()
-        wait_until(lambda: any(place.glob("*-full-*-r3-*")))
-    assert keys(place) == "ab"
+        wait_until(lambda: any(location.glob("*-full-*-r3-*")))
+    assert keys(location) == "ab"
 
 
 def start_empty(server):
@@ -107,59 +107,59 @@ def start_empty(server):
         server.start()
 
 
-def test_a_cluster_that_starts_empty_leaves_the_old_backups_alone(member, place, tmp_path):
+def test_a_cluster_that_starts_empty_leaves_the_old_backups_alone(member, location, tmp_path):
     with member(backup_interval="100ms", backup_keep=2) as server:
         ship(server, "ab")
         server.stop()
-        old_files = set(place.iterdir())
+        old_files = set(location.iterdir())
         start_empty(server)
         for revision, key in enumerate("wxyz", 2):
             ship(server, key)
-            wait_until(lambda r=revision: set(place.glob(f"*-full-*-r{r}-*")) - old_files)
-        wait_until(lambda: set(place.glob("*-r[123]-*")) <= old_files)
-    assert old_files < set(place.iterdir())
-    old, new = inspect(place)["backups"]
+            wait_until(lambda r=revision: set(location.glob(f"*-full-*-r{r}-*")) - old_files)
+        wait_until(lambda: set(location.glob("*-r[123]-*")) <= old_files)
+    assert old_files < set(location.iterdir())
+    old, new = inspect(location)["backups"]
     assert old["cluster"] == new["cluster"]
-    assert "--cluster" in run("restore", place, "--data-dir", tmp_path / "new", status=1)
-    assert keys(place, "--cluster", old["timeline"]) == "ab"
-    assert keys(place, "--cluster", new["timeline"], "--to-revision=4") == "wxy"
+    assert "--cluster" in run("restore", location, "--data-dir", tmp_path / "new", status=1)
+    assert keys(location, "--cluster", old["timeline"]) == "ab"
+    assert keys(location, "--cluster", new["timeline"], "--to-revision=4") == "wxy"
 
 
 @pytest.mark.parametrize("way", ["restore", "image"])
-def test_going_back_starts_a_new_timeline(way, member, place, tmp_path):
+def test_going_back_starts_a_new_timeline(way, member, location, tmp_path):
     with member() as server:
         ship(server, "ab")
         server.stop()
         shutil.copytree(tmp_path / "data", tmp_path / "image")
         server.start()
         ship(server, "cde")
-    run("restore", place, "--to-revision=3", "--data-dir", tmp_path / "restore")
+    run("restore", location, "--to-revision=3", "--data-dir", tmp_path / "restore")
     with member(way) as server:
-        wait_until(lambda: len(list(place.glob("*-full-*"))) == 2)
+        wait_until(lambda: len(list(location.glob("*-full-*"))) == 2)
         ship(server, "x")
-    old, new = inspect(place)["backups"]
-    assert keys(place, "--cluster", new["history"]) == "abx"
-    assert keys(place, "--to-revision=2") == "a"
-    assert keys(place, "--cluster", old["timeline"]) == "abcde"
+    old, new = inspect(location)["backups"]
+    assert keys(location, "--cluster", new["history"]) == "abx"
+    assert keys(location, "--to-revision=2") == "a"
+    assert keys(location, "--cluster", old["timeline"]) == "abcde"
 
 
-def test_a_copy_that_ran_beside_its_original_is_not_the_default(member, place, tmp_path):
+def test_a_copy_that_ran_beside_its_original_is_not_the_default(member, location, tmp_path):
     with member() as original:
         ship(original, "a")
-        run("restore", place, "--data-dir", tmp_path / "copy")
+        run("restore", location, "--data-dir", tmp_path / "copy")
         with member("copy") as copy:
             ship(copy, "x")
         ship(original, "b")
-    assert "--cluster" in run("restore", place, "--data-dir", tmp_path / "new", status=1)
-    labels = [report["timeline"] for report in inspect(place)["backups"]]
-    assert [keys(place, "--cluster", label) for label in labels] == ["ax", "ab"]
+    assert "--cluster" in run("restore", location, "--data-dir", tmp_path / "new", status=1)
+    labels = [report["timeline"] for report in inspect(location)["backups"]]
+    assert [keys(location, "--cluster", label) for label in labels] == ["ax", "ab"]
 
 
-def test_the_predecessor_does_not_serve_moments_after_a_restore(member, place, tmp_path):
+def test_the_predecessor_does_not_serve_moments_after_a_restore(member, location, tmp_path):
     with member() as server:
         ship(server, "abcd")
         before = format_time(time.time_ns())
-    run("restore", place, "--to-revision=2", "--data-dir", tmp_path / "restore")
+    run("restore", location, "--to-revision=2", "--data-dir", tmp_path / "restore")
     outage = mock.patch.object(LocalDirectory, "files", side_effect=OSError(errno.EIO, "down"))
     with outage, member("restore") as server:
         put(server, "x")
@@ -169,47 +169,49 @@ def test_the_predecessor_does_not_serve_moments_after_a_restore(member, place, t
     with member("restore") as server:
         ship(server, "")
     for target in ("--to-revision=3", f"--to-time={after}"):
-        *_, successor = rejection(place, target).split()
-        assert "the oldest state is revision 4" in rejection(place, target, "--cluster", successor)
-    assert keys(place, "--to-revision=2") == "a"
-    assert keys(place, "--to-time", before) == "abcd"
+        *_, successor = rejection(location, target).split()
+        assert "the oldest state is revision 4" in rejection(
+            location, target, "--cluster", successor
+        )
+    assert keys(location, "--to-revision=2") == "a"
+    assert keys(location, "--to-time", before) == "abcd"
 
 
-def test_a_single_backup_of_a_wiped_cluster_is_not_the_newest_state(member, place, tmp_path):
+def test_a_single_backup_of_a_wiped_cluster_is_not_the_newest_state(member, location, tmp_path):
     with member() as server:
         ship(server, "ab")
         server.stop()
         with mock.patch.object(shipper.Shipper, "run"):
             start_empty(server)
-            run("backup", "--endpoint", server.endpoint, place)
+            run("backup", "--endpoint", server.endpoint, location)
             server.stop()
-    error = run("restore", place, "--data-dir", tmp_path / "new", status=1)
+    error = run("restore", location, "--data-dir", tmp_path / "new", status=1)
     assert "several clusters" in error
-    assert keys(place, "--cluster", inspect(place)["backups"][0]["timeline"]) == "ab"
+    assert keys(location, "--cluster", inspect(location)["backups"][0]["timeline"]) == "ab"
 
 
-def test_the_advice_at_a_gap_leads_to_the_state_before_it(member, place, tmp_path):
+def test_the_advice_at_a_gap_leads_to_the_state_before_it(member, location, tmp_path):
     """Writes of v2 leave the revision unchanged, so it does not identify that state."""
     with member() as server, Client([server.endpoint]) as client:
         ship(server, "")
         for value in ("good", "lost", "bad"):
-            files = set(place.iterdir())
+            files = set(location.iterdir())
             client.set("x", value)
             ship(server, "")
             if value == "lost":
                 moment = format_time(time.time_ns())
-                lost = set(place.iterdir()) - files
+                lost = set(location.iterdir()) - files
     for file in lost:
         file.unlink()
-    notes = run("restore", place, "--to-revision=1", "--data-dir", tmp_path / "early")
+    notes = run("restore", location, "--to-revision=1", "--data-dir", tmp_path / "early")
     with member():
-        wait_until(lambda: len(list(place.glob("*-full-*"))) == 2)
-    error = run("restore", place, "--to-time", moment, "--data-dir", tmp_path / "new", status=1)
-    assert restored(place, *error.rpartition("give")[2].split())["v2"] == {"x": "good"}
+        wait_until(lambda: len(list(location.glob("*-full-*"))) == 2)
+    error = run("restore", location, "--to-time", moment, "--data-dir", tmp_path / "new", status=1)
+    assert restored(location, *error.rpartition("give")[2].split())["v2"] == {"x": "good"}
     assert "is missing" in notes
 
 
-def test_excluded_and_purged_values_stay_in_the_changes_only(member, place, tmp_path):
+def test_excluded_and_purged_values_stay_in_the_changes_only(member, location, tmp_path):
     with member(history_exclude="/excluded") as server, v3.Client([server.endpoint]) as client:
         ship(server, "")
         for key in ("/excluded", "/purged", "/kept"):
@@ -220,46 +222,48 @@ def test_excluded_and_purged_values_stay_in_the_changes_only(member, place, tmp_
             assert result.status == 0, result.err
         ship(server, "")
     for name, target in (("newest", []), ("revision", ["--to-revision=7"])):
-        run("restore", place, *target, "--data-dir", tmp_path / name)
+        run("restore", location, *target, "--data-dir", tmp_path / name)
         data = (tmp_path / name / "vard.db").read_bytes()
         assert re.findall(rb"old value of /(excluded|purged|kept)", data) == [b"kept"]
-    assert restored(place, "--to-revision=2")["keys"]["/excluded"][0] == "old value of /excluded"
-    assert restored(place, "--to-revision=4")["keys"]["/purged"][0] == "old value of /purged"
+    assert restored(location, "--to-revision=2")["keys"]["/excluded"][0] == "old value of /excluded"
+    assert restored(location, "--to-revision=4")["keys"]["/purged"][0] == "old value of /purged"
 
 
 @pytest.mark.ci
-def test_an_older_full_backup_stands_in_for_a_damaged_one(member, place):
+def test_an_older_full_backup_stands_in_for_a_damaged_one(member, location):
     with member(backup_interval="100ms") as server:
         ship(server, "ab")
-        wait_until(lambda: any(place.glob("*-full-*-r3-*")))
+        wait_until(lambda: any(location.glob("*-full-*-r3-*")))
         ship(server, "c")
 
     def index_of(file):
         return int(file.name.split("-")[3])
 
-    shipped = max(map(index_of, place.glob("*.changes")))
-    for file in sorted(place.glob("*-full-*"))[1:]:
+    shipped = max(map(index_of, location.glob("*.changes")))
+    for file in sorted(location.glob("*-full-*"))[1:]:
         if index_of(file) > shipped:
             file.unlink()  # Nothing can stand in for a backup that is ahead of all changes.
         else:
             file.write_bytes(file.read_bytes()[:-1])
-    assert keys(place) == "abc"
-    assert inspect(place, status=1)["backups"][0]["revision"] == 4
+    assert keys(location) == "abc"
+    assert inspect(location, status=1)["backups"][0]["revision"] == 4
 
 
-def test_a_place_of_single_backups_restores_only_their_states(place, tmp_path):
-    place.mkdir()
+def test_a_location_of_single_backups_restores_only_their_states(location, tmp_path):
+    location.mkdir()
     with Server() as server:
         for pair in ("ab", "cd"):
             for key in pair:
                 put(server, key)
-            run("backup", "--endpoint", server.endpoint, place)
-    first, _ = inspect(place)["backups"][0]["restorable"]
-    assert keys(place) == "abcd"
-    assert keys(place, "--to-revision=3") == keys(place, "--to-time", first["to_time"]) == "ab"
-    restore = ("restore", place, "--data-dir", tmp_path / "new")
+            run("backup", "--endpoint", server.endpoint, location)
+    first, _ = inspect(location)["backups"][0]["restorable"]
+    assert keys(location) == "abcd"
+    assert (
+        keys(location, "--to-revision=3") == keys(location, "--to-time", first["to_time"]) == "ab"
+    )
+    restore = ("restore", location, "--data-dir", tmp_path / "new")
     assert "before it is revision 3" in run(*restore, "--to-revision=4", status=1)
-    newest = max(place.iterdir())
+    newest = max(location.iterdir())
     for length in (-1, 5):
         newest.write_bytes(newest.read_bytes()[:length])
         error = run(*restore, status=1)
@@ -271,7 +275,7 @@ def test_a_place_of_single_backups_restores_only_their_states(place, tmp_path):
 @pytest.mark.parametrize("parts_read", range(3))
 @pytest.mark.parametrize("end", ["kill", "stop"])
 def test_an_upload_that_outlives_its_member_is_complete(
-    end, parts_read, member, place, monkeypatch
+    end, parts_read, member, location, monkeypatch
 ):
     monkeypatch.setattr(service, "STOP_TIMEOUT_SECONDS", 0.5)
     store = Destination.store
@@ -295,7 +299,7 @@ def test_an_upload_that_outlives_its_member_is_complete(
     released.set()
     for upload in uploads:
         upload.join()
-    for path in place.glob("*.changes"):
+    for path in location.glob("*.changes"):
         with path.open("rb") as file:
             _, records = read_segment(file, path.name)
         assert records

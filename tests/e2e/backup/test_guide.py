@@ -32,7 +32,7 @@ def raft_index_of(file):
     return int(file.name.split("-")[3])
 
 
-def test_a_purged_value_is_erased_with_the_files_before_the_next_full_backup(member, place):
+def test_a_purged_value_is_erased_with_the_files_before_the_next_full_backup(member, location):
     with member() as server:
         ship(server, "a")
         put(server, "secret", "to be erased")
@@ -42,54 +42,54 @@ def test_a_purged_value_is_erased_with_the_files_before_the_next_full_backup(mem
             assert result.status == 0, result.err
         ship(server, "b")
     with member(backup_interval="100ms", backup_keep=1000) as server:
-        full = wait_until(lambda: min(place.glob("*-full-*-r5-*"), default=None))
+        full = wait_until(lambda: min(location.glob("*-full-*-r5-*"), default=None))
         ship(server, "c")
 
     def files_with_the_value():
-        return [file for file in place.iterdir() if b"to be erased" in file.read_bytes()]
+        return [file for file in location.iterdir() if b"to be erased" in file.read_bytes()]
 
     assert files_with_the_value()
-    for file in list(place.iterdir()):
+    for file in list(location.iterdir()):
         if raft_index_of(file) < raft_index_of(full):
             file.unlink()
     assert files_with_the_value() == []
-    assert keys(place) == "abcsecret"
-    inspect(place)
+    assert keys(location) == "abcsecret"
+    inspect(location)
 
 
-def test_after_a_change_of_keys_a_restore_takes_both(member, place, tmp_path):
+def test_after_a_change_of_keys_a_restore_takes_both(member, location, tmp_path):
     old, new = tmp_path / "old.key", tmp_path / "new.key"
     with member(backup_recipient=[new_key(old)]) as server:
         ship(server, "a")
     with member(backup_recipient=[new_key(new)]) as server:
         ship(server, "b")
-    assert keys(place, "--identity", old, "--identity", new) == "ab"
-    rejection(place, "--identity", old)
+    assert keys(location, "--identity", old, "--identity", new) == "ab"
+    rejection(location, "--identity", old)
 
 
-def test_inspect_finds_damage_in_an_older_backup(place):
-    place.mkdir()
+def test_inspect_finds_damage_in_an_older_backup(location):
+    location.mkdir()
     with Server() as server:
         for key in "abc":
             put(server, key)
-            run("backup", "--endpoint", server.endpoint, place)
-    inspect(place)
-    oldest = min(place.iterdir())
+            run("backup", "--endpoint", server.endpoint, location)
+    inspect(location)
+    oldest = min(location.iterdir())
     content = bytearray(oldest.read_bytes())
     content[-20] ^= 1
     oldest.write_bytes(content)
-    assert oldest.name in str(inspect(place, status=1))
+    assert oldest.name in str(inspect(location, status=1))
 
 
-def test_a_bump_names_the_file_that_it_cannot_take_into_account(place, tmp_path):
-    place.mkdir()
+def test_a_bump_names_the_file_that_it_cannot_take_into_account(location, tmp_path):
+    location.mkdir()
     with Server() as server:
         for key in "ab":
             put(server, key)
-            run("backup", "--endpoint", server.endpoint, place)
-    oldest = min(place.iterdir())
+            run("backup", "--endpoint", server.endpoint, location)
+    oldest = min(location.iterdir())
     oldest.write_bytes(b"damaged")
-    output = run("restore", place, *BUMP, "--data-dir", tmp_path / "new")
+    output = run("restore", location, *BUMP, "--data-dir", tmp_path / "new")
     assert f"cannot take the unreadable {oldest.name} into account" in output
 
 
@@ -107,7 +107,7 @@ def test_a_v2_key_whose_ttl_has_passed_is_deleted_at_the_start(clock, tmp_path):
 
 @pytest.mark.parametrize("is_continuous", [False, True])
 def test_a_restore_fits_on_a_disk_of_twice_the_data_plus_100_mib(
-    is_continuous, member, place, tmp_path
+    is_continuous, member, location, tmp_path
 ):
     megabytes = 150  # A third copy would not fit.
     with member() as server:
@@ -118,11 +118,11 @@ def test_a_restore_fits_on_a_disk_of_twice_the_data_plus_100_mib(
         run("backup", "--endpoint", server.endpoint, tmp_path / "file")
     (tmp_path / "disk").mkdir()
     with small_disk(tmp_path / "disk", 2 * megabytes * MB + (100 << 20)) as disk:
-        run("restore", place if is_continuous else tmp_path / "file", "--data-dir", disk)
+        run("restore", location if is_continuous else tmp_path / "file", "--data-dir", disk)
 
 
-def test_a_member_that_was_restored_too_late_joins_with_an_empty_directory(place):
-    flags = ["--auto-rejoin", f"--backup-dir={place}", "--backup-continuous"]
+def test_a_member_that_was_restored_too_late_joins_with_an_empty_directory(location):
+    flags = ["--auto-rejoin", f"--backup-dir={location}", "--backup-continuous"]
     with closing(Cluster("vard", 3, flags)) as cluster:
         first, second, late = cluster.servers
 
@@ -131,19 +131,19 @@ def test_a_member_that_was_restored_too_late_joins_with_an_empty_directory(place
             shutil.rmtree(data)
             members = ("--name", server.endpoint.name, "--initial-cluster", cluster.initial_cluster)
             timeline = ("--cluster", original["timeline"])
-            run("restore", place, *timeline, *BUMP, "--data-dir", data, *members)
+            run("restore", location, *timeline, *BUMP, "--data-dir", data, *members)
 
         cluster.start()
         v3.put(cluster.leader(), "key", "saved")
         wait_until_shipped(cluster.leader().endpoint.client_url)
         for server in cluster.servers:
             server.kill()
-        (original,) = inspect(place)["backups"]
+        (original,) = inspect(location)["backups"]
         for server in (first, second):
             restore(server)
         first.spawn()
         second.start()
-        wait_until(lambda: len(inspect(place)["backups"]) == 2, "the new cluster has a backup")
+        wait_until(lambda: len(inspect(location)["backups"]) == 2, "the new cluster has a backup")
 
         restore(late)
         late.spawn()

@@ -25,7 +25,7 @@ def test_a_learner_serves_every_kind_of_backup(tmp_path):
             endpoint,
             initial_cluster=f"default={voter.endpoint.peer_url},learner={endpoint.peer_url}",
             initial_cluster_state="existing",
-            extra_flags=[f"--backup-dir={tmp_path / 'place'}"],
+            extra_flags=[f"--backup-dir={tmp_path / 'location'}"],
         ) as learner:
             learner.spawn()
             wait_until(lambda: "ready to serve client" in learner.log())
@@ -35,7 +35,7 @@ def test_a_learner_serves_every_kind_of_backup(tmp_path):
             subprocess.run(save, check=True, timeout=60)
             wait_until(lambda: metric(url, "size_bytes"))
     reports = [inspect(tmp_path / "file"), inspect(tmp_path / "db")]
-    reports += inspect(tmp_path / "place")["backups"]
+    reports += inspect(tmp_path / "location")["backups"]
     assert [(report["revision"], report["keys"]) for report in reports] == [(2, 1)] * 3
 
 

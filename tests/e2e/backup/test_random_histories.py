@@ -122,7 +122,7 @@ def test_every_moment_of_a_history_can_be_restored(seed, tmp_path, monkeypatch):
     break_uploads(monkeypatch, random.Random(seed))
     recipient = new_key(tmp_path / "key")
     with Cluster(
-        backup_dir=tmp_path / "place",
+        backup_dir=tmp_path / "location",
         backup_continuous=True,
         backup_recipient=[recipient] if seed % 2 else [],
         backup_interval=["1s", "1h", "300ms"][seed % 3],
@@ -145,13 +145,13 @@ def test_every_moment_of_a_history_can_be_restored(seed, tmp_path, monkeypatch):
         history.put_many()
         wait_until_shipped(cluster.endpoint)
 
-    place = (tmp_path / "place", "--identity", tmp_path / "key")
-    (report,) = inspect(*place)["backups"]
+    location = (tmp_path / "location", "--identity", tmp_path / "key")
+    (report,) = inspect(*location)["backups"]
     span, *ahead = report["restorable"]  # The last full backup can be ahead of the segments.
     assert all(each["from_revision"] == history.state["revision"] for each in ahead)
     assert (span["from_revision"], span["to_revision"]) == (1, history.state["revision"])
-    assert restored(*place) == history.state
+    assert restored(*location) == history.state
     for revision, state in rng.sample(sorted(history.by_revision.items()), RESTORES):
-        assert restored(*place, "--to-revision", revision) == state
+        assert restored(*location, "--to-revision", revision) == state
     for time_ns, state in rng.sample(sorted(history.by_time.items()), RESTORES // 2):
-        assert restored(*place, "--to-time", format_time(time_ns)) == state
+        assert restored(*location, "--to-time", format_time(time_ns)) == state

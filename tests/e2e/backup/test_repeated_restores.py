@@ -30,12 +30,14 @@ def write_and_stop(cluster, count):
 
 
 @pytest.mark.ci
-def test_each_restore_of_an_earlier_moment_has_a_higher_revision_on_all_members(place):
-    with closing(Cluster("vard", 3, [f"--backup-dir={place}", "--backup-continuous"])) as cluster:
+def test_each_restore_of_an_earlier_moment_has_a_higher_revision_on_all_members(location):
+    with closing(
+        Cluster("vard", 3, [f"--backup-dir={location}", "--backup-continuous"])
+    ) as cluster:
         cluster.start()
         wait_until_shipped(cluster.leader().endpoint.client_url)
         seen = write_and_stop(cluster, 150)
-        (original,) = inspect(place)["backups"]
+        (original,) = inspect(location)["backups"]
         for revision in (141, 21, 21):
             for server in cluster.servers:
                 data = server.directory / "data"
@@ -47,7 +49,7 @@ def test_each_restore_of_an_earlier_moment_has_a_higher_revision_on_all_members(
                     "--initial-cluster",
                     cluster.initial_cluster,
                 )
-                run("restore", place, *moment, *BUMP, "--data-dir", data, *named)
+                run("restore", location, *moment, *BUMP, "--data-dir", data, *named)
             cluster.start()
             for server in cluster.servers:
                 assert v3.get(server, "key") == str(revision - 2)
@@ -60,12 +62,14 @@ def test_each_restore_of_an_earlier_moment_has_a_higher_revision_on_all_members(
             seen = write_and_stop(cluster, 100)
 
 
-def test_a_file_in_a_location_with_higher_revisions_needs_the_amount_that_is_named(place, tmp_path):
-    with start_server("vard", [f"--backup-dir={place}"]):
-        (file,) = wait_until(lambda: list(place.glob("*.backup")))
+def test_a_file_in_a_location_with_higher_revisions_needs_the_amount_that_is_named(
+    location, tmp_path
+):
+    with start_server("vard", [f"--backup-dir={location}"]):
+        (file,) = wait_until(lambda: list(location.glob("*.backup")))
     assert restored(file, *BUMP)["revision"] == BILLION + 1
     with cluster_created_by(1, "restore", file, *BUMP) as cluster:
-        run("backup", "--endpoint", only(cluster).endpoint.client_url, place)
+        run("backup", "--endpoint", only(cluster).endpoint.client_url, location)
 
     error = run("restore", file, *BUMP, "--data-dir", tmp_path / "data", status=1)
     advised = (*re.search(r"give (\S+) (\d+) on every", error).groups(), "--mark-compacted")

@@ -14,23 +14,23 @@ from tests.harness.waiting import wait_until
 pytestmark = pytest.mark.ci
 
 
-def test_each_release_restores_and_rotates_the_backups_of_the_other(place, tmp_path):
+def test_each_release_restores_and_rotates_the_backups_of_the_other(location, tmp_path):
     old_source = source_of(VERSIONS[-1])
 
     def await_rotation():
         """The second round replaces any backup that was being written at the call."""
         for _ in range(2):
-            wait_until(lambda: any(place.glob("*.backup")))
-            newest = max(place.glob("*.backup"))
-            wait_until(lambda newest=newest: min(place.glob("*.backup")) > newest)
+            wait_until(lambda: any(location.glob("*.backup")))
+            newest = max(location.glob("*.backup"))
+            wait_until(lambda newest=newest: min(location.glob("*.backup")) > newest)
 
-    flags = [f"--backup-dir={place}", "--backup-interval=200ms", "--backup-keep=2"]
+    flags = [f"--backup-dir={location}", "--backup-interval=200ms", "--backup-keep=2"]
     with start_server("vard", flags) as server:
         put(server, "a", "v")
         await_rotation()
         server.kill()
         assert (server.directory / "data" / "backups.json").exists()
-        restore = ["restore", place, "--data-dir", tmp_path / "restored"]
+        restore = ["restore", location, "--data-dir", tmp_path / "restored"]
         subprocess.run([sys.executable, "-m", "vard_http", *restore], cwd=old_source, check=True)
         assert list(state_in(tmp_path / "restored")["keys"]) == ["a"]
 
@@ -39,10 +39,10 @@ def test_each_release_restores_and_rotates_the_backups_of_the_other(place, tmp_p
         put(server, "b", "v")
         await_rotation()
         server.kill()
-        assert keys(place) == "ab"
+        assert keys(location) == "ab"
 
         server.source = None
         server.start()
         await_rotation()
         assert metric(server.endpoint.client_url, "foreign_files") == 0
-    assert keys(place) == "ab"
+    assert keys(location) == "ab"

@@ -8,15 +8,17 @@ import pytest
 
 from tests.harness.clients.wire import FORM
 from tests.harness.servers.processes import Server, start_server
-from vard_http._statemachine import Member
+from vard_http._statemachine import MemberRecord
 from vard_http._ui.origins import OriginPolicy
 
 pytestmark = pytest.mark.ci
 
 MEMBERS = (
-    Member(1, ("http://10.0.0.1:2380",), "a", ("http://10.0.0.1:2379", "http://127.0.0.1:2379")),
-    Member(2, ("http://b.example:2380",), "b", ("https://b.example:443",)),
-    Member(3, ("http://10.0.0.3:2380",), "c", ("unix://socket:1", "http://';x:1")),
+    MemberRecord(
+        1, ("http://10.0.0.1:2380",), "a", ("http://10.0.0.1:2379", "http://127.0.0.1:2379")
+    ),
+    MemberRecord(2, ("http://b.example:2380",), "b", ("https://b.example:443",)),
+    MemberRecord(3, ("http://10.0.0.3:2380",), "c", ("unix://socket:1", "http://';x:1")),
 )
 WHITELISTED = b"ui.example"
 

@@ -13,11 +13,11 @@ def read(source):
 
 def test_damage_from_before_the_first_listing_is_found_within_a_day(tmp_path):
     now = 0
-    place = LocalDirectory(tmp_path)
-    verifier = Verifier(place, lambda: now)
+    location = LocalDirectory(tmp_path)
+    verifier = Verifier(location, lambda: now)
     (tmp_path / "a.backup").write_bytes(b"broken")
     verifier.record_stored("a.backup", len(b"intact"))
 
     now = REREAD_SECONDS
 
-    assert verifier.check(place.stat("a.backup"), read, thorough=True) is Integrity.DAMAGED
+    assert verifier.check(location.stat("a.backup"), read, thorough=True) is Integrity.DAMAGED

@@ -99,9 +99,11 @@ def test_an_empty_volume_is_filled_and_cleared_of_a_killed_restore(snapshot):
 
 
 def test_the_backup_of_a_cluster_that_started_empty_is_not_taken_silently(snapshot):
-    Path("place").mkdir()
+    Path("location").mkdir()
     content = sample_content()
     for hour, revision in ((1, 500), (2, 1)):
         header = replace(content.header, revision=revision, time_ns=hour * 3600 * 10**9)
-        Path(f"place/{hour}.backup").write_bytes(b"".join(write_archive(header, content.chunks())))
-    assert "has lost data between revision 500" in run("restore", "place", status=1)
+        Path(f"location/{hour}.backup").write_bytes(
+            b"".join(write_archive(header, content.chunks()))
+        )
+    assert "has lost data between revision 500" in run("restore", "location", status=1)

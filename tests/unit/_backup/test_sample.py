@@ -18,13 +18,13 @@ from vard_http._backup.stopped_member import read_member
 
 
 @pytest.fixture(params=["plain", "encrypted"])
-def place(request, tmp_path, monkeypatch):
+def location(request, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    return shutil.copytree(SAMPLES / request.param, tmp_path / "place")
+    return shutil.copytree(SAMPLES / request.param, tmp_path / "location")
 
 
-def test_the_sample_is_restored(place):
-    assert restored(place, *KEY) == {
+def test_the_sample_is_restored(location):
+    assert restored(location, *KEY) == {
         "revision": 4,
         "keys": {"a": ("value", 2, 0), "b": ("value", 3, 0), "c": ("value", 4, 0)},
         "leases": {7},
@@ -33,36 +33,36 @@ def test_the_sample_is_restored(place):
     }
 
 
-def test_snapshot_status_describes_the_sample(place, capsys):
-    run("snapshot", "status", place, *KEY, "-w", "table")
+def test_snapshot_status_describes_the_sample(location, capsys):
+    run("snapshot", "status", location, *KEY, "-w", "table")
     rows = {line[:12].strip(): line[12:] for line in capsys.readouterr().out.splitlines()}
     assert rows.items() >= {"revision": "4", "keys": "3", "v2 keys": "1", "verified": "yes"}.items()
 
 
 @pytest.mark.parametrize("revision", first_in_smoke([1, 2, 3, 4]))
-def test_any_damage_names_its_piece_and_the_last_state(place, revision):
+def test_any_damage_names_its_piece_and_the_last_state(location, revision):
     rng = random.Random(revision)
-    (file,) = place.glob(f"*-r{revision}-*")
+    (file,) = location.glob(f"*-r{revision}-*")
     data = file.read_bytes()
-    other = next(each for each in sorted(place.iterdir(), reverse=True) if each != file)
+    other = next(each for each in sorted(location.iterdir(), reverse=True) if each != file)
     versions = [b"", data[: rng.randrange(len(data))], data + b"x", other.read_bytes()]
     flips = rng.sample(range(len(data)), 4)
     versions += [data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :] for at in flips]
     for version in versions:
         file.write_bytes(version)
-        error = run("restore", place, *KEY, status=1)
+        error = run("restore", location, *KEY, status=1)
         assert file.name in error
         assert revision == 1 or f"give --to-revision {revision - 1}" in error
-        assert list(Path().iterdir()) == [Path("place")]
-    assert file.name in inspect(place, *KEY, status=1)["backups"][0]["problems"][0]
+        assert list(Path().iterdir()) == [Path("location")]
+    assert file.name in inspect(location, *KEY, status=1)["backups"][0]["problems"][0]
     if revision > 1:
-        assert restored(place, *KEY, "--to-revision", revision - 1)["revision"] == revision - 1
+        assert restored(location, *KEY, "--to-revision", revision - 1)["revision"] == revision - 1
 
 
-def test_a_missing_segment_is_found_even_without_the_key(place):
-    next(place.glob("*-r3-*")).unlink()
-    assert "is missing, between" in inspect(place, status=1)["backups"][0]["problems"][0]
-    assert "give --to-revision 2" in run("restore", place, *KEY, status=1)
+def test_a_missing_segment_is_found_even_without_the_key(location):
+    next(location.glob("*-r3-*")).unlink()
+    assert "is missing, between" in inspect(location, status=1)["backups"][0]["problems"][0]
+    assert "give --to-revision 2" in run("restore", location, *KEY, status=1)
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_a_missing_segment_is_found_even_without_the_key(place):
         ("--cluster=abc", "no backup of abc"),
     ],
 )
-def test_a_state_that_the_place_lacks_is_an_error(option, reason, tmp_path):
+def test_a_state_that_the_location_lacks_is_an_error(option, reason, tmp_path):
     assert reason in run("restore", SAMPLES / "plain", option, "--data-dir", tmp_path, status=1)
 
 

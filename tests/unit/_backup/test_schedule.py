@@ -21,7 +21,7 @@ from vard_http._backup.locations.encryption import Recipients
 from vard_http._backup.locations.transfer import Destination
 from vard_http._backup.scheduled import own_files
 from vard_http._backup.scheduled.directory import BackupDirectory
-from vard_http._backup.scheduled.preconditions import history_tag
+from vard_http._backup.scheduled.preconditions import incarnation_tag
 from vard_http._backup.scheduled.retention import count_expired
 from vard_http._config import load
 from vard_http._replica.disk.old_backups import MAX_WAIT_SECONDS, OldBackups
@@ -206,10 +206,10 @@ async def test_backups_give_way_if_they_take_the_stores_space_on_any_device(
 
 def test_the_next_draft_replaces_what_a_kill_has_left(tmp_path, monkeypatch):
     monkeypatch.setattr(local.system, "open_unnamed", lambda _: None)
-    place = local.LocalDirectory(tmp_path)
-    abandoned = place.create(".._n1-1-killed.backup")
+    location = local.LocalDirectory(tmp_path)
+    abandoned = location.create(".._n1-1-killed.backup")
     assert len(files(tmp_path)) == 1
-    written = BackupDirectory(Destination(place, Recipients()), "../n1", 1).write(0, [b"x"])
+    written = BackupDirectory(Destination(location, Recipients()), "../n1", 1).write(0, [b"x"])
     assert files(tmp_path) == [tmp_path / written.name]
     abandoned.close()
 
@@ -295,7 +295,7 @@ async def test_the_files_of_a_rollback_are_the_members_own(start, replica, tmp_p
     old = BackupDirectory(
         Destination(local.LocalDirectory(tmp_path), Recipients()), "n1", replica.me
     )
-    old.history_tag = history_tag(replica)
+    old.incarnation_tag = incarnation_tag(replica)
     old.write(time.time_ns(), await backup_parts(replica))
     backups = start()
     await backups.back_up_if_due()

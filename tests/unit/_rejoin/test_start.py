@@ -177,14 +177,14 @@ def test_an_old_copy_is_given_up_only_on_proof_and_if_it_has_no_write_of_its_own
 def test_a_member_without_data_gives_up_no_last_copy_and_names_a_possible_remedy(flags, backups):
     directories = [("1", None), (None, None), (None, OURS)]
     states = [state for state in STATES if state != "diverged"]
-    for (others, reports), (new_id, history) in product(clusters(states), directories):
+    for (others, reports), (new_id, incarnation) in product(clusters(states), directories):
         if count(others, {*LEADERS, "other history", "forced"}) > 1:
             continue  # The first confirmed report ends a survey.
         for is_dialed, has_waited in product((None, *BOTH), BOTH):
             local = NoData(
                 new_cluster_id=new_id,
                 own_urls=[("a",)],
-                history=history,
+                incarnation=incarnation,
                 backups=backups,
                 is_dialed=is_dialed,
                 trusts_minority=has_waited,
@@ -194,7 +194,7 @@ def test_a_member_without_data_gives_up_no_last_copy_and_names_a_possible_remedy
             may_found = bool(flags.auto_rejoin and new_id and is_unused and is_dialed is False)
             assert isinstance(outcome, Bootstrap) == may_found, others
             assert not isinstance(outcome, Join), "it has taken part under this ID"
-            if isinstance(outcome, Replace) and history:
+            if isinstance(outcome, Replace) and incarnation:
                 assert count(others, LEADERS), others
             if isinstance(outcome, FollowFlags) and new_id and set(others) <= SILENT | LOST:
                 assert backups == NoNewerBackup(), others

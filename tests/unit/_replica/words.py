@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
-from vard_http._statemachine import UNFINISHED, Cluster, Member
+from vard_http._statemachine import UNFINISHED, Cluster, MemberRecord
 from vard_http.raft import Change
 
 
@@ -33,7 +33,7 @@ class Words:
         return len(self.words) - 1
 
     def reconfigure(self, index: int, change: Change) -> None:
-        members = {**self.cluster.members, change.node: Member(change.node, ())}
+        members = {**self.cluster.members, change.node: MemberRecord(change.node, ())}
         self.cluster = Cluster(members, changed_at=index)
 
     def publish_command(self, now: int, me: int, name: str, client_urls: Iterable[str]) -> str:

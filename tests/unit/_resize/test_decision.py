@@ -12,7 +12,7 @@ from vard_http._resize.decision import (
     unconfirmed,
 )
 from vard_http._resize.messages import NoReply, Reply
-from vard_http._statemachine import Member
+from vard_http._statemachine import MemberRecord
 
 
 def has_quorum(members, healthy):
@@ -24,7 +24,8 @@ def clusters():
     for states in itertools.product(("absent", "learner", "down", "voter"), repeat=5):
         present = {id: state for id, state in enumerate(states) if state != "absent"}
         members = [
-            Member(id, (str(id),), learner=state == "learner") for id, state in present.items()
+            MemberRecord(id, (str(id),), learner=state == "learner")
+            for id, state in present.items()
         ]
         healthy = {id for id, state in present.items() if state != "down"}
         if has_quorum(members, healthy):
@@ -94,6 +95,6 @@ def test_a_typo_in_every_url_is_no_success():
 
 
 def test_one_mistyped_url_keeps_all_members():
-    members = [Member(id, (str(id),)) for id in range(3)]
+    members = [MemberRecord(id, (str(id),)) for id in range(3)]
     step = next_step(members, {"typo", "2"}, 0, {0, 1, 2}, kept_urls={"0"})
     assert step == Refuse("the member at 1 is in neither --keep nor --remove")

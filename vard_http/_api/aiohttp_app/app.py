@@ -67,7 +67,7 @@ PEER_NAMES: Final = web.RequestKey("peer_names", tuple)
 set it. It is not taken from that server, which may trust other authorities than the member."""
 
 
-class Member(Protocol):
+class HasService(Protocol):
     """Lists what the application needs of a `vard_http._server.member.Member`."""
 
     @property
@@ -75,7 +75,7 @@ class Member(Protocol):
         """Returns the routes, and the state that their handlers share."""
 
 
-def create_app(member: Member) -> web.Application:
+def create_app(member: HasService) -> web.Application:
     """Returns the HTTP API of a running member. It must be served on that member's event loop.
 
     The application works with any aiohttp server, also below a prefix given to `add_subapp`.

@@ -16,7 +16,7 @@ from typing import Any, Final
 import aiohttp
 from aiohttp import web
 
-from vard_http._api.aiohttp_app.app import HANDLER_ARGS, Member, create_app
+from vard_http._api.aiohttp_app.app import HANDLER_ARGS, HasService, create_app
 from vard_http._api.http.handler import ClientHandler
 from vard_http._api.http.routing import Match
 from vard_http._api.v2.keys import KeysRequest
@@ -44,7 +44,7 @@ connection stays open."""
 
 
 async def serve_with_aiohttp(
-    member: Member,
+    member: HasService,
     listening: Iterable[BoundSocket],
     security: TlsContexts,
     limiter: ConnectionLimiter,

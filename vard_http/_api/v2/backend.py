@@ -20,7 +20,7 @@ from vard_http._replica import (
 from vard_http._replica.cycle.files_gone import FILES_GONE
 from vard_http._replica.key_memory import NO_MEMORY
 from vard_http._replica.requests.reads import ReadCallback
-from vard_http._statemachine import Cluster, Member, count_lookups
+from vard_http._statemachine import Cluster, MemberRecord, count_lookups
 from vard_http._statemachine.v2 import (
     Command,
     Event,
@@ -100,7 +100,7 @@ class Backend(Protocol):
     def leader(self) -> int:
         """Returns the leader's id, or NOBODY during an election."""
 
-    async def add_member(self, peer_urls: tuple[str, ...]) -> Member:
+    async def add_member(self, peer_urls: tuple[str, ...]) -> MemberRecord:
         """Adds a member and returns it. Raises MembershipError."""
 
     async def update_member(self, member: int, peer_urls: tuple[str, ...]) -> None:
@@ -168,7 +168,7 @@ class MemberBackend:
     def leader(self) -> int:
         return self._replica.leader
 
-    async def add_member(self, peer_urls: tuple[str, ...]) -> Member:
+    async def add_member(self, peer_urls: tuple[str, ...]) -> MemberRecord:
         return await self._reconfigure(self._replica.reconfiguration.add(peer_urls))
 
     async def update_member(self, member: int, peer_urls: tuple[str, ...]) -> None:

@@ -27,7 +27,7 @@ from vard_http._replica import (
     MemberUnknown,
     QuorumAtRisk,
 )
-from vard_http._statemachine import Member
+from vard_http._statemachine import MemberRecord
 from vard_http._util.logger import Logger
 
 PREFIX: Final = b"/v2/members"
@@ -114,7 +114,7 @@ def _get(service: V2Service, subpath: bytes) -> Response:
     return _json_response(200, _member_to_json(leader))
 
 
-def _member_to_json(member: Member) -> dict[str, object]:
+def _member_to_json(member: MemberRecord) -> dict[str, object]:
     return {
         "id": format_id(member.id),
         "name": member.name,

@@ -20,7 +20,7 @@ from vard_http._api.v2_gateway.upstream import UpstreamWatcher
 from vard_http._protobuf.messages import AlarmType
 from vard_http._replica import MemberConflict, ReplicaError
 from vard_http._replica.key_memory import NO_MEMORY, KeyMemory
-from vard_http._statemachine import Cluster, Member
+from vard_http._statemachine import Cluster, MemberRecord
 from vard_http._statemachine.mvcc.auth.permissions import RangeAccess, UserPermissions
 from vard_http._statemachine.v2 import (
     Command,
@@ -172,7 +172,7 @@ class GatewayBackend:
         """Returns the first gateway, which is presented as the leader."""
         return next(iter(self.cluster.members), NOBODY)
 
-    async def add_member(self, *_: object) -> Member:
+    async def add_member(self, *_: object) -> MemberRecord:
         """Rejects the change, because members are managed through the upstream."""
         raise MemberConflict("a gateway cannot change members; use the upstream etcd")
 

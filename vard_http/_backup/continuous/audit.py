@@ -1,7 +1,7 @@
 """Finds out what a restore could reach from the files that this member sees.
 
-Every member does so, because a place that only the leader reaches is lost with the leader. Only the
-leader reads all files; the others go by the listing, and read what has changed.
+Every member does so, because a location that only the leader reaches is lost with the leader. Only
+the leader reads all files; the others go by the listing, and read what has changed.
 """
 
 import asyncio
@@ -13,7 +13,7 @@ from vard_http._backup.continuous.pieces import FULL, SEGMENT, Piece, plan_route
 from vard_http._backup.continuous.reading import verify_piece
 from vard_http._backup.continuous.timeline import TimelineFiles
 from vard_http._backup.locations.address import is_url
-from vard_http._backup.locations.location import Place, StoredFile
+from vard_http._backup.locations.location import Location, StoredFile
 from vard_http._backup.scheduled.unverified import NOT_LISTED, cause_for, listing_pauses
 from vard_http._backup.scheduled.verifier import Integrity, Verifier
 from vard_http._replica import ServerReplica
@@ -91,13 +91,13 @@ class AuditResult(NamedTuple):
 
 
 class Audit:
-    def __init__(self, replica: ServerReplica, place: Place) -> None:
+    def __init__(self, replica: ServerReplica, location: Location) -> None:
         self.result: AuditResult | None = None
-        """Is None unless the last audit could read the place."""
-        self.verifier = Verifier(place, replica.clock.monotonic)
-        self.is_bucket = is_url(place.path())
+        """Is None unless the last audit could read the location."""
+        self.verifier = Verifier(location, replica.clock.monotonic)
+        self.is_bucket = is_url(location.path())
         self._clock = replica.clock
-        self._place = place
+        self._location = location
 
     def is_due(self, progress: BackupProgress, interval_seconds: float) -> bool:
         if self.result is None or _base(self.result.progress) != _base(progress):
@@ -105,12 +105,12 @@ class Audit:
         return self._clock.monotonic() >= self.result.next_due(interval_seconds)
 
     async def run(self, progress: BackupProgress, *, thorough: bool) -> AuditResult:
-        """Lists the place, and again while it lacks files that are new. Raises OSError."""
+        """Lists the location, and again while it lacks files that are new. Raises OSError."""
         is_idle = self.result is not None and self.result.progress == progress
         has_new_files = progress.fingerprint and not is_idle
         try:
             result = await self._look(progress, thorough)
-            for seconds in listing_pauses(self._place) if has_new_files else ():
+            for seconds in listing_pauses(self._location) if has_new_files else ():
                 if result.problem != NOT_LISTED:
                     break
                 await asyncio.sleep(seconds)
@@ -140,7 +140,7 @@ class Audit:
         if is_large or not self.is_bucket:
             return None
         files = await threads.in_thread(
-            lambda: list(islice(self._place.files(), _FILES_PER_REQUEST))
+            lambda: list(islice(self._location.files(), _FILES_PER_REQUEST))
         )
         return files if len(files) < _FILES_PER_REQUEST else None
 
@@ -171,7 +171,7 @@ class Audit:
                 return False
             return True
 
-        files = TimelineFiles(self._place, progress.cluster_id, progress.timeline, listing)
+        files = TimelineFiles(self._location, progress.cluster_id, progress.timeline, listing)
         stored = dict(files.stored(FULL))
         if base := plan_route(stored, is_usable):
             stored.update(files.stored(SEGMENT, base[0].index + 1))

@@ -40,9 +40,9 @@ async def ship_last_segment(
     # Even without a write, the leader's segment shows that there was none until now.
     if not any(is_leader or write_time(replica.machine, record) for record in records):
         return
-    files = TimelineFiles(destination.place, progress.cluster_id, progress.timeline)
+    files = TimelineFiles(destination.location, progress.cluster_id, progress.timeline)
     last = await _last_piece(files)
-    for seconds in listing_pauses(destination.place) if progress.fingerprint else ():
+    for seconds in listing_pauses(destination.location) if progress.fingerprint else ():
         if last and last.index >= progress.index:
             break
         await asyncio.sleep(seconds)

@@ -16,7 +16,7 @@ from vard_http._backup.locations.transfer import Source
 @contextmanager
 def open_full(source: Source, piece: Piece) -> Iterator[ArchiveReader]:
     with source.open(piece.name) as file:
-        reader = ArchiveReader(file, source.place.path(piece.name))
+        reader = ArchiveReader(file, source.location.path(piece.name))
         header = reader.header
         found = (header.cluster_id, header.timeline, header.raft_index)
         if found != (piece.cluster_id, piece.timeline, piece.index):
@@ -26,7 +26,7 @@ def open_full(source: Source, piece: Piece) -> Iterator[ArchiveReader]:
 
 
 def load_segment(source: Source, piece: Piece) -> tuple[SegmentHeader, list[Record]]:
-    path = source.place.path(piece.name)
+    path = source.location.path(piece.name)
     with source.open(piece.name) as file:
         header, records = read_segment(file, path)
     if header.stem != piece.stem or len(records) != piece.index - piece.after:

@@ -21,7 +21,7 @@ _CHUNK_BYTES: Final = 1 << 20
 class SegmentHeader(msgspec.Struct, frozen=True):
     version: int
     stem: str
-    """The file's name without suffixes, which exposes a file that has taken another's place."""
+    """The file's name without suffixes, which exposes a file that has taken another's location."""
     previous_checksum: int
     """The `entry_checksum` of the entry before the first."""
     history_excluded: Sequence[bytes]

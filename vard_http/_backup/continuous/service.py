@@ -60,9 +60,11 @@ class ContinuousBackup:
         self._schedule = schedule
         self._origin = Origin(replica.mvcc.revisions.revision, replica.clock.time_ns())
         self._backlog = Backlog()
-        self._status = BackupStatus(destination.place.path(), schedule.interval_ns, continuous=True)
-        self._audit = Audit(replica, destination.place)
-        self._room = Room(replica, destination.place, self._status, schedule.keep, self._free)
+        self._status = BackupStatus(
+            destination.location.path(), schedule.interval_ns, continuous=True
+        )
+        self._audit = Audit(replica, destination.location)
+        self._room = Room(replica, destination.location, self._status, schedule.keep, self._free)
         self._shipped = (0, 0)
         """The time and the fingerprint of the last progress."""
         self._current_at = 0.0
@@ -148,7 +150,7 @@ class ContinuousBackup:
                 self._status.record_success(ACTIVITY)
 
     async def _ship(self) -> None:
-        await self._replica.history_guard.settled.wait()
+        await self._replica.incarnation_guard.settled.wait()
         try:
             await Shipper(
                 self._replica,
@@ -167,7 +169,7 @@ class ContinuousBackup:
         """Deletes the oldest files of this cluster's timeline. Blocks."""
         progress = self._replicated.progress
         # Until the claim is final, `is_own` reads the log, which only the event loop may do.
-        if not (self._replica.history_guard.is_claim_final and is_own(self._replica, progress)):
+        if not (self._replica.incarnation_guard.is_claim_final and is_own(self._replica, progress)):
             return Freed(0, 0, 0)
-        files = TimelineFiles(self._destination.place, progress.cluster_id, progress.timeline)
+        files = TimelineFiles(self._destination.location, progress.cluster_id, progress.timeline)
         return files.free(size, partial(self._audit.is_intact, thorough=True))

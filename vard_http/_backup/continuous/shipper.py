@@ -22,7 +22,7 @@ from vard_http._backup.endpoint import backup_parts
 from vard_http._backup.errors import TransferError
 from vard_http._backup.incarnation_tag import new_timeline_id, tag_of_timeline
 from vard_http._backup.locations.transfer import Destination
-from vard_http._backup.scheduled.preconditions import history_tag, require_current_data
+from vard_http._backup.scheduled.preconditions import incarnation_tag, require_current_data
 from vard_http._backup.scheduled.room import Freed, Room
 from vard_http._backup.scheduled.status import BackupStatus
 from vard_http._backup.scheduled.threads import store_in_thread, stream_to_thread
@@ -42,7 +42,7 @@ SEGMENT_BYTES: Final = 8 << 20
 """A backlog of this size is shipped at once, even if its entries have changed nothing."""
 
 AUDIT_INTERVAL_SECONDS: Final = 30.0
-"""Every member audits the place this often."""
+"""Every member audits the location this often."""
 
 _MAX_REST_SECONDS: Final = 60.0
 
@@ -65,7 +65,7 @@ def is_own(replica: ServerReplica, progress: BackupProgress) -> bool:
     A restored or forced cluster has inherited the progress of its origin.
     """
     owner = (progress.cluster_id, tag_of_timeline(progress.timeline))
-    return owner == (replica.cluster_id, history_tag(replica))
+    return owner == (replica.cluster_id, incarnation_tag(replica))
 
 
 class Shipper:
@@ -94,9 +94,13 @@ class Shipper:
         self._clock = replica.clock
         self._backlog = backlog
         self._room = room or Room(
-            replica, destination.place, status, schedule.keep, lambda _: Freed(0, schedule.keep, 0)
+            replica,
+            destination.location,
+            status,
+            schedule.keep,
+            lambda _: Freed(0, schedule.keep, 0),
         )
-        self._destination = destination._replace(place=self._room.place)
+        self._destination = destination._replace(location=self._room.location)
         self._schedule = schedule
         self._status = status
         self._origin = origin
@@ -106,7 +110,7 @@ class Shipper:
         self._full: Piece | None = None
         self._full_version: Version | None = None
         self._shipped_version: Version | None = None
-        self._audit = audit or Audit(replica, destination.place)
+        self._audit = audit or Audit(replica, destination.location)
         self._has_audited = False
         self._compared: set[Piece] = set()
         """These pieces are known not to contradict the log."""
@@ -148,7 +152,7 @@ class Shipper:
     @property
     def _files(self) -> TimelineFiles:
         progress = self._progress
-        return TimelineFiles(self._destination.place, progress.cluster_id, progress.timeline)
+        return TimelineFiles(self._destination.location, progress.cluster_id, progress.timeline)
 
     @property
     def _has_base(self) -> bool:
@@ -171,7 +175,7 @@ class Shipper:
         self._replica.machine.require_supported(backup_progress.KIND)
         if not is_own(self._replica, self._progress):
             self._start_timeline(self._origin.time_ns)
-            # The origin must survive a restart, even if the place is down until then.
+            # The origin must survive a restart, even if the location is down until then.
             await self._replicate()
         full, segments = await threads.in_thread(self._files.newest)
         if await self._has_diverged(filter(None, [full, *segments])):
@@ -248,7 +252,7 @@ class Shipper:
         if self._clock.time_ns() - last.time_ns < SHIP_INTERVAL_SECONDS * NANOSECONDS_PER_SECOND:
             return
         files = TimelineFiles(
-            self._destination.place, last.cluster_id, last.timeline, result.listing
+            self._destination.location, last.cluster_id, last.timeline, result.listing
         )
         for child in await threads.in_thread(files.children):
             if child.timeline not in self._children and child.time_ns >= last.time_ns:
@@ -260,7 +264,7 @@ class Shipper:
         revision = max(self._origin.revision, self._progress.revision)
         self._progress = BackupProgress(
             cluster_id=self._replica.cluster_id,
-            timeline=new_timeline_id(history_tag(self._replica)),
+            timeline=new_timeline_id(incarnation_tag(self._replica)),
             parent=self._progress.timeline,
             origin=Origin(revision, time_ns) if self._progress.timeline else None,
         )
@@ -369,7 +373,7 @@ class Shipper:
         # Backups that take longer than the interval must leave time for compactions.
         finished = self._clock.monotonic()
         self._next_full_attempt = finished + min(finished - started, _MAX_REST_SECONDS)
-        log.info("backup written", path=self._destination.place.path(piece.name), bytes=size)
+        log.info("backup written", path=self._destination.location.path(piece.name), bytes=size)
         if piece.timeline != self._progress.timeline:
             return
         had_base = self._has_base

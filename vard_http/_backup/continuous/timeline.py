@@ -11,7 +11,7 @@ from vard_http._backup.continuous.pieces import (
     name_prefix,
     parse_piece,
 )
-from vard_http._backup.locations.location import Place, StoredFile
+from vard_http._backup.locations.location import Location, StoredFile
 from vard_http._backup.scheduled.retention import count_expired
 from vard_http._backup.scheduled.room import Freed
 
@@ -19,16 +19,16 @@ from vard_http._backup.scheduled.room import Freed
 class TimelineFiles:
     def __init__(
         self,
-        place: Place,
+        location: Location,
         cluster_id: int,
         timeline: int,
         listing: Sequence[StoredFile] | None = None,
     ) -> None:
-        """Selects the files of one timeline in `place`.
+        """Selects the files of one timeline in `location`.
 
-        With a `listing` of the whole place, it makes none itself.
+        With a `listing` of the whole location, it makes none itself.
         """
-        self._place = place
+        self._location = location
         self._listing = listing
         self._timeline = timeline
         self._prefixes = {kind: name_prefix(cluster_id, timeline, kind) for kind in (FULL, SEGMENT)}
@@ -84,12 +84,12 @@ class TimelineFiles:
 
     def _delete_before(self, oldest: Piece, fulls: Iterable[Piece]) -> None:
         # In this order, an interruption leaves no full backup that lacks its segments.
-        self._place.delete(piece.name for piece in takewhile(lambda each: each != oldest, fulls))
+        self._location.delete(piece.name for piece in takewhile(lambda each: each != oldest, fulls))
         unneeded = takewhile(lambda piece: piece.index <= oldest.index, self._list(SEGMENT))
-        self._place.delete([piece.name for piece in unneeded])
+        self._location.delete([piece.name for piece in unneeded])
 
     def discard_unfinished(self, kind: str) -> None:
-        self._place.discard_unfinished(self._prefixes[kind])
+        self._location.discard_unfinished(self._prefixes[kind])
 
     def children(self) -> list[Piece]:
         """Returns the oldest full backup of each timeline that has branched off this one."""
@@ -110,7 +110,7 @@ class TimelineFiles:
 
     def _files(self, prefix: str, after: str) -> Iterator[StoredFile]:
         if self._listing is None:
-            return self._place.files(prefix, after)
+            return self._location.files(prefix, after)
         return (
             each for each in self._listing if each.name.startswith(prefix) and each.name > after
         )

@@ -1,4 +1,4 @@
-"""Turns what a user has typed into a place."""
+"""Turns what a user has typed into a location."""
 
 import importlib.util
 import re
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from vard_http._backup.errors import TransferError
 from vard_http._backup.locations.local import LocalDirectory, SpaceCheck
-from vard_http._backup.locations.location import Place, StoredFile
+from vard_http._backup.locations.location import Location, StoredFile
 from vard_http._util.mistyped import describe_mistyped_path
 
 if TYPE_CHECKING:
@@ -42,15 +42,15 @@ def looks_like_file(name: str) -> bool:
     return bool(_FILE_NAME.search(name) or _SEGMENT_NAME.search(name))
 
 
-def open_place(address: str, require_space: SpaceCheck | None = None) -> Place:
+def open_location(address: str, require_space: SpaceCheck | None = None) -> Location:
     """Returns a directory or bucket without accessing it. Raises TransferError."""
     if not is_url(address):
         return LocalDirectory(_parse_path(address), require_space)
     return _open_bucket(*_parse_url(address))
 
 
-def split_address(address: str) -> tuple[Place, str]:
-    """Returns the place and the name of a file. Raises TransferError."""
+def split_address(address: str) -> tuple[Location, str]:
+    """Returns the location and the name of a file. Raises TransferError."""
     if not is_url(address):
         path = _parse_path(address)
         return LocalDirectory(path.parent), path.name
@@ -59,44 +59,44 @@ def split_address(address: str) -> tuple[Place, str]:
     return _open_bucket(bucket, prefix), name
 
 
-def locate(address: str) -> tuple[Place, StoredFile | None]:
-    """Returns the file at `address` with its place, or else the place at `address` and None.
+def locate(address: str) -> tuple[Location, StoredFile | None]:
+    """Returns the file at `address` with its location, or else the location at `address` and None.
 
-    A bucket can have both under one name. The place then wins, because it is the one that grows.
+    A bucket can have both under one name. The location then wins, because it is the one that grows.
     """
-    place = open_place(address)
+    location = open_location(address)
     parent, name = split_address(address)
     if not is_url(address):
-        Path(address).stat()  # A mistyped path is not an empty place.
-    elif has_files(place):
-        return place, None
+        Path(address).stat()  # A mistyped path is not an empty location.
+    elif has_files(location):
+        return location, None
     # A policy for PREFIX/* does not allow looking for an object PREFIX.
     with suppress(PermissionError):
         if name and (file := parent.stat(name)):
             return parent, file
-    return place, None
+    return location, None
 
 
-def require_no_hidden_place(address: str) -> None:
-    """Raises TransferError if the file at `address` may keep a place from being listed."""
+def require_no_hidden_location(address: str) -> None:
+    """Raises TransferError if the file at `address` may keep a location from being listed."""
     if not is_url(address):
         return
     bucket, key = _parse_url(address)
     prefix, _, name = key.rpartition("/")
-    if not looks_like_file(name) and _open_bucket(bucket, prefix).may_hide_place(name):
+    if not looks_like_file(name) and _open_bucket(bucket, prefix).may_hide_location(name):
         raise TransferError(
             f"{address} is a single object, which in this store may hide newer backups in"
             f" {address}/; rename it to {name}.backup to see them, or download it to use it"
         )
 
 
-def has_files(place: Place) -> bool:
-    """Returns whether the place lists any file.
+def has_files(location: Location) -> bool:
+    """Returns whether the location lists any file.
 
     Returns False also if the credentials do not allow a listing. Raises OSError.
     """
     with suppress(PermissionError):
-        return any(place.files())
+        return any(location.files())
     return False
 
 

@@ -1,4 +1,4 @@
-"""A directory as a place for backups."""
+"""A directory as a location for backups."""
 
 import contextlib
 import errno
@@ -75,7 +75,7 @@ class Draft:
 
 
 class LocalDirectory:
-    """Implements `Place`. The directory is created with its first file."""
+    """Implements `Location`. The directory is created with its first file."""
 
     def __init__(self, path: Path, require_space: SpaceCheck | None = None) -> None:
         self._path = path

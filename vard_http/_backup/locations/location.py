@@ -33,15 +33,15 @@ class Upload(Protocol):
     def write(self, data: bytes) -> None: ...
 
     def publish(self) -> None:
-        """Makes the file durable and visible, if the place has exactly what was written."""
+        """Makes the file durable and visible, if the location has exactly what was written."""
 
     def close(self) -> None:
         """Discards the file unless it has been published. It never raises."""
 
 
-class Place(Protocol):
+class Location(Protocol):
     def path(self, name: str = "") -> str:
-        """Returns the path or URL of a file, or of the place itself, as a user would type it."""
+        """Returns the path or URL of a file, or of the location itself, as a user would type it."""
 
     def files(self, prefix: str = "", after: str = "") -> Iterator[StoredFile]:
         """Yields the files whose names begin with `prefix` and sort after `after`, in order."""

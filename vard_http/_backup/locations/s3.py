@@ -1,4 +1,4 @@
-"""A prefix in an S3 bucket as a place for backups. botocore finds the endpoint and credentials."""
+"""A prefix in an S3 bucket as a backup location. botocore finds the endpoint and credentials."""
 
 import base64
 import contextlib
@@ -122,7 +122,7 @@ def _new_client() -> Any:
 
 
 class Bucket:
-    """Implements `Place`."""
+    """Implements `Location`."""
 
     def __init__(self, bucket: str, prefix: str) -> None:
         self._bucket = bucket
@@ -172,7 +172,7 @@ class Bucket:
         first = next(self.files(name), None)
         return first if first and first.name == name else None
 
-    def may_hide_place(self, name: str) -> bool:
+    def may_hide_location(self, name: str) -> bool:
         headers = self.call("head_object", name)["ResponseMetadata"]["HTTPHeaders"]
         return not headers.get("server", "").startswith(_SERVERS_THAT_LIST_ALL)
 

@@ -13,7 +13,7 @@ from vard_http._backup.locations.address import (
     has_files,
     is_url,
     looks_like_file,
-    open_place,
+    open_location,
     split_address,
 )
 from vard_http._backup.locations.encryption import Recipients
@@ -53,22 +53,22 @@ class Saved(NamedTuple):
 
 
 def file_address(address: str, recipients: Recipients) -> str:
-    """Returns `address`, or a new name in it if it is a place. Raises as `is_place` does."""
-    if not is_place(address) and not _is_new_prefix(address):
+    """Returns `address`, or a new name in it if it is a location. Raises as `is_location` does."""
+    if not is_location(address) and not _is_new_prefix(address):
         return address
     name = f"manual-{format_stamp(clocks.time_ns())}{SUFFIX}{recipients.suffix}"
-    return open_place(address).path(name)
+    return open_location(address).path(name)
 
 
-def is_place(address: str) -> bool:
+def is_location(address: str) -> bool:
     """Returns whether `address` certainly names no file. Raises TransferError and OSError."""
-    place = open_place(address)
+    location = open_location(address)
     if not is_url(address):
         if address.endswith("/"):
             os.stat(address)  # `Path` would drop the slash, and make a missing directory a file.
         return Path(address).is_dir()
     _, name = split_address(address)
-    return not name or has_files(place)
+    return not name or has_files(location)
 
 
 def _is_new_prefix(address: str) -> bool:
@@ -103,8 +103,8 @@ def save_backup(address: str, recipients: Recipients, parts: Iterable[bytes]) ->
     reader = ArchiveReader(as_file(receive()), "the received backup")
     with progress_bar("saving", reader.header.estimated_bytes or None) as advance:
         if is_url(address):
-            place, name = split_address(address)
-            size = Destination(place, recipients).store(name, verified())
+            location, name = split_address(address)
+            size = Destination(location, recipients).store(name, verified())
             return Saved(address, reader.header, size)
         path = Path(address)
         if recipients.suffix:
@@ -119,8 +119,8 @@ def save_etcd_snapshot(address: str, recipients: Recipients, parts: Iterable[byt
     """Stores the file only if its checksum is right, and returns its size. Raises as above."""
     verified = _ending_with_sha256(parts)
     if is_url(address):
-        place, name = split_address(address)
-        return Destination(place, recipients).store(name, verified)
+        location, name = split_address(address)
+        return Destination(location, recipients).store(name, verified)
     with atomic_write(Path(address), inherits_owner=False) as file:
         if recipients.suffix:
             recipients.encrypt(verified, file.write)

@@ -1,4 +1,4 @@
-"""Writes and reads whole files of a place, encrypted or not."""
+"""Writes and reads whole files of a location, encrypted or not."""
 
 import io
 from collections.abc import Callable, Iterable, Iterator
@@ -7,12 +7,12 @@ from typing import NamedTuple
 
 from vard_http._backup.locations import encryption
 from vard_http._backup.locations.encryption import Identities, Recipients
-from vard_http._backup.locations.location import Place
+from vard_http._backup.locations.location import Location
 from vard_http._backup.locations.streams import BLOCK_BYTES, as_file, blocks
 
 
 class Destination(NamedTuple):
-    place: Place
+    location: Location
     recipients: Recipients
 
     def store(self, name: str, parts: Iterable[bytes]) -> int:
@@ -29,7 +29,7 @@ class Destination(NamedTuple):
                 upload.write(bytes(block))
                 block.clear()
 
-        with closing(self.place.create(name)) as upload:
+        with closing(self.location.create(name)) as upload:
             self.recipients.encrypt(parts, write)
             upload.write(bytes(block))
             upload.publish()
@@ -37,23 +37,23 @@ class Destination(NamedTuple):
 
 
 class Source(NamedTuple):
-    place: Place
+    location: Location
     identities: Identities
     advance: Callable[[int], None] = lambda size: None
     """Receives the size of each block that is read, for a progress bar."""
 
     def is_encrypted(self, name: str) -> bool:
-        with self.place.open(name) as stored:
+        with self.location.open(name) as stored:
             return stored.read(len(encryption.MAGIC)) == encryption.MAGIC
 
     @contextmanager
     def open(self, name: str) -> Iterator[io.BufferedReader]:
         """Yields the plaintext. Reading it raises KeyNeeded, DamagedFile and OSError."""
         with ExitStack() as stack:
-            stored = stack.enter_context(self.place.open(name))
+            stored = stack.enter_context(self.location.open(name))
             file = as_file(map(self._count, blocks(stored)))
             if file.peek().startswith(encryption.MAGIC):
-                file = as_file(self.identities.decrypt(file, self.place.path(name)))
+                file = as_file(self.identities.decrypt(file, self.location.path(name)))
             yield stack.enter_context(file)
 
     def _count(self, block: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""Sorts the files of a place by the cluster and the timeline that they belong to."""
+"""Sorts the files of a location by the cluster and the timeline that they belong to."""
 
 import contextlib
 import re
@@ -30,15 +30,15 @@ class Single(NamedTuple):
     file: StoredFile
     raft_index: int = 0
     raft_term: int = 0
-    history_tag: int = 0
+    incarnation_tag: int = 0
     timeline: int = 0
     is_timed: bool = True
     """If not, `time_ns` is only when the file was written, as from a member that had stopped."""
     previous_ns: int = 0
 
     @property
-    def history(self) -> str:
-        return _label(self.cluster_id, self.history_tag)
+    def incarnation(self) -> str:
+        return _label(self.cluster_id, self.incarnation_tag)
 
 
 class Unreadable(NamedTuple):
@@ -60,7 +60,7 @@ class Timeline(NamedTuple):
         return _label(self.cluster_id, self.id)
 
     @property
-    def history(self) -> str:
+    def incarnation(self) -> str:
         return _label(self.cluster_id, tag_of_timeline(self.id))
 
 
@@ -79,7 +79,7 @@ class Catalog(NamedTuple):
         label = label.strip().lower()
 
         def is_selected(each: Timeline | Single) -> bool:
-            return label in (each.history, format_id(each.cluster_id))
+            return label in (each.incarnation, format_id(each.cluster_id))
 
         if exact := [each for each in self.timelines if each.label == label]:
             return Catalog(exact, [], [])
@@ -102,8 +102,8 @@ class Catalog(NamedTuple):
         while wanted in remaining:
             lineage.append(remaining.pop(wanted))
             wanted = lineage[-1].parent
-        incarnations = {backup.history for backup in lineage or self.singles[:1]}
-        has_others = any(single.history not in incarnations for single in self.singles)
+        incarnations = {backup.incarnation for backup in lineage or self.singles[:1]}
+        has_others = any(single.incarnation not in incarnations for single in self.singles)
         if remaining or has_others or not all(starmap(self._succeeds, pairwise(lineage))):
             raise TransferError(
                 "there are backups of several clusters; choose one with --cluster:"
@@ -116,16 +116,16 @@ class Catalog(NamedTuple):
         oldest = child.pieces[0]
         times_ns = [piece.time_ns for piece in parent.pieces]
         if child.cluster_id == parent.cluster_id:
-            return child.history == parent.history and max(times_ns) <= oldest.time_ns
+            return child.incarnation == parent.incarnation and max(times_ns) <= oldest.time_ns
         times_ns += (
             each.time_ns
             for each in self.singles
-            if each.is_timed and each.history == parent.history
+            if each.is_timed and each.incarnation == parent.incarnation
         )
         return max(times_ns) <= (oldest.origin or oldest).time_ns
 
     def _choices(self) -> str:
-        newest: dict[str, Single | Piece] = {single.history: single for single in self.singles}
+        newest: dict[str, Single | Piece] = {single.incarnation: single for single in self.singles}
         newest |= {timeline.label: timeline.pieces[-1] for timeline in self.timelines}
         return ", ".join(
             f"{label} (up to {describe_state(last.revision, last.time_ns)})"
@@ -134,11 +134,11 @@ class Catalog(NamedTuple):
 
 
 def read_catalog(source: Source) -> Catalog:
-    """Lists a place. Raises TransferError if it has no backups, and OSError."""
+    """Lists a location. Raises TransferError if it has no backups, and OSError."""
     by_timeline: dict[tuple[int, int, int], list[Piece]] = defaultdict(list)
     singles = []
     unreadable = []
-    for file in source.place.files():
+    for file in source.location.files():
         if piece := parse_piece(file):
             by_timeline[piece.cluster_id, piece.timeline, piece.parent].append(piece)
         elif file.name.removesuffix(encryption.SUFFIX).endswith(SUFFIX):
@@ -158,7 +158,7 @@ def read_catalog(source: Source) -> Catalog:
             with contextlib.suppress(TransferError, PermissionError, FileNotFoundError, Archived):
                 singles.append(read_single(source, file))
     if not (by_timeline or singles or unreadable):
-        raise TransferError(f"there is no backup in {source.place.path()}")
+        raise TransferError(f"there is no backup in {source.location.path()}")
     timelines = [
         Timeline(*key, sorted(pieces, key=attrgetter("index", "time_ns")))
         for key, pieces in by_timeline.items()
@@ -171,7 +171,7 @@ def read_catalog(source: Source) -> Catalog:
 def read_single(source: Source, file: StoredFile) -> Single:
     """Reads only the beginning of the file. Raises TransferError and OSError."""
     with source.open(file.name) as opened:
-        reader = ArchiveReader(opened, source.place.path(file.name))
+        reader = ArchiveReader(opened, source.location.path(file.name))
         header = reader.header
         with reader.decoding():
             revision = header.revision or revision_in(reader.chunks())
@@ -183,7 +183,7 @@ def read_single(source: Source, file: StoredFile) -> Single:
         file,
         header.raft_index,
         header.raft_term,
-        header.history_tag,
+        header.incarnation_tag,
         header.timeline,
         previous_ns=header.previous_ns,
         # Before 0.8, headers had no revision and no time, but scheduled files had it as a name.
@@ -204,7 +204,7 @@ def file_time(file: StoredFile) -> int:
 def describe_single(source: Source, single: Single) -> str:
     state = describe_state(single.revision, single.time_ns)
     earlier = "" if single.is_timed else " or earlier"
-    return f"{state}{earlier}, in {source.place.path(single.file.name)}"
+    return f"{state}{earlier}, in {source.location.path(single.file.name)}"
 
 
 def describe_end(timeline: Timeline) -> str:

@@ -1,4 +1,4 @@
-"""Verifies and describes a file or a place. The structs are the JSON of `vard-http inspect`."""
+"""Verifies and describes a file or a location. The structs are the JSON of `vard-http inspect`."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -45,7 +45,7 @@ class Report(msgspec.Struct, kw_only=True):
 
     kind: str
     cluster: str | None = None
-    history: str | None = None
+    incarnation: str | None = msgspec.field(default=None, name="history")
     timeline: str | None = None
     time: str | None = None
     revision: int | None = None
@@ -92,7 +92,7 @@ def _load_file(report: Report, source: Source, file: StoredFile) -> None:
                 progress_bar("reading", file.size) as advance,
                 source._replace(advance=advance).open(file.name) as opened,
             ):
-                reader = archive.ArchiveReader(opened, source.place.path(file.name))
+                reader = archive.ArchiveReader(opened, source.location.path(file.name))
                 with reader.decoding():
                     replay.machine.restore(reader.chunks())
             report.cluster = format_id(reader.header.cluster_id)
@@ -106,14 +106,14 @@ def _load_file(report: Report, source: Source, file: StoredFile) -> None:
     report.restorable = [Range(replay.revision, time, replay.revision, time)]
 
 
-def inspect_place(source: Source, cluster: str) -> list[Report]:
+def inspect_location(source: Source, cluster: str) -> list[Report]:
     """Reads every file, and rebuilds each newest state. Raises TransferError and OSError."""
     catalog = read_catalog(source)
     if cluster:
         catalog = catalog.only(cluster)
     reports = [_inspect_timeline(source, timeline) for timeline in catalog.timelines]
-    for incarnation in dict.fromkeys(single.history for single in catalog.singles):
-        singles = [single for single in catalog.singles if single.history == incarnation]
+    for incarnation in dict.fromkeys(single.incarnation for single in catalog.singles):
+        singles = [single for single in catalog.singles if single.incarnation == incarnation]
         reports.append(_inspect_singles(source, singles))
     if unreadable := catalog.unreadable:
         report = Report(
@@ -133,7 +133,7 @@ def _inspect_singles(source: Source, singles: Sequence[Single]) -> Report:
     report = Report(
         kind="backups",
         cluster=format_id(singles[0].cluster_id),
-        history=singles[0].history,
+        incarnation=singles[0].incarnation,
         files=len(singles),
         size=sum(single.file.size for single in singles),
         encrypted=all(source.is_encrypted(single.file.name) for single in singles),
@@ -143,7 +143,7 @@ def _inspect_singles(source: Source, singles: Sequence[Single]) -> Report:
         for single in singles:
             name = single.file.name
             with _recording(report, source), source._replace(advance=advance).open(name) as file:
-                archive.ArchiveReader(file, source.place.path(name)).check()
+                archive.ArchiveReader(file, source.location.path(name)).check()
                 intact.append(single)
     if intact:
         with _recording(report, source):
@@ -157,7 +157,7 @@ def _inspect_timeline(source: Source, timeline: Timeline) -> Report:
     report = Report(
         kind="continuous backup",
         cluster=format_id(timeline.cluster_id),
-        history=timeline.history,
+        incarnation=timeline.incarnation,
         timeline=timeline.label,
         files=len(timeline.pieces),
         size=sum(piece.size for piece in timeline.pieces),

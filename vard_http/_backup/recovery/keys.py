@@ -8,7 +8,7 @@ from vard_http._backup.locations.address import locate
 from vard_http._backup.locations.encryption import Identities
 from vard_http._backup.locations.transfer import Source
 from vard_http._backup.recovery.replay import temporary_replay
-from vard_http._backup.recovery.restore import read_place
+from vard_http._backup.recovery.restore import read_location
 from vard_http._backup.recovery.target import Target
 from vard_http._backup.target_directory import scratch_directory
 from vard_http._statemachine.mvcc.keys.keyvalue import Fields, fields_of
@@ -26,12 +26,12 @@ def read_keys(
 
     The whole state is rebuilt in the system's temporary directory.
     """
-    place, file = locate(address)
+    location, file = locate(address)
     if file is not None:
-        raise TransferError(f"{address} is a single file; give its location, {place.path()}")
-    source = Source(place, Identities(identity_files))
+        raise TransferError(f"{address} is a single file; give its location, {location.path()}")
+    source = Source(location, Identities(identity_files))
     with scratch_directory(None) as directory, temporary_replay(None, Target()) as replay:
-        content = read_place(source, target, cluster, Path(directory))
+        content = read_location(source, target, cluster, Path(directory))
         for note in content.notes:
             report_note(note)
         replay.machine.restore(content.chunks())

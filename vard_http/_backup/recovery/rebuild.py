@@ -220,9 +220,9 @@ class Rebuild:
                 replay.apply(records, header.history_excluded)
                 if not replay.is_finished and replay.revision != piece.revision:
                     raise TransferError(
-                        f"{source.place.path(piece.name)} leads to revision {replay.revision}, but"
-                        f" the cluster was at {piece.revision}, so its members' data differed; give"
-                        f" --to-revision {last.revision}"
+                        f"{source.location.path(piece.name)} leads to revision {replay.revision},"
+                        f" but the cluster was at {piece.revision}, so its members' data differed;"
+                        f" give --to-revision {last.revision}"
                     )
                 last = piece
             return last
@@ -288,7 +288,7 @@ class Rebuild:
 def _load_continuation(
     source: Source, last: Piece, piece: Piece
 ) -> tuple[SegmentHeader, list[Record]]:
-    path = source.place.path(piece.name)
+    path = source.location.path(piece.name)
     header, records = load_segment(source, piece)
     overlap = last.index - piece.after
     checksum = entry_checksum(records[overlap - 1].entry) if overlap else header.previous_checksum

@@ -14,7 +14,7 @@ def render_report(report: Report) -> str:
 def _rows(report: Report) -> Iterator[tuple[str, object]]:
     yield "kind", report.kind + (", encrypted" if report.encrypted else "")
     yield "cluster", report.cluster
-    yield "history", report.history
+    yield "history", report.incarnation
     yield "timeline", report.timeline
     yield "time", report.time
     yield "revision", report.revision

@@ -1,4 +1,4 @@
-"""Reads the state that `vard-http restore` is asked for, from a file or a place."""
+"""Reads the state that `vard-http restore` is asked for, from a file or a location."""
 
 import shutil
 from collections.abc import Sequence
@@ -44,7 +44,7 @@ def read_file(
     source: Source, file: StoredFile, data_dir: Path | None, *, skip_hash_check: bool = False
 ) -> Content:
     """Reads a backup or a snapshot of etcd. Raises TransferError and OSError."""
-    path = source.place.path(file.name)
+    path = source.location.path(file.name)
     with (
         progress_bar("reading", file.size) as advance,
         source._replace(advance=advance).open(file.name) as opened,
@@ -53,7 +53,7 @@ def read_file(
             return archive.read_content(opened, path, Spool(data_dir))
         if opened.peek().startswith(segment.MAGIC):
             raise TransferError(
-                f"{path} holds only changes; give its location, {source.place.path()}"
+                f"{path} holds only changes; give its location, {source.location.path()}"
             )
         if not is_url(path) and not source.is_encrypted(file.name):
             return read_snapshot_file(Path(path), data_dir, skip_hash_check=skip_hash_check)
@@ -68,7 +68,7 @@ def read_file(
                 raise TransferError(str(error).replace(str(copy), path)) from error
 
 
-def read_place(source: Source, target: Target, cluster: str, data_dir: Path) -> Content:
+def read_location(source: Source, target: Target, cluster: str, data_dir: Path) -> Content:
     """Returns exactly the state at `target`. Raises TransferError and OSError."""
     catalog = read_catalog(source)
     if not catalog.timelines and not catalog.singles:
@@ -77,7 +77,7 @@ def read_place(source: Source, target: Target, cluster: str, data_dir: Path) -> 
         catalog = catalog.only(cluster)
     lineage = catalog.lineage()
     timeline = _choose_timeline(lineage, target)
-    if timeline is not None and timeline.history != lineage[-1].history:
+    if timeline is not None and timeline.incarnation != lineage[-1].incarnation:
         raise _drill_or_recovery(lineage)
     singles = catalog.singles
     if timeline is not None and target.time_ns is None:
@@ -85,7 +85,7 @@ def read_place(source: Source, target: Target, cluster: str, data_dir: Path) -> 
         singles = [
             each
             for each in singles
-            if each.history == timeline.history and each.timeline not in others
+            if each.incarnation == timeline.incarnation and each.timeline not in others
         ]
     _require_past(catalog, target)
     content = _read_state(source, catalog._replace(singles=singles), timeline, target, data_dir)

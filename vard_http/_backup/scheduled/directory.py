@@ -2,7 +2,7 @@
 
 A file is named `NAME-ID-TIME[-hTAG].backup`, after the member, the UTC time at which the backup
 began, and the incarnation (incarnation_tag.py). The names are all that the schedule depends on, and
-let several members and incarnations share a place.
+let several members and incarnations share a location.
 
 Every method blocks, so the member calls them in a thread.
 """
@@ -59,11 +59,11 @@ class BackupDirectory:
         own: OwnFiles | None = None,
     ) -> None:
         self._destination = destination
-        self._place = destination.place
+        self._location = destination.location
         safe_name = _UNSAFE_IN_NAME.sub("_", name)[:_MAX_NAME_CHARACTERS]
         self.prefix = f"{safe_name}-{format_id(member_id)}-"
-        self._verifier = Verifier(self._place, monotonic)
-        self.history_tag = 0
+        self._verifier = Verifier(self._location, monotonic)
+        self.incarnation_tag = 0
         """A wiped or forced member has its old name and ID, but must leave the old files alone."""
         self.foreign: list[BackupFile] = []
         """The last listing had these files of a clone. They neither count nor are deleted."""
@@ -82,8 +82,8 @@ class BackupDirectory:
 
     def write(self, time_ns: int, parts: Iterable[bytes]) -> BackupFile:
         """Stores a backup, after deleting what a kill has left of the last one. Raises OSError."""
-        self._place.discard_unfinished(self.prefix)
-        tag = f"-h{self.history_tag:x}" if self.history_tag else ""
+        self._location.discard_unfinished(self.prefix)
+        tag = f"-h{self.incarnation_tag:x}" if self.incarnation_tag else ""
         suffix = SUFFIX + self._destination.recipients.suffix
         name = f"{self.prefix}{format_stamp(time_ns)}{tag}{suffix}"
         if self._own:
@@ -94,7 +94,7 @@ class BackupDirectory:
 
     def find_problem(self, name: str) -> str:
         """Returns why that backup does not count, or "" if it is intact. Raises OSError."""
-        stored = self._place.stat(name)
+        stored = self._location.stat(name)
         if stored is None:
             return NOT_LISTED
         return "" if self._check(stored, thorough=False) is Integrity.INTACT else cause_for(stored)
@@ -113,7 +113,7 @@ class BackupDirectory:
         others = [file for file in files if file not in damaged]
         others.sort(key=lambda file: file.time_ns <= newest.time_ns)
         expired = others[: count_expired([file.time_ns for file in others], keep, interval_ns)]
-        self._place.delete(file.name for file in damaged + expired if file != newest)
+        self._location.delete(file.name for file in damaged + expired if file != newest)
         if self._own:
             self._own.forget_old([file.time_ns for file in files])
 
@@ -131,16 +131,16 @@ class BackupDirectory:
         while size > 0 and count < len(old):
             size -= old[count].size
             count += 1
-        self._place.delete(file.name for file in old[:count])
+        self._location.delete(file.name for file in old[:count])
         return Freed(count, len(files) - count, sum(file.size for file in old[count:]))
 
     def _files(self) -> dict[BackupFile, StoredFile]:
         """Returns this member's backups, in the order of their times."""
         files = {}
-        for stored in self._place.files(self.prefix):
+        for stored in self._location.files(self.prefix):
             # The operator may have copied a file to a similar name.
             match = _AFTER_PREFIX.fullmatch(stored.name.removeprefix(self.prefix))
-            if match and int(match[2] or "0", 16) == self.history_tag:
+            if match and int(match[2] or "0", 16) == self.incarnation_tag:
                 with contextlib.suppress(ValueError):
                     files[BackupFile(parse_stamp(match[1]), stored.name, stored.size)] = stored
         self._verifier.retain(file.name for file in files)
@@ -164,14 +164,14 @@ class BackupDirectory:
     def _is_of_old_release(self, file: BackupFile) -> bool:
         if file.name.endswith(encryption.SUFFIX):
             return False
-        with contextlib.suppress(TransferError, OSError), self._place.open(file.name) as opened:
+        with contextlib.suppress(TransferError, OSError), self._location.open(file.name) as opened:
             return not ArchiveReader(opened, file.name).header.previous_ns
         return False
 
     def _check(self, file: StoredFile, *, thorough: bool) -> Integrity:
         def read(source: Source) -> None:
             with source.open(file.name) as opened:
-                ArchiveReader(opened, self._place.path(file.name)).check()
+                ArchiveReader(opened, self._location.path(file.name)).check()
 
         try:
             return self._verifier.check(file, read, thorough=thorough)

@@ -24,9 +24,9 @@ async def require_current_data(replica: ServerReplica) -> None:
         raise TransferError("this member has the CORRUPT alarm")
 
 
-def history_tag(replica: ServerReplica) -> int:
+def incarnation_tag(replica: ServerReplica) -> int:
     """Returns the tag that marks backups of the replica's incarnation.
 
-    Before `replica.history_guard` has settled, a new cluster would pass for an upgraded one.
+    Before `replica.incarnation_guard` has settled, a new cluster would pass for an upgraded one.
     """
-    return tag_of(replica.history_guard.claim().history)
+    return tag_of(replica.incarnation_guard.claim().incarnation)

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from vard_http._api.common.scans import scan
 from vard_http._backup.locations.local import LocalDirectory
-from vard_http._backup.locations.location import Place
+from vard_http._backup.locations.location import Location
 from vard_http._backup.scheduled.status import BackupStatus
 from vard_http._replica import ServerReplica, await_callback
 from vard_http._replica.maintenance.history_limits import (
@@ -81,12 +81,12 @@ class Room:
     def __init__(
         self,
         replica: ServerReplica,
-        place: Place,
+        location: Location,
         status: BackupStatus,
         keep: int,
         free: Callable[[int], Freed],
     ) -> None:
-        """Prepares to make room by deleting backups in `place`.
+        """Prepares to make room by deleting backups in `location`.
 
         `free` blocks, and deletes old backups with that many bytes, but never the newest.
         """
@@ -95,11 +95,11 @@ class Room:
         self._keep = keep
         self._free = free
         self._lock = asyncio.Lock()
-        self._has_logged_incarnation = replica.history_guard.is_claim_final
-        self.place = place
+        self._has_logged_incarnation = replica.incarnation_guard.is_claim_final
+        self.location = location
         """A file that is written through this replaces the oldest backups if it does not fit."""
-        if isinstance(place, LocalDirectory):
-            self.place = LocalDirectory(Path(place.path()), self._replace_oldest)
+        if isinstance(location, LocalDirectory):
+            self.location = LocalDirectory(Path(location.path()), self._replace_oldest)
 
     async def run(self) -> None:
         """Deletes backups as soon as writes need their space, until cancelled."""
@@ -166,11 +166,11 @@ class Room:
         replica = self._replica
         has_replayed = replica.applied >= replica.commit_index or replica.quota.disk_full
         is_logged = self._has_logged_incarnation and has_replayed
-        return is_logged or replica.history_guard.settled.is_set()
+        return is_logged or replica.incarnation_guard.settled.is_set()
 
     @property
     def _is_local(self) -> bool:
-        return isinstance(self.place, LocalDirectory)
+        return isinstance(self.location, LocalDirectory)
 
     # The methods from here on block.
 
@@ -200,7 +200,7 @@ class Room:
         return freed
 
     def _shares_disk(self) -> bool:
-        directory = Path(self.place.path())
+        directory = Path(self.location.path())
         data_dir = Path(self._replica.settings.data_dir)
         # The directory is created with its first file.
         return self._is_local and directory.is_dir() and shares_space(data_dir, directory)

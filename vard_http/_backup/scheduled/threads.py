@@ -1,4 +1,4 @@
-"""Keeps all access to a place off the event loop."""
+"""Keeps all access to a location off the event loop."""
 
 import asyncio
 from collections.abc import Callable, Generator, Iterator

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from vard_http._backup.locations.address import is_url
-from vard_http._backup.locations.location import Place, StoredFile
+from vard_http._backup.locations.location import Location, StoredFile
 
 NOT_LISTED: Final = "the location does not list the file as it was written"
 DAMAGED: Final = "a file of the backup is damaged or unreadable"
@@ -22,9 +22,9 @@ def cause_for(file: StoredFile) -> str:
     return ARCHIVED if file.is_archived else DAMAGED
 
 
-def listing_pauses(place: Place) -> tuple[float, ...]:
+def listing_pauses(location: Location) -> tuple[float, ...]:
     """Returns the pauses between listings that lack a new file. A bucket may list it late."""
-    return _BUCKET_PAUSES_SECONDS if is_url(place.path()) else ()
+    return _BUCKET_PAUSES_SECONDS if is_url(location.path()) else ()
 
 
 class Backoff:

@@ -1,4 +1,4 @@
-"""Knows which files of a place are intact, and reads each as rarely as it can. It blocks."""
+"""Knows which files of a location are intact, and reads each as rarely as it can. It blocks."""
 
 import errno
 from collections.abc import Callable, Iterable
@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from vard_http._backup.errors import KeyNeeded, TransferError
 from vard_http._backup.locations.encryption import SUFFIX, Identities
-from vard_http._backup.locations.location import Archived, Place, StoredFile
+from vard_http._backup.locations.location import Archived, Location, StoredFile
 from vard_http._backup.locations.transfer import Source
 from vard_http._backup.scheduled.unverified import NOT_LISTED
 from vard_http._util.logger import Logger
@@ -42,8 +42,8 @@ class _Known(NamedTuple):
 
 
 class Verifier:
-    def __init__(self, place: Place, monotonic: Callable[[], float]) -> None:
-        self._place = place
+    def __init__(self, location: Location, monotonic: Callable[[], float]) -> None:
+        self._location = location
         self._monotonic = monotonic
         self._known: dict[str, _Known] = {}
         self._uploaded_sizes: dict[str, int] = {}
@@ -56,8 +56,8 @@ class Verifier:
             self.record_uploaded(name, size)
 
     def record_written(self, name: str, size: int) -> None:
-        """Notes how the place lists a file that it has just verified. Raises OSError."""
-        file = self._place.stat(name)
+        """Notes how the location lists a file that it has just verified. Raises OSError."""
+        file = self._location.stat(name)
         if file is None or file.size != size:
             raise NotListed(errno.EIO, NOT_LISTED)
         self._known[name] = _Known(file, Integrity.INTACT, self._monotonic())
@@ -97,7 +97,7 @@ class Verifier:
 
     def _read(self, file: StoredFile, read: Read, known: _Known) -> Integrity:
         try:
-            read(Source(self._place, Identities()))
+            read(Source(self._location, Identities()))
         except KeyNeeded:
             if file.has_content_of(known.file):
                 return known.verdict

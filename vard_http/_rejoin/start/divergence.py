@@ -19,7 +19,7 @@ def comparable_peers(local: Data, peers: Mapping[str, Report]) -> dict[str, Repo
     return {
         url: report
         for url, report in peers.items()
-        if local.claim.history and report.claim.history and local.is_related(report)
+        if local.claim.incarnation and report.claim.incarnation and local.is_related(report)
     }
 
 

@@ -53,7 +53,7 @@ class NoData:
     """The cluster that it may found, unless its flags or old files show that one exists."""
     own_urls: Collection[tuple[str, ...]]
     """The listed peer URLs that resolve to this member's."""
-    history: Incarnation | None = None
+    incarnation: Incarnation | None = None
     """That of the old files."""
     backups: Backups = field(default_factory=NoNewerBackup)
     is_dialed: bool | None = None

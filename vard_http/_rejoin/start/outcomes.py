@@ -32,7 +32,7 @@ class Cause(Enum):
 
     # With data that only an operator may give up
     OTHER_MEMBER = auto()
-    OTHER_HISTORY = auto()
+    OTHER_INCARNATION = auto()
     SUPERSEDED = auto()
     DIVERGED = auto()
     RESTORED_BESIDE_CLUSTER = auto()

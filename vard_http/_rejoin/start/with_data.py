@@ -83,7 +83,7 @@ def _check_incarnations(local: Data, foreign: Mapping[str, Report]) -> Exit | No
     Only the side that is removed or cannot serve exits, so that the other continues.
     """
     for url, report in foreign.items():
-        incarnation = report.claim.history
+        incarnation = report.claim.incarnation
         if (
             incarnation is not None
             and incarnation.origin == "forced"
@@ -92,7 +92,7 @@ def _check_incarnations(local: Data, foreign: Mapping[str, Report]) -> Exit | No
             # The removed members may be a majority, and must not serve again beside it.
             return Exit(Cause.SUPERSEDED, (url,), is_final=True)
     if foreign and not _has_quorum_without(local, foreign):
-        return Exit(Cause.OTHER_HISTORY, tuple(foreign))
+        return Exit(Cause.OTHER_INCARNATION, tuple(foreign))
     return None
 
 
@@ -127,7 +127,7 @@ def _check_installation(local: Data, flags: Flags, peers: Mapping[str, Report]) 
         for url, report in leaders.items()
         if any(url in member.peer_urls for member in report.members)
     )
-    return Exit(Cause.OTHER_HISTORY, present) if present else None
+    return Exit(Cause.OTHER_INCARNATION, present) if present else None
 
 
 def _check_divergence(
@@ -226,7 +226,7 @@ def _warnings(
     local: Data, flags: Flags, reports: Reports, foreign: Mapping[str, Report]
 ) -> Iterator[Reason]:
     if foreign:
-        yield Reason(Cause.OTHER_HISTORY, tuple(foreign))
+        yield Reason(Cause.OTHER_INCARNATION, tuple(foreign))
     peers = responses(reports)
     if not reports or any(report.is_leader for report in peers.values()):
         return

@@ -25,7 +25,7 @@ def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
     if rejecting := tuple(url for url, report in peers.items() if report.is_duplicate):
         return Exit(Cause.DUPLICATE, rejecting)
     if foreign := _of_other_incarnation(local, peers):
-        return Exit(Cause.OTHER_HISTORY, foreign)
+        return Exit(Cause.OTHER_INCARNATION, foreign)
     for report in peers.values():
         if report.is_confirmed:
             return _follow_leader(local, report)
@@ -54,10 +54,14 @@ def _of_other_incarnation(local: NoData, peers: Mapping[str, Report]) -> tuple[s
 
     Even a damaged database may be all that is left of its incarnation.
     """
-    leaders = {url: report.claim.history for url, report in peers.items() if report.is_confirmed}
-    known = {url: report.claim.history for url, report in peers.items() if report.claim.history}
+    leaders = {
+        url: report.claim.incarnation for url, report in peers.items() if report.is_confirmed
+    }
+    known = {
+        url: report.claim.incarnation for url, report in peers.items() if report.claim.incarnation
+    }
     deciding = leaders or known
-    return () if local.history in (None, *deciding.values()) else tuple(deciding)
+    return () if local.incarnation in (None, *deciding.values()) else tuple(deciding)
 
 
 def _follow_leader(local: NoData, leader: Report) -> Join | Replace | Wait:

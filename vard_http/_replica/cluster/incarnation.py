@@ -14,7 +14,11 @@ from vard_http._replica.cluster.logged import read_logged
 from vard_http._replica.cluster.succession import rejoining
 from vard_http._replica.errors import ReplicaError
 from vard_http._replica.replica import Replica
-from vard_http._statemachine import ApplierCommand, ServerMachine, incarnation
+from vard_http._statemachine import (
+    ApplierCommand,
+    ServerMachine,
+)
+from vard_http._statemachine import incarnation as incarnation_entries
 from vard_http._util.logger import Logger
 from vard_http._util.randomness import rng
 from vard_http._util.units import NANOSECONDS_PER_SECOND
@@ -33,25 +37,23 @@ def random_id() -> int:
     return rng.randrange(1, 1 << 62)
 
 
-def describe_history(history: Incarnation | None) -> str:
-    """Describes an incarnation for a message, with its ID, origin and date.
-
-    Users read "incarnation", because "history" means the key history to them.
-    """
-    if history is None:
+def describe_incarnation(incarnation: Incarnation | None) -> str:
+    """Describes an incarnation for a message, with its ID, origin and date."""
+    if incarnation is None:
         return "an incarnation that has no ID yet"
-    return f"incarnation {_id_and_origin(history)}"
+    return f"incarnation {_id_and_origin(incarnation)}"
 
 
-def _id_and_origin(history: Incarnation) -> str:
-    date = datetime.fromtimestamp(history.time_ns // NANOSECONDS_PER_SECOND, UTC)
-    event = "begun before" if history.origin == "continued" else history.origin
-    return f"{history.id:x} ({event} {date:%Y-%m-%d %H:%M:%S} UTC)"
+def _id_and_origin(incarnation: Incarnation) -> str:
+    date = datetime.fromtimestamp(incarnation.time_ns // NANOSECONDS_PER_SECOND, UTC)
+    event = "begun before" if incarnation.origin == "continued" else incarnation.origin
+    return f"{incarnation.id:x} ({event} {date:%Y-%m-%d %H:%M:%S} UTC)"
 
 
-def describe_peers(histories: Mapping[str, Incarnation | None]) -> str:
+def describe_peers(incarnations: Mapping[str, Incarnation | None]) -> str:
     return " and ".join(
-        f"the member at {url} has {describe_history(theirs)}" for url, theirs in histories.items()
+        f"the member at {url} has {describe_incarnation(theirs)}"
+        for url, theirs in incarnations.items()
     )
 
 
@@ -69,7 +71,7 @@ class IncarnationGuard:
         Clients wait for it, so that a log with one of their writes has the ID too.
         """
         self._replica = replica
-        self._applier = replica.machine.history_id
+        self._applier = replica.machine.incarnation_applier
         logged = read_logged(replica)
         self._members_at_start = logged.members
         has_whole_log = not any(member.has_started for member in replica.cluster.members.values())
@@ -87,7 +89,7 @@ class IncarnationGuard:
 
         If so, the result of `check_peer` depends only on the handshake and the members.
         """
-        return self._claim.history is not None
+        return self._claim.incarnation is not None
 
     def claim(self) -> IncarnationClaim:
         replica = self._replica
@@ -98,20 +100,20 @@ class IncarnationGuard:
         if not is_member or replica.applied < replica.raft.snapshot_index:
             return self._claim
         logged = read_logged(replica)
-        lacks_id = logged.history is None and not logged.has_proposed_history
+        lacks_id = logged.incarnation is None and not logged.has_proposed_incarnation
         started = (member for member in logged.members.values() if member.has_started)
         self._claim = IncarnationClaim(
-            logged.history,
+            logged.incarnation,
             committed_without_id=replica.commit_index if lacks_id else 0,
             predates_ids=lacks_id
-            and any(incarnation.KIND not in member.commands for member in started),
+            and any(incarnation_entries.KIND not in member.commands for member in started),
             first_run=replica.machine.first_run,
         )
         return self._claim
 
     def claim_for(self, handshake: Handshake) -> IncarnationClaim:
         """Returns the claim with which `check_peer` compares that of a handshake."""
-        return self._claim if handshake.claim.history is None else self.claim()
+        return self._claim if handshake.claim.incarnation is None else self.claim()
 
     def check_peer(self, handshake: Handshake) -> None:
         """Rejects a peer of another incarnation, or one that has run before on another directory.
@@ -123,12 +125,13 @@ class IncarnationGuard:
         cluster = self._replica.cluster
         is_removed = handshake.source in cluster.removed
         if ours.conflicts_with(theirs):
-            if is_removed and ours.history is not None and ours.history.origin == "forced":
+            if is_removed and ours.incarnation is not None and ours.incarnation.origin == "forced":
                 return  # As in etcd, it is rejected as a removed member.
             raise HandshakeRejected(
                 HTTPStatus.PRECONDITION_FAILED.value,
-                f"member {handshake.source:x} has data of {describe_history(theirs.history)}, but"
-                f" member {self._replica.me:x} of {describe_history(ours.history)}",
+                f"member {handshake.source:x} has data of"
+                f" {describe_incarnation(theirs.incarnation)}, but member {self._replica.me:x} of"
+                f" {describe_incarnation(ours.incarnation)}",
             )
         if theirs.first_run and not is_removed:
             # Such members can elect a leader, which would overwrite this log before it has an ID.
@@ -151,15 +154,17 @@ class IncarnationGuard:
                 await asyncio.sleep(IDLE_POLL_SECONDS)
                 continue
             if replica.is_current_leader and self._knows_all_versions():
-                body = incarnation.encode(self._applier.history or self._new_history())
-                command = ApplierCommand(incarnation.KIND, body)
+                body = incarnation_entries.encode(
+                    self._applier.incarnation or self._new_incarnation()
+                )
+                command = ApplierCommand(incarnation_entries.KIND, body)
                 with contextlib.suppress(ReplicaError):
                     await await_callback(partial(replica.proposals.propose_as_leader, command))
                     continue
             await asyncio.sleep(POLL_SECONDS)
         self.settled.set()
-        if (history := self.claim().history) is not None:
-            log.info(f"the cluster's data has the ID {_id_and_origin(history)}")
+        if (incarnation := self.claim().incarnation) is not None:
+            log.info(f"the cluster's data has the ID {_id_and_origin(incarnation)}")
 
     def _may_have_old_members(self) -> bool:
         """Returns whether some member may run a version that has no incarnation IDs.
@@ -168,14 +173,14 @@ class IncarnationGuard:
         """
         replica = self._replica
         is_unknown = any(not member.has_started for member in rejoining(replica.cluster))
-        return is_unknown or not replica.machine.supports(incarnation.KIND)
+        return is_unknown or not replica.machine.supports(incarnation_entries.KIND)
 
     def _knows_all_versions(self) -> bool:
         replica = self._replica
         has_waited = replica.clock.monotonic() - replica.leadership.elected_at > START_WAIT_SECONDS
         return has_waited or all(member.has_started for member in replica.cluster.members.values())
 
-    def _new_history(self) -> Incarnation:
+    def _new_incarnation(self) -> Incarnation:
         draw = partial(Incarnation, random_id(), max(0, self._replica.clock.time_ns()))
         if not self._is_founder:
             return draw("continued")

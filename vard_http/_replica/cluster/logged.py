@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from vard_http._replica.replica import Replica
 from vard_http._statemachine import (
     REQUEST_NUMBER_BYTES,
-    Member,
+    MemberRecord,
     ServerMachine,
     appliers,
     decode_change_context,
@@ -26,7 +26,7 @@ from vard_http._storage import Durable, Storage
 from vard_http.raft import CONFIGURATION, NORMAL, Entry, decode_data
 from vard_http.raft.incarnation import Incarnation
 
-_HISTORY_PREFIX: Final = appliers.encode(incarnation.KIND, b"")
+_INCARNATION_PREFIX: Final = appliers.encode(incarnation.KIND, b"")
 
 _HEAD_BYTES: Final = 64
 """The path of a v2 command begins well within this many bytes of its entry."""
@@ -34,11 +34,11 @@ _HEAD_BYTES: Final = 64
 
 @dataclass
 class LoggedState:
-    members: dict[int, Member]
+    members: dict[int, MemberRecord]
     """A member stays until its removal is committed."""
-    history: Incarnation | None
+    incarnation: Incarnation | None
     """Is set only if it is known to be committed."""
-    has_proposed_history: bool = False
+    has_proposed_incarnation: bool = False
     has_old_version: bool = False
     """In the unapplied log, a member has published a version that has no incarnation IDs."""
     last_entry: tuple[int, int] = (0, 0)
@@ -59,7 +59,7 @@ def read_stored(storage: Storage, recovered: Durable) -> LoggedState:
             if not kind:
                 machine.restore(chunks)
             elif kind == incarnation.KIND:
-                machine.history_id.restore(map(appliers.decode_chunk, chunks))
+                machine.incarnation_applier.restore(map(appliers.decode_chunk, chunks))
         entries = [entry for entry in entries if entry.index > snapshot.index]
     logged = _read(machine, entries, recovered.hard_state.commit)
     if (last := entries[-1] if entries else snapshot) is not None:
@@ -68,31 +68,31 @@ def read_stored(storage: Storage, recovered: Durable) -> LoggedState:
 
 
 def _read(machine: ServerMachine, entries: Iterable[Entry], commit_index: int) -> LoggedState:
-    logged = LoggedState(dict(machine.cluster.members), machine.history_id.history)
+    logged = LoggedState(dict(machine.cluster.members), machine.incarnation_applier.incarnation)
     for entry in entries:
         data = entry.data
         if entry.kind == CONFIGURATION:
             _read_change(logged.members, entry, commit_index)
-        elif data.startswith(_HISTORY_PREFIX, REQUEST_NUMBER_BYTES):
-            logged.has_proposed_history = True
+        elif data.startswith(_INCARNATION_PREFIX, REQUEST_NUMBER_BYTES):
+            logged.has_proposed_incarnation = True
             logged_incarnation = incarnation.decode(
-                data[REQUEST_NUMBER_BYTES + len(_HISTORY_PREFIX) :]
+                data[REQUEST_NUMBER_BYTES + len(_INCARNATION_PREFIX) :]
             )
             if logged_incarnation.index:
-                logged.history = logged_incarnation
+                logged.incarnation = logged_incarnation
         elif entry.kind == NORMAL and MEMBERS in data[:_HEAD_BYTES]:
             _read_attributes(logged, data[REQUEST_NUMBER_BYTES:])
     return logged
 
 
-def _read_change(members: dict[int, Member], entry: Entry, commit_index: int) -> None:
+def _read_change(members: dict[int, MemberRecord], entry: Entry, commit_index: int) -> None:
     change = decode_data(entry.data).change
     if change.operation == "remove":
         if entry.index <= commit_index:
             members.pop(change.node, None)
     elif change.context:
         context = decode_change_context(change.context)
-        member = members.get(change.node, Member(change.node, ()))
+        member = members.get(change.node, MemberRecord(change.node, ()))
         members[change.node] = replace(member, peer_urls=context.peer_urls, learner=context.learner)
 
 

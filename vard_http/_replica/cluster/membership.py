@@ -16,7 +16,7 @@ from vard_http._replica.errors import (
 from vard_http._statemachine import (
     ChangeContext,
     Cluster,
-    Member,
+    MemberRecord,
     decode_change_context,
     encode_change_context,
 )
@@ -60,7 +60,7 @@ def _predecessor(cluster: Cluster, member: int) -> int | None:
 
     Raises MemberRemoved if an operator has removed that predecessor in the meantime.
     """
-    old = next(predecessors(cluster, Member(member, ())), None)
+    old = next(predecessors(cluster, MemberRecord(member, ())), None)
     if old in cluster.removed:
         raise MemberRemoved("membership: ID removed")
     return old

@@ -14,7 +14,7 @@ from vard_http._replica.context import ReplicaContext
 from vard_http._replica.errors import MembershipError, MemberUnknown, ReplicaError, Withdrawn
 from vard_http._statemachine import (
     ChangeContext,
-    Member,
+    MemberRecord,
     decode_change_context,
     encode_change_context,
 )
@@ -80,14 +80,14 @@ class Reconfiguration:
         *,
         learner: bool = False,
         is_withdrawn: Callable[[], bool] = _never,
-    ) -> Member:
+    ) -> MemberRecord:
         """Adds a member that has not started yet, and returns it.
 
         It always joins as a learner, which no quorum counts, so that the existing members can
         commit the change. The leader then promotes it immediately, unless `learner` is true.
         """
         seconds = self._clock.time_ns() // NANOSECONDS_PER_SECOND
-        added = Member(member_id(peer_urls, str(seconds)), peer_urls, learner=learner)
+        added = MemberRecord(member_id(peer_urls, str(seconds)), peer_urls, learner=learner)
         await self._change("learn", added.id, peer_urls, learner, is_withdrawn)
         return added
 

@@ -7,7 +7,7 @@ every member and after any crash. The derivation is a format.
 from collections.abc import Iterator
 
 from vard_http._config.identity import member_id
-from vard_http._statemachine import Cluster, Member
+from vard_http._statemachine import Cluster, MemberRecord
 
 
 def successor_id(old: int, *, will_vote: bool = True) -> int:
@@ -18,7 +18,7 @@ def successor_id(old: int, *, will_vote: bool = True) -> int:
     return member_id((), f"{'voter' if will_vote else 'learner'} after {old:x}")
 
 
-def predecessors(cluster: Cluster, member: Member) -> Iterator[int]:
+def predecessors(cluster: Cluster, member: MemberRecord) -> Iterator[int]:
     """Yields the earlier IDs of `member`, the latest first."""
     by_successor = {
         successor_id(old, will_vote=will_vote): old
@@ -31,7 +31,7 @@ def predecessors(cluster: Cluster, member: Member) -> Iterator[int]:
         yield current
 
 
-def rejoining(cluster: Cluster) -> list[Member]:
+def rejoining(cluster: Cluster) -> list[MemberRecord]:
     """Returns the successors whose predecessor is still a member, or whose promotion is due."""
     return [
         member

@@ -24,8 +24,8 @@ from vard_http._backup.locations.address import locate
 from vard_http._backup.locations.local import LocalDirectory
 from vard_http._backup.locations.times import format_time, parse_time
 from vard_http._backup.locations.transfer import Source
-from vard_http._backup.recovery.inspection import inspect_file, inspect_place
-from vard_http._backup.recovery.restore import read_place
+from vard_http._backup.recovery.inspection import inspect_file, inspect_location
+from vard_http._backup.recovery.restore import read_location
 from vard_http._backup.recovery.target import Target
 from vard_http._protobuf.fences import is_hand_back_fence
 from vard_http._statemachine import ServerMachine
@@ -73,7 +73,7 @@ async def backup_age(world, host):
 
 def cluster_of(world, replica):
     """Returns the value of --cluster."""
-    history = f"{replica.cluster_id:x}-{tag_of(replica.history_guard.claim().history):x}"
+    history = f"{replica.cluster_id:x}-{tag_of(replica.incarnation_guard.claim().incarnation):x}"
     operator = world.operator
     return history if operator.has_forked or operator.has_duplicated_sole_founder else ""
 
@@ -145,7 +145,7 @@ def _source(world, directory=None):
 
 
 def read_target(world, target, cluster=""):
-    return read_place(_source(world), target, cluster, world.root / "restored")
+    return read_location(_source(world), target, cluster, world.root / "restored")
 
 
 def read_newest(world, cluster):
@@ -161,7 +161,7 @@ def read_newest(world, cluster):
 
 def _restore_revision(world, cluster, branch, rng):
     """Each revision that `inspect` lists can be restored."""
-    for report in inspect_place(_source(world), cluster):
+    for report in inspect_location(_source(world), cluster):
         is_good = report.verified and report.restorable
         require(is_good or not world.choices.calm, "good_backups_restore", report)
         if report.kind == "backups":
@@ -230,7 +230,7 @@ def _is_restorable(world, cluster, at):
     """Only with one clock that never jumps is every listed moment unambiguous."""
     if len(world.hosts) > 1 or world.has_clock_jumps or world.choices.skew:
         return False
-    report, *others = inspect_place(_source(world), cluster)
+    report, *others = inspect_location(_source(world), cluster)
     moment = format_time(world.date_at(at))
     return not others and any(each.from_time < moment < each.to_time for each in report.restorable)
 
@@ -255,7 +255,7 @@ def _restore_damaged(world, cluster, branch, rng):
         require(not is_needed or _finds_problems(world, directory), "damage_is_noticed", path.name)
     for target in targets:
         try:
-            content = read_place(
+            content = read_location(
                 _source(world, directory), target, cluster, world.root / "restored"
             )
         except TransferError:

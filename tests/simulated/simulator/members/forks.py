@@ -21,7 +21,7 @@ NOTICE_SECONDS = 6
 async def boot_without_disks(operator, site, rng):
     """An empty cluster forms. The volumes then return, one machine at a time."""
     async with operator.forking(site):
-        operator.wanted_history = site.any_host().replica.history_id
+        operator.wanted_incarnation = site.any_host().replica.incarnation_id
         site.stop()
         volumes = {host: read_image(host.directory) for host in site.hosts}
         site.configure("new")
@@ -80,7 +80,7 @@ async def restore(operator, site, rng):
             restored.pop(rng.randrange(len(restored))).has_lost_data = True
         restore_all(operator, site, *operator.backup, restored)
         await site.until_serving(restored)
-        operator.wanted_history = restored[0].replica.history_id
+        operator.wanted_incarnation = restored[0].replica.incarnation_id
 
 
 def restore_all(operator, site, content, inherited, hosts):

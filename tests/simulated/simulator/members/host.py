@@ -108,7 +108,7 @@ class Host(Machine):
         """Is the same for all members that must agree."""
         if self.world.choices.old_reports:
             return self.site
-        history = self.replica and self.replica.history_id
+        history = self.replica and self.replica.incarnation_id
         return (history, self.reverts) if history and not self.is_copy else self.member
 
     @property

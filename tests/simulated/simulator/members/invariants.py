@@ -44,7 +44,7 @@ class Invariants:
         standby = self._world.standby
         if standby and host in standby.hosts and not replica.is_standby:
             require(self._world.site.is_retired, "one_cluster_serves", f"{host.name} is promoted")
-        if replica.history_id and host.reverts == site.reverts:
+        if replica.incarnation_id and host.reverts == site.reverts:
             self._check_log(host, host.branch, before[0])
 
     def took_part_without_its_data(self, host):

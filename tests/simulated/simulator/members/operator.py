@@ -33,7 +33,7 @@ class Operator:
         """The duplicate founds a second cluster if no backup exists yet to stop it."""
         self.is_busy = False
         """True during an action on the whole cluster, which leaves no time to read the logs."""
-        self.wanted_history = 0
+        self.wanted_incarnation = 0
         """The one that must serve in the end, or 0 if it does not exist yet."""
         self.inherited = set()
         """The writes of earlier histories that it must have."""
@@ -212,7 +212,7 @@ class Operator:
             self.is_busy = False
 
     def begin_history(self, inherited):
-        self.wanted_history = 0
+        self.wanted_incarnation = 0
         self.inherited = inherited
 
     async def force(self, site, survivor):
@@ -230,7 +230,7 @@ class Operator:
         survivor.flags["force-new-cluster"] = "true"
         survivor.start()
         await site.until_serving([survivor])
-        self.wanted_history = survivor.replica.history_id
+        self.wanted_incarnation = survivor.replica.incarnation_id
         self._forcing = None
         if not self.world.choices.flags_stay:
             del survivor.flags["force-new-cluster"]

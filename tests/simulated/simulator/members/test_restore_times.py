@@ -9,7 +9,7 @@ from tests.simulated.simulator.schedule import Schedule
 from tests.simulated.simulator.system.clock import SECOND
 from vard_http._backup.locations.local import LocalDirectory
 from vard_http._backup.locations.transfer import Source
-from vard_http._backup.recovery.restore import read_place
+from vard_http._backup.recovery.restore import read_location
 from vard_http._backup.recovery.target import Target
 from vard_http._protobuf import messages as pb
 
@@ -44,7 +44,7 @@ def test_a_paused_leader_hides_no_write_of_its_successor(pause_seconds):
         source = Source(LocalDirectory(world.bucket.directory), world.bucket.identities)
         for time, revision in writes[:-1]:
             target = Target(time_ns=world.date_at(time + MARGIN))
-            assert read_place(source, target, "", world.root / "restored").revision == revision
+            assert read_location(source, target, "", world.root / "restored").revision == revision
 
     writes = []
     with simulated_world(PROFILE, 0, Schedule()) as (world, run):
@@ -61,7 +61,7 @@ def test_the_location_has_each_write_two_seconds_later():
         for _ in range(10):
             response = await world.api.call(leader, "KV/Put", pb.PutRequest(b"key", b"value"))
             await asyncio.sleep(2 + UPLOAD_SECONDS)
-            newest = read_place(source, Target(), "", world.root / "restored")
+            newest = read_location(source, Target(), "", world.root / "restored")
             assert newest.revision == response.header.revision
 
     with simulated_world(PROFILE, 0, Schedule()) as (world, run):

@@ -352,7 +352,9 @@ class World:
         await asyncio.sleep(0.2)
         _require_serving(site.hosts)
         replicas = [host.replica for host in site.hosts]
-        histories = {replica.history_id for replica in replicas} | {self.operator.wanted_history}
+        histories = {replica.incarnation_id for replica in replicas} | {
+            self.operator.wanted_incarnation
+        }
         require(
             len(histories - {0}) == 1 - self.choices.old_reports, "histories_never_mix", histories
         )

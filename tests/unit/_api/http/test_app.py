@@ -182,7 +182,7 @@ async def test_a_stream_drops_the_watcher_of_a_client_that_does_not_read(aiohttp
     async with serving(APP, aiohttp_client) as api:
         service = api.member.service
         watch = Request(b"GET", KEY.encode(), b"wait=true&stream=true", {}, b"")
-        lines = (await keys(service, watch)).lines
+        lines = (await keys(service.v2_api, watch)).lines
         service.v2_api.store.set(b"/1/k", b"v", now=1)
         await anext(lines)
         for _ in range(MAX_BACKLOG_EVENTS):

@@ -11,7 +11,7 @@ from vard_http._peer import Handshake, HandshakeRejected
 from vard_http.raft.incarnation import Incarnation, IncarnationClaim
 
 PEER = 2
-OTHER_HISTORY = IncarnationClaim(Incarnation(1, 0, "created"))
+OTHER_INCARNATION = IncarnationClaim(Incarnation(1, 0, "created"))
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def accept(replica, handshake):
 
 
 async def test_a_removal_rejects_a_peer_that_was_accepted(replica):
-    await replica.history_guard.establish()
+    await replica.incarnation_guard.establish()
     handshake = Handshake(replica.cluster_id, PEER, replica.me)
     accept(replica, handshake)
     replica.machine.cluster = replace(replica.cluster, removed=frozenset({PEER}))
@@ -37,16 +37,16 @@ async def test_a_removal_rejects_a_peer_that_was_accepted(replica):
 
 
 async def test_each_handshake_of_a_peer_is_checked(replica):
-    await replica.history_guard.establish()
+    await replica.incarnation_guard.establish()
     handshake = Handshake(replica.cluster_id, PEER, replica.me)
     accept(replica, handshake)
     with pytest.raises(HandshakeRejected, match="has data of incarnation"):
-        accept(replica, replace(handshake, claim=OTHER_HISTORY))
+        accept(replica, replace(handshake, claim=OTHER_INCARNATION))
 
 
 async def test_a_history_id_rejects_a_peer_that_was_accepted_before_it(replica):
-    handshake = Handshake(replica.cluster_id, PEER, replica.me, claim=OTHER_HISTORY)
+    handshake = Handshake(replica.cluster_id, PEER, replica.me, claim=OTHER_INCARNATION)
     accept(replica, handshake)
-    await replica.history_guard.establish()
+    await replica.incarnation_guard.establish()
     with pytest.raises(HandshakeRejected, match="has data of incarnation"):
         accept(replica, handshake)

@@ -16,14 +16,16 @@ from vard_http._replica.errors import (
     MembershipError,
     MemberUnknown,
 )
-from vard_http._statemachine import ChangeContext, Cluster, Member, encode_change_context
+from vard_http._statemachine import ChangeContext, Cluster, MemberRecord, encode_change_context
 from vard_http.raft import CONFIGURATION, NORMAL, Change, Operation, Proposal, encode_change
 
 
 def cluster(started: int, waiting: int = 0, removed: frozenset[int] = frozenset()) -> Cluster:
     """Returns a cluster with the members 1, 2, and so on. The last `waiting` have not started."""
-    members: Mapping[int, Member] = {
-        number: Member(number, (f"http://127.0.0.1:{number}",), f"n{number}" * (number <= started))
+    members: Mapping[int, MemberRecord] = {
+        number: MemberRecord(
+            number, (f"http://127.0.0.1:{number}",), f"n{number}" * (number <= started)
+        )
         for number in range(1, started + waiting + 1)
     }
     return Cluster(members, removed)

@@ -13,7 +13,7 @@ from vard_http._replica.cluster.quorum_rule import (
     required_voters,
 )
 from vard_http._replica.errors import MembershipError
-from vard_http._statemachine import Cluster, Member
+from vard_http._statemachine import Cluster, MemberRecord
 from vard_http.raft import Change, ChangeRejected, Configuration
 from vard_http.raft.configuration import changed, is_quorum
 
@@ -45,8 +45,8 @@ def commits_afterwards(voters, request, responding):
 
 
 def cluster_of(voters, started):
-    members = {id: Member(id, (), f"n{id}" if id in started else "") for id in voters}
-    return Cluster(members | {LEARNER: Member(LEARNER, (), f"n{LEARNER}", learner=True)})
+    members = {id: MemberRecord(id, (), f"n{id}" if id in started else "") for id in voters}
+    return Cluster(members | {LEARNER: MemberRecord(LEARNER, (), f"n{LEARNER}", learner=True)})
 
 
 @pytest.mark.parametrize("size", range(1, 6))

@@ -13,7 +13,7 @@ from vard_http._gocompat.bbolt import DatabaseWriter
 from vard_http._protobuf import administration as pb
 from vard_http._protobuf.messages import AlarmMember
 from vard_http._protobuf.protobuf import Message, encode
-from vard_http._statemachine import Cluster, Member
+from vard_http._statemachine import Cluster, MemberRecord
 from vard_http._statemachine.mvcc.keys.etcd_rows import (
     Pair,
     checksums,
@@ -148,7 +148,7 @@ def _by_name(messages: Mapping[str, Message]) -> dict[bytes, bytes]:
     }
 
 
-def _member(member: Member) -> bytes:
+def _member(member: MemberRecord) -> bytes:
     """Returns a member as the JSON that etcd stores."""
     learner = {"isLearner": True} if member.learner else {}
     started = {"name": member.name, "clientURLs": member.client_urls} if member.name else {}

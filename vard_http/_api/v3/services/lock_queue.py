@@ -194,8 +194,8 @@ class LockQueue:
         prefix = request.name + b"/"
         key = prefix + f"{lease:x}".encode()
         # No repetition can have the key of a lease that was granted here.
-        new_place = _Place(prefix, key, lease, gives_up_lock=not request.lease)
-        place = self._places.setdefault(key, new_place)
+        new_location = _Place(prefix, key, lease, gives_up_lock=not request.lease)
+        place = self._places.setdefault(key, new_location)
         place.calls += 1
         return place
 

@@ -1,6 +1,6 @@
 """Defines Row, the stored form of one change, and the protocol of the rows' storage.
 
-storage/revisions.py implements the protocol on SQLite. Tests also implement it in memory.
+_storage/revisions.py implements the protocol on SQLite. Tests also implement it in memory.
 """
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence

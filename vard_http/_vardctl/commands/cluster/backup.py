@@ -54,7 +54,7 @@ def backup(
     """
     # These import the server's code, which would slow down `vardctl --help`.
     from vard_http._backup import TransferError
-    from vard_http._backup.locations.address import is_url, open_place
+    from vard_http._backup.locations.address import is_url, open_location
     from vard_http._backup.new_cluster import copy_directory
 
     if backup_wal_dir:
@@ -73,7 +73,7 @@ def backup(
                 " `vard-http backup --data-dir DIR FILE`",
             )
         try:
-            open_place(backup_dir)  # It rejects a mistyped path or bucket.
+            open_location(backup_dir)  # It rejects a mistyped path or bucket.
         except TransferError as error:
             raise CommandError(ExitCode.BAD_ARGUMENTS, f"--backup-dir: {error}") from error
         wal = Path(wal_dir) if wal_dir else None

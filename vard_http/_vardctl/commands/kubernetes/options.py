@@ -31,7 +31,7 @@ def pass_backup(function: Callable[..., None]) -> Callable[..., None]:
 
     @click.option(
         "--backup",
-        "place",
+        "location",
         metavar="LOCATION",
         help="Read the objects from this continuous backup, which also has the Secrets.",
     )
@@ -45,10 +45,12 @@ def pass_backup(function: Callable[..., None]) -> Callable[..., None]:
     )
     @click.option("--cluster", metavar="ID", default="", help="Choose among several in LOCATION.")
     @functools.wraps(function)
-    def call(place: str | None, identities: Sequence[Path], cluster: str, **options: Any) -> None:
-        if not place and (place is not None or identities or cluster):
+    def call(
+        location: str | None, identities: Sequence[Path], cluster: str, **options: Any
+    ) -> None:
+        if not location and (location is not None or identities or cluster):
             raise command_error(ExitCode.BAD_ARGUMENTS, "--backup is empty or missing")
-        function(backup=Backup(place, identities, cluster) if place else None, **options)
+        function(backup=Backup(location, identities, cluster) if location else None, **options)
 
     return call
 

@@ -63,7 +63,7 @@ class History:
 
 
 class Backup(NamedTuple):
-    place: str
+    location: str
     identities: Sequence[Path]
     cluster: str
 

@@ -41,7 +41,7 @@ class ScriptedHost(Host):
 
     @property
     def identity(self):
-        return self.replica.history_id, self.replica.me
+        return self.replica.incarnation_id, self.replica.me
 
     def set(self, **flags):
         """None removes a flag."""
@@ -197,8 +197,8 @@ class Cluster(Site):
             await host.serves()
         found = await self.insist(lambda: self.read(hosts[0]))
         require(found == data, "acknowledged_writes_kept", f"{sorted(found)}, not {sorted(data)}")
-        histories = {host.replica and host.replica.history_id for host in hosts}
-        require(len(histories) == 1, "histories_never_mix", histories)
+        incarnations = {host.replica and host.replica.incarnation_id for host in hosts}
+        require(len(incarnations) == 1, "histories_never_mix", incarnations)
 
     async def shut_down(self, hosts=None):
         """Changes the leader first, because a member stores its commit index with a new term."""

@@ -15,7 +15,7 @@ NOTES = Path("vard.db-notes")
 class Moment(NamedTuple):
     images: dict
     data: frozenset
-    history: int
+    incarnation: int
 
 
 class Disks(NamedTuple):
@@ -32,16 +32,16 @@ async def make_disks(world):
     await first.waits(f"a first start needs all members; no response from {last.peer_url}")
     last.boot()
     await cluster.serves(set())
-    history = first.replica.history_id
+    incarnation = first.replica.incarnation_id
     data = await cluster.write(first)
     await asyncio.sleep(0.25)
-    old = Moment(cluster.images, data, history)
+    old = Moment(cluster.images, data, incarnation)
     for api in (2, 3, 3, 2, 3, 3, 3, 3):
         data |= await cluster.write(first, api)
     backup = new_path(world)
     backup.write_bytes(await world.api.request(first, "GET", "/vard/backup"))
     await cluster.shut_down()
-    return Disks(old, Moment(cluster.images, data, history), backup)
+    return Disks(old, Moment(cluster.images, data, incarnation), backup)
 
 
 async def found_another(cluster, hosts):

@@ -13,43 +13,47 @@ _LEFT_SET = "because it acts once"
 _HAS_QUORUM = "because the cluster has a quorum"
 
 
-async def _require_forced(cluster, host, data, old_history):
+async def _require_forced(cluster, host, data, old_incarnation):
     """Returns its data after a further write."""
     await host.serves()
     data |= await cluster.write(host)
     await cluster.serves(data, [host])
     replica = host.replica
-    require(replica.history_id != old_history, "histories_never_mix", f"{host.name} is not forced")
+    require(
+        replica.incarnation_id != old_incarnation,
+        "histories_never_mix",
+        f"{host.name} is not forced",
+    )
     listed = {each.id: each.learner for each in replica.cluster.members.values()}
     require(listed == {replica.me: False}, "roles_agree", listed)
     return data
 
 
-async def _require_ignored(host, reason, history):
+async def _require_ignored(host, reason, incarnation):
     await host.warns(reason)
     await asyncio.sleep(0.1)
-    require(host.replica.history_id == history, "one_time_flags_act_once", host.name)
+    require(host.replica.incarnation_id == incarnation, "one_time_flags_act_once", host.name)
 
 
 async def _is_needless(cluster, disks, rng):
     """The others have a quorum, but respond only after a while. Later the flag is just left set."""
     host, *others = cluster.hosts
-    _, data, history = disks.current
+    _, data, incarnation = disks.current
     cluster.boot(disks.current.images, others)
     with cluster.cut_off(host):
         image = disks.current.images[host.name]
         without_notes = {name: content for name, content in image.items() if name != NOTES}
         host.boot(without_notes, auto_rejoin=False, force_new_cluster=True)
         await asyncio.sleep(2.2)
-    await _require_ignored(host, _HAS_QUORUM, history)
+    await _require_ignored(host, _HAS_QUORUM, incarnation)
     await cluster.serves(data)
     cluster.stop()
     host.boot()
-    await _require_ignored(host, _LEFT_SET, history)
+    await _require_ignored(host, _LEFT_SET, incarnation)
     host.boot(force_new_cluster=None)
     await host.warns("listening for peers")
     host.boot(force_new_cluster=True)
-    await _require_forced(cluster, host, data, history)
+    await _require_forced(cluster, host, data, incarnation)
 
 
 async def _others_have_no_leader_yet(cluster, disks, rng):
@@ -58,17 +62,17 @@ async def _others_have_no_leader_yet(cluster, disks, rng):
     cluster.boot(disks.current.images, others)
     await asyncio.sleep(0.2)
     host.boot(disks.current.images[host.name], force_new_cluster=True)
-    await _require_ignored(host, _HAS_QUORUM, disks.current.history)
+    await _require_ignored(host, _HAS_QUORUM, disks.current.incarnation)
 
 
 async def _supersedes_the_others(cluster, disks, rng):
     """They are a majority, and must stay down even while the forced member is."""
     forced, running, stopped = cluster.hosts
-    images, data, history = disks.current
+    images, data, incarnation = disks.current
     running.boot(images[running.name])
     await asyncio.sleep(0.1)
     forced.boot(images[forced.name], force_new_cluster=True)
-    await _require_forced(cluster, forced, data, history)
+    await _require_forced(cluster, forced, data, incarnation)
     stopped.boot(images[stopped.name])
     for host in (running, stopped):
         await host.exits("which has removed this member")
@@ -84,26 +88,26 @@ async def _supersedes_the_others(cluster, disks, rng):
 
 async def _another_is_cut_off(cluster, disks, rng):
     """That one then learns of its removal, but must not be told to delete its data."""
-    _, data, history = disks.current
+    _, data, incarnation = disks.current
     forced, absent, _ = cluster.hosts
     cluster.boot(disks.current.images, [forced, absent])
     await cluster.serves(data, [forced, absent])
     with cluster.cut_off(absent):
         forced.boot(force_new_cluster=True)
-        await _require_forced(cluster, forced, data, history)
+        await _require_forced(cluster, forced, data, incarnation)
     await absent.exits("which has removed this member", may_serve=True)
 
 
 async def _is_a_copy(cluster, disks, rng):
     """The original is running at first, and then down."""
     cluster.boot(disks.current.images)
-    _, data, history = disks.current
+    _, data, incarnation = disks.current
     await cluster.serves(data)
     original = cluster.follower
     clone = cluster.clone(original)
     for _ in range(2):
         clone.boot(disks.current.images[original.name], force_new_cluster=True)
-        await _require_forced(cluster, clone, data, history)
+        await _require_forced(cluster, clone, data, incarnation)
         original.stop()
     await cluster.serves(data, [host for host in cluster.hosts if host is not original])
 
@@ -111,23 +115,23 @@ async def _is_a_copy(cluster, disks, rng):
 async def _is_a_copy_of_a_single_member(cluster, disks, rng):
     """The original has the flag left set, and the copy inherits the note of that."""
     original = cluster.hosts[0]
-    images, data, history = disks.current
+    images, data, incarnation = disks.current
     original.boot(images[original.name], force_new_cluster=True)
-    data = await _require_forced(cluster, original, data, history)
-    history = original.replica.history_id
+    data = await _require_forced(cluster, original, data, incarnation)
+    incarnation = original.replica.incarnation_id
     image = original.image
     original.boot()
-    await _require_ignored(original, _LEFT_SET, history)
+    await _require_ignored(original, _LEFT_SET, incarnation)
     clone = cluster.clone(original)
     clone.boot(image, force_new_cluster=True)
-    await _require_forced(cluster, clone, data, history)
+    await _require_forced(cluster, clone, data, incarnation)
     original.stop()
     clone.boot(image, force_new_cluster=True)
-    await _require_forced(cluster, clone, data, history)
+    await _require_forced(cluster, clone, data, incarnation)
     with cluster.cut_off(original):
         own = {"initial_advertise_peer_urls": clone.peer_url}
         clone.boot(image, force_new_cluster=True, **own)
-        await _require_forced(cluster, clone, data, history)
+        await _require_forced(cluster, clone, data, incarnation)
 
 
 async def _single_member(world, **flags):
@@ -140,21 +144,21 @@ async def _single_member(world, **flags):
 async def _is_a_learner(cluster, disks, rng):
     """It does not know yet that the last write is committed."""
     cluster, voter = await _single_member(cluster.world)
-    history = voter.replica.history_id
+    incarnation = voter.replica.incarnation_id
     learner = await cluster.grow(learner=True)
     await learner.serves()
     data = await cluster.write(voter) | await cluster.write(voter, api=2)
     await asyncio.sleep(0.1)
     voter.stop()
     learner.boot(force_new_cluster=True)
-    await _require_forced(cluster, learner, data, history)
+    await _require_forced(cluster, learner, data, incarnation)
 
 
 async def _has_only_a_snapshot(cluster, disks, rng):
     """Its v3 rows are ahead of its log, and must not hide the new writes at those indexes."""
     with retaining_entries(1):
         cluster, voter = await _single_member(cluster.world)
-        history = voter.replica.history_id
+        incarnation = voter.replica.incarnation_id
         learner = await cluster.grow(learner=True)
         learner.stop()
         voter.boot(snapshot_count=8)
@@ -176,9 +180,9 @@ async def _has_only_a_snapshot(cluster, disks, rng):
     cluster.configure("new")
     cluster.restore(learner, backup)
     learner.boot()
-    await _require_forced(cluster, learner, data, history)
+    await _require_forced(cluster, learner, data, incarnation)
     learner.boot(image, force_new_cluster=True)
-    await _require_forced(cluster, learner, data, history)
+    await _require_forced(cluster, learner, data, incarnation)
 
 
 CASES = suite(

@@ -21,11 +21,11 @@ from tests.simulated.simulator.system import age, threads
 from tests.simulated.simulator.system.clock import SECOND
 from tests.simulated.simulator.system.disk import flip_a_bit, read_image, write_image
 from vard_http._backup.errors import TransferError
-from vard_http._backup.locations.address import open_place
+from vard_http._backup.locations.address import open_location
 from vard_http._backup.locations.encryption import MAGIC
 from vard_http._backup.locations.times import parse_time
 from vard_http._backup.locations.transfer import Destination, Source
-from vard_http._backup.recovery.restore import read_place
+from vard_http._backup.recovery.restore import read_location
 from vard_http._backup.recovery.target import Target
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.appliers import chunk_kind
@@ -97,8 +97,10 @@ class Location:
 
     def read(self, revision=None, time_ns=None, cluster=""):
         """Raises TransferError."""
-        source = Source(open_place(self.address), self._world.bucket.identities)
-        return read_place(source, Target(revision, time_ns), cluster, self._world.root / "restored")
+        source = Source(open_location(self.address), self._world.bucket.identities)
+        return read_location(
+            source, Target(revision, time_ns), cluster, self._world.root / "restored"
+        )
 
     def restore(self, **target):
         """Returns the data, or the error."""

@@ -151,7 +151,7 @@ async def _is_restored_again(cluster, disks, rng):
     cluster.boot()
     await cluster.serves(disks.current.data)
     first, *others = cluster.hosts
-    histories = {disks.current.history, first.replica.history_id}
+    incarnations = {disks.current.incarnation, first.replica.incarnation_id}
     await cluster.write(first)
     first.stop()
     await cluster.write(others[0])
@@ -164,8 +164,8 @@ async def _is_restored_again(cluster, disks, rng):
     await asyncio.sleep(0.6)
     cluster.boot(restored, others)
     await cluster.serves(disks.current.data)
-    histories.add(first.replica.history_id)
-    require(len(histories) == 3, "histories_never_mix", histories)
+    incarnations.add(first.replica.incarnation_id)
+    require(len(incarnations) == 3, "histories_never_mix", incarnations)
 
 
 async def _revert(cluster, disks, hosts, writes):

@@ -244,7 +244,7 @@ async def test_a_lagging_member_is_skipped_and_the_check_is_retried(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await cluster.wait_until_applied()
-    monkeypatch.setattr(cluster.replicas[2], "receive", lambda *_: None)
+    monkeypatch.setattr(cluster.replicas[2].raft_loop, "receive", lambda *_: None)
     monkeypatch.setattr(peer_hashes, "CATCH_UP_TIMEOUT_SECONDS", 0.05)
     monkeypatch.setattr(hash_check, "RETRY_SECONDS", (0.01, 600.0))
     await put(cluster.leader, b"k0")

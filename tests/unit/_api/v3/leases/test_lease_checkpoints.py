@@ -100,7 +100,7 @@ async def test_a_restarted_leader_ignores_a_checkpoint_that_its_log_has_cleared(
         # A restart applies the log up to the stored commit index, and the rest after the election.
         raft = old.replica.raft
         hard_state = HardState(raft.term, old.replica.me, raft.commit_index)
-        await old.replica.run_storage_job(lambda: old.replica.storage.append([], hard_state))
+        await old.replica.disk.run_job(lambda: old.replica.storage.append([], hard_state))
         assert (await old.keep_alive(7)).TTL == TTL
 
     storage = open_storage(tmp_path / "1", old.replica.storage.identity)

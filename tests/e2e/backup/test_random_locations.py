@@ -1,4 +1,4 @@
-"""Damages and clutters a place at random, and compares status, inspect and restore with a model.
+"""Damages and clutters a location at random, and compares status, inspect and restore with a model.
 
 BACKUP_SEEDS=0:100 runs more of them.
 """
@@ -76,8 +76,8 @@ class Scenario:
         self.store = store
         self.clock = clock
         self.directory = directory
-        self.place = directory / "place"
-        self.source = [str(self.place), f"--identity={directory / 'key'}"]
+        self.location = directory / "location"
+        self.source = [str(self.location), f"--identity={directory / 'key'}"]
         self.state = {"revision": 1, "keys": {}, "leases": set(), "users": set(), "v2": {}}
         self.states = [copy.deepcopy(self.state)]
         self.by_time = {}
@@ -113,25 +113,25 @@ class Scenario:
         self.write()
 
     def manual_backup(self):
-        run("backup", "--endpoint", self.server.endpoint, self.place)
+        run("backup", "--endpoint", self.server.endpoint, self.location)
 
     def offline_backup(self):
         """The file is new, but the image that it is made from may be old."""
         self._take_image()
-        run("backup", "--data-dir", self.rng.choice(self.images), self.place)
+        run("backup", "--data-dir", self.rng.choice(self.images), self.location)
 
     def drill(self):
         name = f"drill{len(self.images)}"
         self._take_image()
         if is_forced := self.rng.random() < 0.7:
             shutil.copytree(self.images[-1], self.directory / name)
-        files = set(self.place.glob("[!.]*"))
+        files = set(self.location.glob("[!.]*"))
         with self.member(
             name, force_new_cluster=is_forced, backup_keep=1, backup_interval="50ms"
         ) as other:
             ship(other, "xy")
-            run("backup", "--endpoint", other.endpoint, self.place)
-        assert files < set(self.place.iterdir())
+            run("backup", "--endpoint", other.endpoint, self.location)
+        assert files < set(self.location.iterdir())
 
     def _take_image(self):
         self.store.await_audit()
@@ -143,14 +143,16 @@ class Scenario:
         self.store.await_audit()
 
     def clutter(self):
-        file = self.rng.choice(sorted(self.place.glob(f"{self.timeline}-*")))
-        shutil.copy(file, self.place / self.rng.choice([f"copy of {file.name}", "old", "x.backup"]))
-        (self.place / "README").write_text("text")
+        file = self.rng.choice(sorted(self.location.glob(f"{self.timeline}-*")))
+        shutil.copy(
+            file, self.location / self.rng.choice([f"copy of {file.name}", "old", "x.backup"])
+        )
+        (self.location / "README").write_text("text")
 
     def damage(self):
         with self.store.frozen():
             pattern = self.rng.choice(["[!.]*", f"{self.timeline}-*", f"{self.timeline}-full*"])
-            files = sorted(self.place.glob(pattern))
+            files = sorted(self.location.glob(pattern))
             file = self.rng.choice([files[-1], self.rng.choice(files)])
             data = file.read_bytes() or b"x"
             at = self.rng.randrange(len(data))
