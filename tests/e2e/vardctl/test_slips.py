@@ -4,9 +4,7 @@ Its input is empty, another cluster responds at the URL that the member advertis
 its own files is full. The members are real processes with TLS.
 """
 
-import ast
 import asyncio
-import inspect
 import os
 import resource
 import shlex
@@ -110,9 +108,9 @@ def command_names(command, name=""):
 def test_every_command_is_walked_or_only_reads():
     for name in set(command_names(main.vardctl)) - ONLY_READ:
         assert any(f"{line} ".startswith(f"{name} ") for line in CHANGES + REJECTED), name
-    dispatch = ast.walk(ast.parse(inspect.getsource(cli._dispatch)))
-    names = {node.value.value for node in dispatch if isinstance(node, ast.MatchValue)}
-    assert names - NOT_WALKED == {line.split()[0] for line in SERVER_PROGRAM + COPIES}
+    assert cli.SUBCOMMANDS.keys() - NOT_WALKED == {
+        line.split()[0] for line in SERVER_PROGRAM + COPIES
+    }
 
 
 class Operator:
