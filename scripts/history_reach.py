@@ -12,7 +12,7 @@ from vard_http._statemachine.key_history import (
     HistoryRules,
 )
 from vard_http._statemachine.mvcc.keys.revisions import Revisions
-from vard_http._storage.key_history import HISTORY_AGE_NANOSECONDS, HISTORY_BYTES
+from vard_http._storage.history.store import HISTORY_AGE_NANOSECONDS, HISTORY_BYTES
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 COMPACTION_INTERVAL_SECONDS = 300

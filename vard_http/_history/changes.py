@@ -23,6 +23,7 @@ from vard_http._statemachine.key_history import (
     HistoryRules,
 )
 from vard_http._statemachine.mvcc.keys.keyvalue import fields_of
+from vard_http._statemachine.mvcc.keys.past import changes_of, is_hidden, oldest_revision
 from vard_http._statemachine.mvcc.keys.revisions import Revisions
 from vard_http._statemachine.v2 import Node
 from vard_http._util.units import NANOSECONDS_PER_MILLISECOND
@@ -114,7 +115,7 @@ async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[Ke
             before = states[-1].revision
         if revisions.obsolete.has_expired:
             return  # The table does not continue where the rows end.
-        revision = revisions.oldest(query.key)
+        revision = oldest_revision(revisions, query.key)
     async for change in _stored_changes_newest_first(replica, query):
         if change.revision > revision > 0:
             continue  # The change was stored twice: by this member, and from a leader.
@@ -150,11 +151,11 @@ def _read_v3_states(
     """Returns the next page of a v3 key's states from the MVCC store, newest first."""
     states: list[KeyState] = []
     size = 0
-    for row in revisions.changes(key, before):
+    for row in changes_of(revisions, key, before):
         is_full = len(states) > MAX_CHANGES_PER_RESPONSE or size > MAX_VALUE_BYTES_PER_RESPONSE
         if is_full and row.revision != states[-1].revision:
             break
-        if revisions.is_hidden(row, revisions.compacted, rules):
+        if is_hidden(revisions, row, revisions.compacted, rules):
             break
         if row.deleted:
             state = KeyState(row.revision, None, row.at, row.by, "delete")

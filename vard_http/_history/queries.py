@@ -35,6 +35,7 @@ from vard_http._statemachine.key_history import (
 from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http._statemachine.mvcc.keys.key_index import bounds
 from vard_http._statemachine.mvcc.keys.keyvalue import Fields, fields_of, key_of
+from vard_http._statemachine.mvcc.keys.past import changed_since, revision_at
 from vard_http._statemachine.mvcc.keys.readers import Pause
 from vard_http._statemachine.mvcc.keys.revisions import FIRST_REVISION, Revisions
 from vard_http._statemachine.mvcc.keys.stamps import (
@@ -98,7 +99,7 @@ def order_of_change(change: Change) -> tuple[int, int]:
 
 def revision_of_query(revisions: Revisions, query: HistoryQuery) -> int:
     if query.then is None and query.api == V3:
-        return revisions.revision_at(query.time_ns)
+        return revision_at(revisions, query.time_ns)
     return query.then or 0
 
 
@@ -259,7 +260,7 @@ def _last_change_not_undone(
 
 def _changed(revisions: Revisions, query: HistoryQuery, revision: int) -> dict[bytes, int]:
     """Returns the keys that have changed after `revision`, with their stamps as of it."""
-    return dict(revisions.changed_since(*bounds(*key_range(query)), revision))
+    return dict(changed_since(revisions, *bounds(*key_range(query)), revision))
 
 
 async def _v3_page(
@@ -378,6 +379,6 @@ def prefixes_without_history(replica: ServerReplica, query: HistoryQuery) -> tup
     below = query.key.rstrip(b"/") + b"/" if query.api == V2 else query.key
     return tuple(
         prefix
-        for prefix in (*history.excluded, *(purge.prefix for purge in purges))
+        for prefix in (*history.buffer.excluded, *(purge.prefix for purge in purges))
         if query.key.startswith(prefix) or (query.below and prefix.startswith(below))
     )

@@ -15,6 +15,7 @@ from vard_http._history.request import (
 from vard_http._replica import ServerReplica
 from vard_http._statemachine.mvcc.keys.key_index import Item, bounds
 from vard_http._statemachine.mvcc.keys.keyvalue import fields_of
+from vard_http._statemachine.mvcc.keys.past import history_start_time, is_hidden
 from vard_http._statemachine.mvcc.keys.rows import Row
 from vard_http._statemachine.mvcc.keys.stamps import (
     is_deletion,
@@ -33,7 +34,7 @@ _ROW_COST_BYTES: Final = 4 << 10
 def scan_history(replica: ServerReplica, query: HistoryQuery, scan: Scan) -> dict[str, Any]:
     """Returns the body of the response. It is not `complete` if the history begins too late."""
     revisions = replica.mvcc.revisions
-    begins_at = revisions.history_start_time()
+    begins_at = history_start_time(revisions)
     wanted = revision_of_query(revisions, query)
     first = min(max(wanted, revisions.obsolete.history_start), revisions.revision)
     last = min(scan.until or revisions.revision, revisions.revision) if scan.changes else first
@@ -74,7 +75,7 @@ def _read_page(
             lost.append(item.key)
         for stamp in _stamps(item, first, last, after_revision if item.key == after_key else 0):
             row = revisions.rows.row(number_of(stamp))
-            if not revisions.is_hidden(row, revisions.compacted, rules):
+            if not is_hidden(revisions, row, revisions.compacted, rules):
                 rows.append(row)
             cost += row.size + _ROW_COST_BYTES
             if cost >= PAGE_BYTES:

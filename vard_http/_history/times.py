@@ -25,6 +25,7 @@ from vard_http._replica import ServerReplica
 from vard_http._statemachine.key_history import V2, V3
 from vard_http._statemachine.mvcc.keys.key_index import Item, bounds
 from vard_http._statemachine.mvcc.keys.keyvalue import fields_of
+from vard_http._statemachine.mvcc.keys.past import row_times
 from vard_http._statemachine.mvcc.keys.revisions import FIRST_REVISION, Revisions
 from vard_http._statemachine.mvcc.keys.stamps import is_deletion, revision_of, start_of
 from vard_http._undo.moments import (
@@ -116,14 +117,14 @@ def _needs_table(revisions: Revisions) -> bool:
 async def _table_times(replica: ServerReplica, api: int) -> AsyncIterator[list[TimedChange]]:
     history = replica.key_history
     for span in await read_when_storage_idle(replica, history.spans):
-        yield await read_when_storage_idle(replica, partial(history.times, span, api))
+        yield await read_when_storage_idle(replica, partial(history.tables.times, span, api))
         await asyncio.sleep(0)
 
 
 async def _row_times(
     replica: ServerReplica, revisions: Revisions
 ) -> AsyncIterator[list[TimedChange]]:
-    changes = revisions.times()
+    changes = row_times(revisions)
     while True:
         if replica.mvcc.revisions is not revisions:
             raise HistoryUnavailable(_REPLACED_MEANWHILE)

@@ -255,7 +255,7 @@ async def _incomplete_until(replica: ServerReplica, query: HistoryQuery, index: 
     """Returns up to which index the table may lack changes after the query's moment, or 0."""
     history = replica.key_history
     oldest = await oldest_change(replica, V2)
-    first = await read_when_storage_idle(replica, history.first_recorded)
+    first = await read_when_storage_idle(replica, history.tables.first_recorded)
     is_too_old = await read_when_storage_idle(replica, history.age_check)
     if first and first.revision <= _MAX_FIRST_USER_INDEX and not is_too_old(first):
         return 0

@@ -17,7 +17,7 @@ from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._statemachine.v2 import Store
 from vard_http._statemachine.vard_sessions import ClientCache
-from vard_http._storage.key_history import SqliteKeyHistory
+from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http.raft.incarnation import IncarnationClaim
 
 

@@ -198,7 +198,7 @@ def _load_state(
     if recovered.snapshot is not None:
         machine.restore(storage.read_snapshot(snapshot))
     if has_changes_after(0, machine.store.index, machine.store.history.since(0)):
-        storage.history.skip_first_number()
+        storage.history.tables.skip_first_number()
     history.resume(machine.store.index)
     recovered = _extend_log(storage, recovered, v3.store.applied)
     if _is_unused(recovered, machine):

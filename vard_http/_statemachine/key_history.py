@@ -1,7 +1,7 @@
 """The key history: a record of which key changed, when, and by which client.
 
 The v2 store adds a record for each change as it is applied, with the previous value, so that every
-change can be undone. _storage/key_history.py persists the records. The v3 store needs no records:
+change can be undone. _storage/history/ persists the records. The v3 store needs no records:
 its rows hold the same information, and stay after a compaction (obsolete.py). Versions up to 0.6
 turned compacted rows into records, which are still read.
 

@@ -45,7 +45,7 @@ from vard_http._statemachine.mvcc.keys.stamps import count_fitting
 from vard_http._storage.database import Database
 from vard_http._storage.errors import StorageFull, damaged
 from vard_http._storage.generations import ROW_NUMBERS, Generation, Generations
-from vard_http._storage.key_history import SqliteKeyHistory
+from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http._storage.row_table import RowTable
 from vard_http._storage.sql import delete_rows, insert_rows
 from vard_http._storage.stored_index import segments_of
@@ -308,7 +308,7 @@ class SqliteRevisions:
             for name, value in self._held_metadata.items():
                 self._pending_metadata[name] = _resolve(value)
             self._held_metadata = {}
-        self._history.release()
+        self._history.buffer.release()
 
     def _release_rows(self) -> None:
         for row in self._pending[self._released_rows :]:
@@ -410,8 +410,8 @@ class SqliteRevisions:
         """Writes a slice of the pending data in its own transaction, without a log append."""
         self._finish_truncating()
         with self._database.transaction() as connection:
-            if self._history.should_unpack:
-                self._history.unpack(connection)
+            if self._history.tables.should_unpack:
+                self._history.tables.unpack(connection)
             self.write(connection)
         self.written()
 
@@ -423,25 +423,25 @@ class SqliteRevisions:
         pending_count = self._released_rows + len(self._pending_metadata)
         if pending_count >= FLUSH_THRESHOLD_ROWS or self._released_bytes >= FLUSH_THRESHOLD_BYTES:
             return True
-        return self._history.due
+        return self._history.buffer.due
 
     @property
     def is_history_due(self) -> bool:
         """Returns whether the key history may have more than one `write` can take."""
-        return self._history.due
+        return self._history.buffer.due
 
     @property
     def needs_own_write(self) -> bool:
         """Returns whether `write_slice` should run instead of waiting for a log append."""
         if self._history_flush_requested:
             # The request lapses once the history has nothing pending.
-            self._history_flush_requested = self._history.has_pending
+            self._history_flush_requested = self._history.buffer.has_pending
         return (
             self._truncating_from != _NO_END  # Every cycle asks, and a property costs a call.
             or self._exceeds_slice()
-            or (self._history_flush_requested and self._history.has_released)
+            or (self._history_flush_requested and self._history.buffer.has_released)
             or self._history.needs_own_write
-            or self._history.should_unpack
+            or self._history.tables.should_unpack
         )
 
     def _exceeds_slice(self) -> bool:
@@ -450,7 +450,7 @@ class SqliteRevisions:
 
     def request_history_flush(self) -> bool:
         """Requests that the key history is written soon. Returns whether all of it is on disk."""
-        self._history_flush_requested = self._history.has_pending
+        self._history_flush_requested = self._history.buffer.has_pending
         return not self._history_flush_requested
 
     def write(self, connection: sqlite3.Connection) -> bool:

@@ -10,7 +10,8 @@ from collections.abc import Sequence
 
 from vard_http._statemachine.key_history import Change
 from vard_http._statemachine.mvcc.keys.rows import Rows
-from vard_http._storage.key_history import Batch, SqliteKeyHistory
+from vard_http._storage.history.buffer import Batch
+from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http._storage.revisions import SqliteRevisions
 
 
@@ -56,7 +57,7 @@ class StagedState:
         if self._rows is self._new:
             self._new.generations.switch(connection, self._new.generation)
         if self._batches is not None:
-            self._history.overwrite(connection, self._batches)
+            self._history.tables.overwrite(connection, self._batches)
 
     def written(self) -> SqliteRevisions:
         """Returns the current rows. Replaced ones stay readable until their `discard`."""

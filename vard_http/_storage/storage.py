@@ -2,7 +2,7 @@
 
 `open_storage` (opening.py) creates it. Storage delegates to one object per group of tables: the log
 (log.py), the snapshots (snapshots.py), the v3 rows (revisions.py), the large values that log and
-rows share (values.py) and v2's key history (key_history.py). It runs the transactions that span
+rows share (values.py) and v2's key history (history/). It runs the transactions that span
 several of them.
 
 A row is the stored form of one change of one v3 key (_statemachine/mvcc/keys/rows.py).
@@ -18,7 +18,7 @@ from vard_http._storage.commit_record import CommitRecorder, Position
 from vard_http._storage.database import Database, FreeSpace
 from vard_http._storage.durable import Durable, Identity, read_hard_state
 from vard_http._storage.errors import StorageError, StorageFull, as_fatal, damaged
-from vard_http._storage.key_history import SqliteKeyHistory
+from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http._storage.lock import DirectoryLock
 from vard_http._storage.log import LogTable
 from vard_http._storage.revisions import SqliteRevisions

@@ -31,7 +31,7 @@ from vard_http._standby import session
 from vard_http._standby.progress import Progress
 from vard_http._statemachine.mvcc.keys.ages import AgingClock
 from vard_http._statemachine.v2 import event_history
-from vard_http._storage import key_history
+from vard_http._storage.history import buffer
 from vard_http._util import clocks
 from vard_http.embed import Cluster, Server
 
@@ -108,7 +108,7 @@ class World:
         count_as_elapsed(monkeypatch, lambda: self.offset_ns)
         monkeypatch.setattr(peer_clocks, "INTERVAL_SECONDS", 0.2)
         # With these, a few keys reach the limits that take thousands otherwise.
-        monkeypatch.setattr(key_history, "_BATCH_CHANGES", rng.choice((4, 16)))
+        monkeypatch.setattr(buffer, "BATCH_CHANGES", rng.choice((4, 16)))
         monkeypatch.setattr(event_history, "MAX_HISTORY_EVENTS", rng.choice((10, 1000)))
         monkeypatch.setattr(snapshotter, "RETAINED_LOG_BYTES", 20_000)
         self.resources = resources

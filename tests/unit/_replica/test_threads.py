@@ -10,8 +10,8 @@ from tests.harness.in_process.replicas import make_replica, new_storage, propose
 from tests.harness.waiting import until
 from vard_http._replica.requests.proposals import PendingProposals
 from vard_http._statemachine.key_history import V2, Change
-from vard_http._storage import key_history
 from vard_http._storage.database import Database
+from vard_http._storage.history import tables
 from vard_http.raft.log import Log
 
 
@@ -61,7 +61,7 @@ async def test_only_the_event_loop_compacts_the_log_that_it_reads(tmp_path, monk
 @pytest.fixture
 def storage(tmp_path, monkeypatch):
     """Each of its slices unpacks a batch of the key history, and writes the next."""
-    monkeypatch.setattr(key_history, "IDLE_SECONDS", -1)
+    monkeypatch.setattr(tables, "IDLE_SECONDS", -1)
     with closing(new_storage(tmp_path)) as opened:
         for index in (1, 2):
             record_change(opened, index)
@@ -79,7 +79,7 @@ def read_as_a_backup_does(history):
 
 def test_the_history_is_whole_at_every_line_of_a_write(storage):
     def check():
-        expected = [[1, 2, 3], [1, 2]] if storage.history.has_pending else [[1, 2, 3]]
+        expected = [[1, 2, 3], [1, 2]] if storage.history.buffer.has_pending else [[1, 2, 3]]
         assert read_as_a_backup_does(storage.history) in expected
 
     record_change(storage, 3)

@@ -21,7 +21,7 @@ async def test_the_index_is_frozen_once_it_has_grown(monkeypatch):
     await asyncio.sleep(0)
     for number in range(heap.NEW_CHUNKS_PER_FREEZE * MAX_CHUNK_KEYS):
         applier.store.revisions.put(b"%d" % number, b"", 0)
-    keys = applier.store.revisions._index._chunks[0].keys
+    keys = applier.store.revisions.index._chunks[0].keys
     try:
         assert is_traversed(keys)
         await asyncio.sleep(0)

@@ -22,6 +22,7 @@ from tests.harness.tiers import first_in_smoke
 from vard_http._protobuf import messages as pb
 from vard_http._statemachine.mvcc.keys.keyvalue import fields_of, key_of
 from vard_http._statemachine.mvcc.keys.obsolete import ROW_OVERHEAD_BYTES
+from vard_http._statemachine.mvcc.keys.past import rows_since
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.log.batches import (
     KIND_BATCH,
@@ -32,7 +33,7 @@ from vard_http._statemachine.mvcc.log.batches import (
 from vard_http._statemachine.mvcc.log.commands import KIND_V3, encode_command
 from vard_http._storage import values
 from vard_http._storage.durable import INSERT_HARD_STATE, hard_state_row
-from vard_http._storage.key_history import SqliteKeyHistory
+from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http._storage.log import LogTable
 from vard_http._storage.revisions import SqliteRevisions
 from vard_http.raft import NORMAL, Entry, HardState
@@ -114,7 +115,7 @@ class Model:
             len(fields[3]) for fields in self.states[self.revision].values()
         )
         assert revisions.revision == self.revision
-        rows = list(revisions.since(self.compacted))
+        rows = list(rows_since(revisions, self.compacted))
         for revision in range(max(1, self.compacted), self.revision + 1):
             kvs = map(revisions.kv, revisions.stamps_at(b"", None, revision, 100)[0])
             assert {key_of(kv): fields_of(kv)[:5] for kv in kvs} == self.states[revision]

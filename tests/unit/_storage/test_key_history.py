@@ -10,9 +10,10 @@ from msgspec.structs import replace
 from sqlite_utils import Database as SqliteUtils
 
 from vard_http._statemachine.key_history import V2, V3, Change, Purge
-from vard_http._storage import StorageFull, drafts, key_history
+from vard_http._storage import StorageFull, drafts
 from vard_http._storage.database import Database
-from vard_http._storage.key_history import SqliteKeyHistory
+from vard_http._storage.history import tables
+from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http._storage.schema import MIGRATIONS
 from vard_http._undo.moments import with_doubt
 from vard_http._util import clocks
@@ -35,17 +36,17 @@ def opened(tmp_path: Path) -> Iterator[Database]:
 def write(history: SqliteKeyHistory, opened: Database, *changes: Change) -> None:
     for record in changes:
         history.add(record)
-    while history.has_pending:
+    while history.buffer.has_pending:
         with opened.transaction() as connection:
             history.write(connection)
 
 
 def unpack(history: SqliteKeyHistory, opened: Database, monkeypatch: pytest.MonkeyPatch) -> None:
     """Unpacks all batches, as the member does when it is idle."""
-    monkeypatch.setattr(key_history, "IDLE_SECONDS", 0)
-    while history.should_unpack:
+    monkeypatch.setattr(tables, "IDLE_SECONDS", 0)
+    while history.tables.should_unpack:
         with opened.transaction() as connection:
-            history.unpack(connection)
+            history.tables.unpack(connection)
 
 
 def revisions(history: SqliteKeyHistory) -> list[int]:
@@ -155,10 +156,10 @@ def test_unpacking_pauses_between_batches(
     write(history, opened, change(3))
     now += 2
     with opened.transaction() as connection:
-        history.unpack(connection)
-    immediately = history.should_unpack
+        history.tables.unpack(connection)
+    immediately = history.tables.should_unpack
     now += 0.1
-    assert (immediately, history.should_unpack) == (False, True)
+    assert (immediately, history.tables.should_unpack) == (False, True)
 
 
 def test_sqlite_utils_shows_keys_and_values_as_text(
@@ -183,15 +184,15 @@ def test_sqlite_utils_shows_keys_and_values_as_text(
 def test_a_rolled_back_history_write_can_be_retried(
     opened: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(key_history, "IDLE_SECONDS", 0)
+    monkeypatch.setattr(tables, "IDLE_SECONDS", 0)
     history = SqliteKeyHistory(opened)
     history.set_limits(3500, HOUR)
     for index in range(1, 9):
         history.add(change(index, size=1000))
         before = history.size, revisions(history)
         with pytest.raises(StorageFull), opened.transaction() as connection:  # noqa: PT012
-            if history.should_unpack:
-                history.unpack(connection)
+            if history.tables.should_unpack:
+                history.tables.unpack(connection)
             history.write(connection)
             raise StorageFull
         assert (history.size, revisions(history)) == before

@@ -154,7 +154,7 @@ def index_of(v3):
     revisions = v3.store.revisions
     items = [
         replace(item, older=[stamp for stamp in item.older_stamps if stamp != ABSENT])
-        for item in revisions._index.between(b"", None)
+        for item in revisions.index.between(b"", None)
     ]
     return items, sorted((row.revision, row.stamp) for row in revisions.obsolete._readable)
 

@@ -17,6 +17,7 @@ from tests.harness.tiers import first_in_smoke
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.unit._storage.full_disk import FillableDisk
 from vard_http._protobuf.messages import DeleteRangeRequest, PutRequest
+from vard_http._statemachine.mvcc.keys.past import rows_since
 from vard_http._statemachine.mvcc.keys.revisions import Revisions
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.log.commands import KIND_V3, encode_command
@@ -42,8 +43,8 @@ def test_written_and_pending_rows_read_the_same(opened: Database) -> None:
     revisions.next_number = 1000
     for revision in (0, 2, 3, 299, 302, 303, 500):
         first = next(item for item in rows if item.revision >= revision)
-        assert next(revisions.since(revision)) == first
-    assert list(revisions.since(502)) == []
+        assert next(rows_since(revisions, revision)) == first
+    assert list(rows_since(revisions, 502)) == []
 
 
 def test_a_scan_of_large_values_leaves_the_cache_alone(opened: Database) -> None:
@@ -89,7 +90,7 @@ def test_a_disk_that_fills_during_a_restore_leaves_a_whole_store(
     disk.is_full = lambda: False
     follower.restore(leader.freeze())
     stored.write_slice()
-    assert list(V3Applier(SqliteRevisions(opened, 0)).store.revisions.since(0)) == new
+    assert list(rows_since(V3Applier(SqliteRevisions(opened, 0)).store.revisions, 0)) == new
 
 
 def test_dropped_rows_are_deleted_although_the_wal_cannot_grow(tmp_path: Path) -> None:

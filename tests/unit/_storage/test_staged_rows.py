@@ -7,7 +7,7 @@ import pytest
 
 from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.tiers import first_in_smoke
-from vard_http._statemachine.mvcc.keys import revisions as revisions_module
+from vard_http._statemachine.mvcc.keys import copying
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.snapshot import (
     as_ordinary,
@@ -67,8 +67,8 @@ def built_from(first, *others):
 
 @pytest.mark.parametrize("seed", first_in_smoke(range(8)))
 def test_readers_see_only_whole_states(seed, tmp_path, monkeypatch):
-    monkeypatch.setattr(revisions_module, "_COMMIT_SLICE_ROWS", 3)
-    monkeypatch.setattr(revisions_module, "_DISCARD_SLICE_ROWS", 3)
+    monkeypatch.setattr(copying, "_COMMIT_SLICE_ROWS", 3)
+    monkeypatch.setattr(copying, "_DISCARD_SLICE_ROWS", 3)
     rng = random.Random(seed)
     log, states = zip((None, []), *make_log(rng), strict=True)
     bodies = [commands.encode_standby_command(command) for command in log]

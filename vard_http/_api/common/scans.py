@@ -90,9 +90,9 @@ async def flush_history(replica: ServerReplica) -> bool:
     # Entries are applied during writes, so under load there would always be more.
     with replica.ready_handler.paused():
         with suppress(StorageFull):
-            while replica.key_history.has_pending and not replica.are_files_gone:
+            while replica.key_history.buffer.has_pending and not replica.are_files_gone:
                 await replica.write_pending_slice()
-        return not replica.key_history.has_pending
+        return not replica.key_history.buffer.has_pending
 
 
 async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) -> T:

@@ -65,7 +65,11 @@ async def ship_last_segment(
         is_encrypted=bool(destination.recipients.suffix),
     )
     header = SegmentHeader(
-        VERSION, piece.stem, progress.checksum, replica.key_history.excluded, backlog.complete_ns
+        VERSION,
+        piece.stem,
+        progress.checksum,
+        replica.key_history.buffer.excluded,
+        backlog.complete_ns,
     )
     await store_in_thread(write_segment(header, records), partial(destination.store, piece.name))
 

@@ -304,7 +304,7 @@ class Shipper:
             self._start_chain(f"the entries after {before.index} are no longer in memory")
         elif now.index > before.index and (is_due or self._backlog.size >= SEGMENT_BYTES):
             piece = self._piece(SEGMENT, now, after=before.index)
-            excluded = self._replica.key_history.excluded
+            excluded = self._replica.key_history.buffer.excluded
             header = SegmentHeader(
                 VERSION, piece.stem, before.checksum, excluded, self._backlog.complete_ns
             )

@@ -36,6 +36,7 @@ from vard_http._monitoring.reports.watchers import most_notable
 from vard_http._protobuf.kubernetes import StoredObject
 from vard_http._replica import ReplicaError, await_callback
 from vard_http._statemachine.mvcc.errors import StatusError
+from vard_http._statemachine.mvcc.keys.past import history_start_time
 from vard_http._statemachine.v2 import StoreError
 from vard_http._util import clocks
 from vard_http._util.units import NANOSECONDS_PER_SECOND
@@ -150,7 +151,7 @@ class ReportEndpoints:
             partial=partial,
             root=usage.tree(),
             largest=usage.largest,
-            history_since=store.revisions.history_start_time() // NANOSECONDS_PER_SECOND,
+            history_since=history_start_time(store.revisions) // NANOSECONDS_PER_SECOND,
             deleted=usage.deleted.report(store.revisions),
         )
 

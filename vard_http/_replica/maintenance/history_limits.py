@@ -10,7 +10,7 @@ from vard_http._replica.replica import Replica
 from vard_http._statemachine.key_history import DeletionLimits
 from vard_http._statemachine.machine import ServerMachine
 from vard_http._statemachine.mvcc.store import MvccStore
-from vard_http._storage.key_history import HISTORY_BYTES
+from vard_http._storage.history.store import HISTORY_BYTES
 from vard_http._util.memory_limit import MemoryLimit, index_bytes
 from vard_http.raft import NOBODY
 

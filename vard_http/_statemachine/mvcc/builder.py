@@ -10,6 +10,12 @@ after the old one is gone.
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from vard_http._statemachine.mvcc.keys.copying import (
+    add_copies,
+    end_copies,
+    load_index,
+    store_copies,
+)
 from vard_http._statemachine.mvcc.keys.obsolete import ObsoleteRows
 from vard_http._statemachine.mvcc.keys.rows import Row, Rows, StoredRows
 from vard_http._statemachine.mvcc.store import MvccStore
@@ -45,9 +51,9 @@ class StoreBuilder:
             self._has_rows = True
             self.store.load_state(self._state)
         if self.is_indexed:
-            self.store.revisions.add_copies(rows, self.store.load_attachment)
+            add_copies(self.store.revisions, rows, self.store.load_attachment)
         else:
-            self.store.revisions.store_copies(rows)
+            store_copies(self.store.revisions, rows)
 
     def drop_index(self) -> None:
         """Replaces `store` by one without keys and leases, and only stores the further rows.
@@ -62,12 +68,12 @@ class StoreBuilder:
     def load_index(self) -> None:
         """Loads what `drop_index` has left out. This takes as long as a start."""
         self.store.load_leases(self._rows.metadata())
-        self.store.revisions.load(self.store.load_attachment)
+        load_index(self.store.revisions, self.store.load_attachment)
 
     def finish(self) -> None:
         """Adds the store's state last, because that is what marks stored rows as complete."""
         self.add_rows(())
-        self.store.revisions.end_copies()
+        end_copies(self.store.revisions)
         for name, value in self._state.items():
             self._rows.set_metadata(name, value)
 

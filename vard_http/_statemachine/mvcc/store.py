@@ -27,7 +27,9 @@ from vard_http._protobuf.protobuf import Message
 from vard_http._statemachine.mvcc.alarms import AlarmStore
 from vard_http._statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http._statemachine.mvcc.errors import KEY_NOT_FOUND
+from vard_http._statemachine.mvcc.keys.copying import load_index
 from vard_http._statemachine.mvcc.keys.deletion_gaps import DeletionGaps
+from vard_http._statemachine.mvcc.keys.fingerprint import hash_readable
 from vard_http._statemachine.mvcc.keys.key_index import Item
 from vard_http._statemachine.mvcc.keys.keyvalue import fields_of
 from vard_http._statemachine.mvcc.keys.revisions import (
@@ -143,7 +145,7 @@ class MvccStore:
             self.revisions.rows.truncate(0)
             return
         self.load_state(self.load_leases(metadata))
-        self.revisions.load(self.load_attachment)
+        load_index(self.revisions, self.load_attachment)
 
     def load_leases(self, metadata: Mapping[str, bytes]) -> dict[str, bytes]:
         """Loads the leases and checkpoints in a part of the metadata, and returns the rest."""
@@ -230,7 +232,7 @@ class MvccStore:
         leases = sorted((lease.id, lease.ttl) for lease in self.leases)
         others = sorted(self._optional_metadata().items())
         fingerprint = hashlib.sha256(repr([leases, *others] if others else leases).encode())
-        for _ in self.revisions.fingerprint(fingerprint):
+        for _ in hash_readable(self.revisions, fingerprint):
             yield ""
         yield fingerprint.hexdigest()
 

@@ -22,7 +22,7 @@ from vard_http._storage.durable import (
 )
 from vard_http._storage.errors import StorageDamaged, StorageError
 from vard_http._storage.generations import Generation, Generations
-from vard_http._storage.key_history import SqliteKeyHistory
+from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http._storage.legacy import old_rows
 from vard_http._storage.lock import locked_for_reading
 from vard_http._storage.log import LogTable

@@ -33,6 +33,7 @@ from vard_http._protobuf import messages as pb
 from vard_http._server import local_upstream
 from vard_http._statemachine.mvcc.builder import StoreBuilder
 from vard_http._statemachine.mvcc.keys.obsolete import ObsoleteRows
+from vard_http._statemachine.mvcc.keys.past import changed_since
 from vard_http._util import memory_limit
 from vard_http._util.memory_limit import KEY_MEMORY_BYTES, MemoryLimit
 from vard_http.raft import Raft
@@ -552,7 +553,7 @@ def test_the_index_never_holds_more_keys_than_fit_and_writes_resume(seed, mode):
             with contextlib.suppress(Failed):
                 created += await put(world, b"/run/%05d" % next(numbers), 1)
             revisions = world.site.any_host().replica.mvcc.revisions
-            held = sum(1 for _ in revisions.changed_since(b"", None, 0))
+            held = sum(1 for _ in changed_since(revisions, b"", None, 0))
             assert held <= 1.25 * max_keys
         return created
 
@@ -589,7 +590,7 @@ def test_a_follower_applies_no_new_keys_while_its_sweep_is_behind():
                 for number in range(100):
                     assert await put(world, prefix + b"%d" % number, 1, host=leader)
                     await asyncio.sleep(0.1)
-                    assert sum(1 for _ in revisions.changed_since(b"", None, 0)) < 150
+                    assert sum(1 for _ in changed_since(revisions, b"", None, 0)) < 150
                 await world.api.call(
                     leader, "KV/DeleteRange", pb.DeleteRangeRequest(b"/a/", b"/a0")
                 )

@@ -37,7 +37,8 @@ from vard_http._replica.start import resume
 from vard_http._statemachine import ApplierCommand, replay
 from vard_http._statemachine.mvcc.log.commands import KIND_V3, encode_command
 from vard_http._statemachine.v2 import Event
-from vard_http._storage import StorageFull, key_history, open_storage, revisions
+from vard_http._storage import StorageFull, open_storage, revisions
+from vard_http._storage.history import buffer
 from vard_http.raft import NOBODY, InstallSnapshot
 
 
@@ -183,7 +184,7 @@ async def test_a_leader_with_a_full_disk_steps_down_and_catches_up_later(tmp_pat
 async def test_a_follower_survives_a_full_disk_at_any_write(tmp_path, monkeypatch, seed):
     """Covers appends, row slices, history, checkpoints, and local and received snapshots."""
     monkeypatch.setattr(revisions, "FLUSH_THRESHOLD_ROWS", 3)
-    monkeypatch.setattr(key_history, "_BATCH_CHANGES", 3)
+    monkeypatch.setattr(buffer, "BATCH_CHANGES", 3)
     network = Network()
     rng = random.Random(seed)
     replicas = [

@@ -9,6 +9,7 @@ from tests.harness.in_process.v3_store import (
 from vard_http._protobuf import messages as pb
 from vard_http._statemachine.mvcc import validation
 from vard_http._statemachine.mvcc.errors import StatusError
+from vard_http._statemachine.mvcc.keys.past import rows_since
 from vard_http._statemachine.mvcc.log.batches import KIND_BATCH
 from vard_http._statemachine.mvcc.watch.watch_stream import WatchStream
 
@@ -34,7 +35,7 @@ class WatchedMember(Member):
         store = self.applier.store
         leases = [(lease.id, lease.keys) for lease in store.leases]
         events = [event for response in self.client.responses for event in response.events]
-        return list(store.revisions.since(0)), leases, store.counters, events
+        return list(rows_since(store.revisions, 0)), leases, store.counters, events
 
 
 def visible(outcome):

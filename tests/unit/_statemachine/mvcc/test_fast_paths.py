@@ -15,6 +15,7 @@ from tests.unit._statemachine.mvcc.random_requests import (
     random_txn,
 )
 from vard_http._statemachine.mvcc import store, validation
+from vard_http._statemachine.mvcc.keys.past import rows_since
 from vard_http._statemachine.mvcc.keys.revisions import Revisions
 
 
@@ -53,6 +54,6 @@ def test_the_start_of_a_watch_is_found_wherever_it_is_guessed(max_rows):
     revisions.rows.summaries = probes = Mock(wraps=revisions.rows.summaries)
     for start in range(revisions.revision + 3):
         probes.reset_mock()
-        assert [*revisions.since(start)] == [row for row in rows if row.revision >= start]
+        assert [*rows_since(revisions, start)] == [row for row in rows if row.revision >= start]
         if max_rows == 1 and 2 <= start <= revisions.revision:
             assert probes.call_count <= 2

@@ -133,8 +133,8 @@ class Compactor:
             now = self._aging_clock.read(clock.time_ns(), clock.monotonic())
         revisions = self._applier.store.revisions
         rules = self._applier.history_rules
-        if revisions.is_age_check_due(rules, now):
-            search = partial(revisions.check_age, rules, now)
+        if revisions.ages.is_due(revisions.compacted, rules, now):
+            search = partial(revisions.ages.run, revisions.rows, revisions.next_number, rules, now)
             self._replica.disk.offload(search, partial(self._sweep, now))
         else:
             self._sweep(now)

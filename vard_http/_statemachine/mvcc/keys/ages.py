@@ -8,6 +8,7 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
+from vard_http._statemachine.key_history import HistoryRules
 from vard_http._statemachine.mvcc.keys.rows import Rows
 from vard_http._undo.moments import latest_time
 from vard_http._util.units import NANOSECONDS_PER_SECOND
@@ -20,6 +21,14 @@ _MIN_JUMP_SECONDS: Final = 60
 
 _JUMP_ACCEPTED_AFTER_SECONDS: Final = 24 * 3600
 """An operator has a day to correct a clock that has jumped ahead."""
+
+# Finding the rows that are too old for the history reads from the disk, so not every sweep does it.
+_AGE_CHECKS_PER_RETENTION: Final = 100
+_MAX_AGE_CHECK_INTERVAL_NS: Final = 60 * 10**9
+
+# One check reads this many rows, in about 30 ms. If more are old, the next follows this soon.
+_AGE_CHECK_ROWS: Final = 20_000
+_UNFINISHED_AGE_CHECK_INTERVAL_NS: Final = 10**8
 
 
 class AgingClock:
@@ -82,3 +91,38 @@ class OldRows:
                 self._next_number = row.number + 1
                 self._highest_ns = max(self._highest_ns, at)
         return count == limit and self._next_number > start
+
+
+class AgeCheck:
+    """Finds out now and then which rows have become too old for the key history."""
+
+    def __init__(self) -> None:
+        self._checked_at = 0
+        self._is_unfinished = False
+        self.too_old = OldRows()
+        """These rows were too old for the history at the last check."""
+        self.unprotected = OldRows()
+        """The deletions among these were too old to be protected."""
+
+    def is_due(self, compacted: int, rules: HistoryRules, now: int) -> bool:
+        if not rules.max_row_bytes or self.too_old.revision >= compacted:
+            return False
+        interval = min(rules.max_age_ns // _AGE_CHECKS_PER_RETENTION, _MAX_AGE_CHECK_INTERVAL_NS)
+        if self._is_unfinished:
+            interval = min(interval, _UNFINISHED_AGE_CHECK_INTERVAL_NS)
+        # The clock may also have been set back.
+        return abs(now - self._checked_at) > interval
+
+    def run(self, rows: Rows, next_number: int, rules: HistoryRules, now: int) -> None:
+        """Searches the disk for what is too old for the history, so that a sweep does not have to.
+
+        It does not use the index, so another thread may run it between two sweeps.
+        """
+        searches = [(self.too_old, rules.max_age_ns)]
+        if rules.deletions.max_bytes:
+            searches.append((self.unprotected, rules.deletion_age_ns))
+        unfinished = [
+            old.advance(rows, next_number, now, age_ns, _AGE_CHECK_ROWS) for old, age_ns in searches
+        ]
+        self._is_unfinished = any(unfinished)
+        self._checked_at = now

@@ -21,12 +21,13 @@ from vard_http._statemachine.key_history import HistoryRules, KeyHistory
 from vard_http._statemachine.mvcc.auth.auth_store import LoginListener
 from vard_http._statemachine.mvcc.builder import free_in_slices
 from vard_http._statemachine.mvcc.errors import TIMED_OUT
+from vard_http._statemachine.mvcc.keys.past import is_hidden, last_time
 from vard_http._statemachine.mvcc.keys.revisions import (
     FIRST_REVISION,
-    NO_HISTORY,
     WriteInProgress,
 )
 from vard_http._statemachine.mvcc.keys.rows import Row, Rows, RowSummary
+from vard_http._statemachine.mvcc.keys.sweeping import NO_HISTORY, sweep_rows
 from vard_http._statemachine.mvcc.lease.checkpoints import (
     KIND_CHECKPOINTS,
     decode_checkpoints,
@@ -287,7 +288,7 @@ class V3Applier:
         is_ahead = revisions.rows.pending_drops >= MAX_PENDING_DROPS
         if self._sweep_holds or revisions.is_writing or is_ahead:
             return revisions.release_compacted(limit)
-        more = revisions.sweep(limit, self.history_rules, now)
+        more = sweep_rows(revisions, limit, self.history_rules, now)
         if revisions.rows.pending_drops:
             self.store.persist_history()
         if self._history is not None and not more:
@@ -303,7 +304,7 @@ class V3Applier:
     def last_change_time(self, until: int) -> int:
         """Returns the time of either API's last change up to `until` in nanoseconds, or 0."""
         v2_time = 0 if self._history is None else self._history.last_time(until)
-        return max(self.store.revisions.last_time(until), v2_time)
+        return max(last_time(self.store.revisions, until), v2_time)
 
     def _free_slice(self) -> bool:
         """Frees a slice of the stores that are out of use, and returns whether there are any."""
@@ -372,7 +373,7 @@ class V3Applier:
 
             def is_sent(row: RowSummary) -> bool:
                 # The sweep may not have reached a row that must not leave this member.
-                return row.number < end and not revisions.is_hidden(row, compacted, rules)
+                return row.number < end and not is_hidden(revisions, row, compacted, rules)
 
             yield from (_stored_chunks if as_stored else _row_chunks)(revisions.rows, end, is_sent)
 

@@ -15,6 +15,11 @@ from msgspec.structs import replace
 from vard_http._protobuf import messages as pb
 from vard_http._protobuf.administration import Role, User
 from vard_http._protobuf.protobuf import decode
+from vard_http._statemachine.mvcc.keys.copying import (
+    commit_staged,
+    discard_staged_slice,
+    stage_rows,
+)
 from vard_http._statemachine.mvcc.keys.rows import Row
 from vard_http._statemachine.mvcc.lease.checkpoints import Checkpoint
 from vard_http._statemachine.mvcc.slice_budget import Sliced
@@ -117,13 +122,13 @@ def _stage(store: MvccStore, command: commands.Stage) -> None:
         Row(number, each.revision, each.position, not each.version, each.kv, command.at_ns, by)
         for number, each in enumerate(command.changes, revisions.next_number + revisions.staged)
     ]
-    revisions.stage(rows)
+    stage_rows(revisions, rows)
     store.persist_staged()
 
 
 def _commit(store: MvccStore, command: commands.Commit) -> Sliced[None]:
     revisions = store.revisions
-    yield from revisions.commit_staged(command.revision, partial(_move_lease, store))
+    yield from commit_staged(revisions, command.revision, partial(_move_lease, store))
     store.persist_staged()
     if command.bumped_to:
         store.set_bump(command.bumped_to)
@@ -136,7 +141,7 @@ def _commit(store: MvccStore, command: commands.Commit) -> Sliced[None]:
 
 def _discard(store: MvccStore) -> Sliced[None]:
     while store.revisions.staged:
-        store.revisions.discard_staged_slice()
+        discard_staged_slice(store.revisions)
         store.persist_staged()
         yield
 

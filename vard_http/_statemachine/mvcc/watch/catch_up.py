@@ -18,6 +18,7 @@ from itertools import chain, cycle, groupby, islice
 from operator import attrgetter
 from typing import Final
 
+from vard_http._statemachine.mvcc.keys.past import rows_since
 from vard_http._statemachine.mvcc.keys.readers import Fetch, Pause
 from vard_http._statemachine.mvcc.keys.revisions import Revisions
 from vard_http._statemachine.mvcc.keys.rows import Row
@@ -267,13 +268,13 @@ class _Window:
         start = min(self._starts.values())
         rows: list[Row] = []
         copied_bytes = 0
-        for rows in buffered_revisions(self._revisions, self._revisions.since(start)):
+        for rows in buffered_revisions(self._revisions, rows_since(self._revisions, start)):
             for row in rows:
                 copied_bytes += self._match(row, index)
             self._last_revision = rows[0].revision
             if copied_bytes >= _MAX_COPIED_BYTES or len(self._ends) == len(self._starts):
                 break
-        return None if rows else next(self._revisions.since(start), None)
+        return None if rows else next(rows_since(self._revisions, start), None)
 
     def _match(self, row: Row, index: WatcherIndex[WatcherGroup]) -> int:
         """Adds a row to the groups that want it. Returns the cost of its copies, in bytes."""

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from vard_http._statemachine.mvcc.keys.past import previous_stamp
 from vard_http._statemachine.mvcc.keys.revisions import Revisions
 from vard_http._statemachine.mvcc.keys.rows import Row
 from vard_http._statemachine.mvcc.keys.stamps import DELETION, number_of, size_of
@@ -31,7 +32,7 @@ def buffered_revisions(revisions: Revisions, rows: Iterable[Row]) -> Iterator[li
         if taken and row.revision > taken[0].revision:
             yield taken
             taken = []
-        size += len(row.kv) + size_of(revisions.previous(row))
+        size += len(row.kv) + size_of(previous_stamp(revisions, row))
         if count > MAX_BUFFERED_ROWS or size > MAX_BUFFERED_BYTES:
             return
         taken.append(row)
@@ -79,7 +80,7 @@ class EventEncoder:
             if row.number in events:
                 continue
             has_previous = prev_kv and row.revision > revisions.compacted
-            stamp = revisions.previous(row) if has_previous else DELETION
+            stamp = previous_stamp(revisions, row) if has_previous else DELETION
             if stamp & DELETION:
                 events[row.number] = encode_event(row, None)
             elif before := revisions.rows.cached(number_of(stamp)):

@@ -13,6 +13,7 @@ from typing import Final, Generic, Protocol, TypeVar
 from vard_http._protobuf.messages import EventType
 from vard_http._protobuf.protobuf import varint
 from vard_http._protobuf.tags import EVENT_KV, EVENT_PREV_KV, EVENT_TYPE, KV_MOD_REVISION
+from vard_http._statemachine.mvcc.keys.past import previous_stamp
 from vard_http._statemachine.mvcc.keys.readers import Pause, Reader
 from vard_http._statemachine.mvcc.keys.revisions import Revisions
 from vard_http._statemachine.mvcc.keys.rows import Row
@@ -71,7 +72,7 @@ def read_slice(revisions: Revisions, number: int, revision: int) -> list[Row]:
         if row.revision > revision:
             break
         rows.append(row)
-        size += len(row.kv) + size_of(revisions.previous(row))
+        size += len(row.kv) + size_of(previous_stamp(revisions, row))
         if len(rows) >= BATCH_ROWS or size >= BATCH_BYTES:
             break
     return rows
@@ -126,7 +127,9 @@ class DeferredEvents(Deferred):
     def _encode(
         self, revisions: Revisions, reader: Reader, rows: list[Row]
     ) -> Generator[Pause, None, list[bytes]]:
-        previous = [revisions.previous(row) if self._with_previous else ABSENT for row in rows]
+        previous = [
+            previous_stamp(revisions, row) if self._with_previous else ABSENT for row in rows
+        ]
         stamps = [stamp for stamp in previous if not is_deletion(stamp)]
         kvs = yield from read_all(revisions, reader, stamps)
         kv_of = dict(zip(stamps, kvs, strict=True))
@@ -164,7 +167,7 @@ class LargeRevision(Generic[W]):
     def _add(self, watcher: W, row: Row) -> None:
         """Adds a row's event to the watcher's last response, or starts a new fragment with it."""
         with_previous = watcher.prev_kv and self._has_previous
-        size = event_size(row, self._revisions.previous(row) if with_previous else ABSENT)
+        size = event_size(row, previous_stamp(self._revisions, row) if with_previous else ABSENT)
         responses = self.responses.setdefault(watcher, [])
         limit = watcher.fragment_bytes
         if not responses or (limit is not None and responses[-1].size + size > limit):

@@ -10,8 +10,11 @@ from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.tiers import first_in_smoke
 from vard_http._statemachine.key_history import DeletionLimits, HistoryRules, Purge
 from vard_http._statemachine.mvcc.keys import deletions, index_loading
+from vard_http._statemachine.mvcc.keys.copying import load_index
+from vard_http._statemachine.mvcc.keys.past import changes_of, oldest_revision, rows_since
 from vard_http._statemachine.mvcc.keys.revisions import MAX_RETURNED_DELETIONS, Revisions
 from vard_http._statemachine.mvcc.keys.rows import Segment
+from vard_http._statemachine.mvcc.keys.sweeping import sweep_rows
 from vard_http._statemachine.mvcc.watch.delivery import MAX_BUFFERED_ROWS
 from vard_http._storage import codec
 from vard_http._util.memory_limit import MemoryLimit, index_bytes
@@ -32,7 +35,7 @@ def restarted(revisions):
     loaded.revision, loaded.compacted, loaded.next_number = revisions.state()
     loaded.at = revisions.at
     loaded.obsolete.deletion_gaps = revisions.obsolete.deletion_gaps
-    loaded.load(lambda *_: None)
+    load_index(loaded, lambda *_: None)
     return loaded
 
 
@@ -54,7 +57,7 @@ class Store:
     def compact(self, limit=50):
         self.write([b"clock"], size=0)
         self.revisions.compact(self.revisions.revision)
-        while self.revisions.sweep(limit, self.rules, self.revisions.at):
+        while sweep_rows(self.revisions, limit, self.rules, self.revisions.at):
             pass
 
     def run_queue(self, name, jobs, size=1000):
@@ -64,7 +67,7 @@ class Store:
         self.compact()
 
     def has_last_value(self, key):
-        return len(list(self.revisions.changes(key, self.revisions.revision + 1))) >= 2
+        return len(list(changes_of(self.revisions, key, self.revisions.revision + 1))) >= 2
 
 
 @pytest.mark.parametrize("seed", first_in_smoke(range(30)))
@@ -156,7 +159,7 @@ def test_a_deleted_value_that_a_later_row_takes_with_it_leaves_a_gap():
     for _ in range(2):
         store.write(puts=[b"/app/key"])
     store.compact()
-    assert store.revisions.oldest(b"/app/key") == 5
+    assert oldest_revision(store.revisions, b"/app/key") == 5
     gaps = store.revisions.obsolete.deletion_gaps
     assert (gaps.last_below(b"/app/"), gaps.last_below(b"/other/")) == (3, 0)
     store.rules = HistoryRules(1, 10**18, purges=[Purge(b"/other/", 0, 1, 0)])
@@ -205,7 +208,7 @@ def test_a_large_deletion_is_numbered_throughout_and_too_large_for_watchers_to_b
     revisions.put(b"last", b"", 0)
     assert (revisions.changed, revisions.state()) == (len(items) + 1, before)
     assert len(revisions.commit()) > MAX_BUFFERED_ROWS
-    assert [row.position for row in revisions.since(3)] == list(range(len(items) + 1))
+    assert [row.position for row in rows_since(revisions, 3)] == list(range(len(items) + 1))
 
 
 class RowsInFile(MemoryRows):
@@ -254,7 +257,7 @@ def test_keys_that_fit_a_memory_limit_can_be_deleted_and_loaded(
             loaded = Revisions(revisions.rows)
             loaded.revision, loaded.compacted, loaded.next_number = revisions.state()
             del revisions
-            loaded.load(lambda *_: None)
+            load_index(loaded, lambda *_: None)
             _, peak = tracemalloc.get_traced_memory()
         finally:
             tracemalloc.stop()

@@ -15,8 +15,11 @@ from vard_http._protobuf.messages import KeyValue, RangeRequest
 from vard_http._protobuf.protobuf import encode
 from vard_http._statemachine.key_history import DeletionLimits, HistoryRules, Purge
 from vard_http._statemachine.mvcc.errors import COMPACTED, FUTURE_REVISION, StatusError
+from vard_http._statemachine.mvcc.keys.copying import load_index
+from vard_http._statemachine.mvcc.keys.fingerprint import hash_readable
 from vard_http._statemachine.mvcc.keys.key_index import Item
 from vard_http._statemachine.mvcc.keys.keyvalue import encode_kv, fields_of, key_of
+from vard_http._statemachine.mvcc.keys.past import changed_since, changes_of, is_hidden, rows_since
 from vard_http._statemachine.mvcc.keys.revisions import Revisions
 from vard_http._statemachine.mvcc.keys.stamps import (
     ABSENT,
@@ -24,6 +27,7 @@ from vard_http._statemachine.mvcc.keys.stamps import (
     stamp_of,
     total_size,
 )
+from vard_http._statemachine.mvcc.keys.sweeping import sweep_rows
 from vard_http._statemachine.mvcc.reads.pending import PendingResponse
 
 State = dict[bytes, tuple[int, int, int, bytes]]
@@ -63,7 +67,7 @@ def read(revisions: Revisions, revision: int) -> State:
 
 def fingerprint(revisions: Revisions) -> str:
     digest = hashlib.sha256()
-    for _ in revisions.fingerprint(digest):
+    for _ in hash_readable(revisions, digest):
         pass
     return digest.hexdigest()
 
@@ -80,20 +84,20 @@ def test_every_revision_is_readable_until_it_is_compacted(seed: int) -> None:
         if rng.random() < 0.05:
             revisions.compact(rng.randint(revisions.compacted + 1, revisions.revision))
         if rng.random() < 0.2:
-            revisions.sweep(rng.randint(1, 20))
+            sweep_rows(revisions, rng.randint(1, 20))
         if rng.random() < 0.05:
             loaded = Revisions(rows)
             loaded.revision, loaded.compacted, loaded.next_number = revisions.state()
-            loaded.load(lambda key, old_lease, new_lease: None)
+            load_index(loaded, lambda key, old_lease, new_lease: None)
             assert fingerprint(loaded) == fingerprint(revisions)
             revisions = loaded
         for revision in rng.sample(sorted(states), min(5, len(states))):
             if revision >= revisions.compacted:
                 assert read(revisions, revision) == states[revision]
-    while revisions.sweep(1000):
+    while sweep_rows(revisions, 1000):
         pass
     revisions.compact(revisions.revision)
-    while revisions.sweep(1000):
+    while sweep_rows(revisions, 1000):
         pass
     deletions = [row for row in rows.read(0) if row.deleted]
     assert all(row.revision == revisions.compacted for row in deletions), "watchers need these"
@@ -133,7 +137,7 @@ def overwritten(rows, keys, times):
 
 
 def sweep_all(revisions, rules):
-    while revisions.sweep(3, rules, revisions.at):
+    while sweep_rows(revisions, 3, rules, revisions.at):
         pass
     return [row.revision for row in revisions.rows.read(0)]
 
@@ -143,7 +147,7 @@ def test_a_sweep_reads_no_row_and_stays_within_its_limit(monkeypatch):
     revisions = overwritten(rows, [b"k"], 20)
     for method in ("kv", "row", "read", "summaries"):
         monkeypatch.delattr(MemoryRows, method)
-    assert revisions.sweep(4)
+    assert sweep_rows(revisions, 4)
     assert 16 <= len(rows) < 20
 
 
@@ -162,7 +166,7 @@ def test_compacted_rows_stay_as_history_but_leave_the_quota(rules, remaining, st
     revisions = overwritten(MemoryRows(), [b"a", b"b"], 3)
     assert sweep_all(revisions, rules) == remaining
     assert revisions.obsolete.history_start == start
-    assert revisions.size == sum(row.size for row in revisions.since(6))
+    assert revisions.size == sum(row.size for row in rows_since(revisions, 6))
 
 
 @pytest.mark.parametrize(
@@ -205,12 +209,12 @@ def test_no_deleted_key_is_missing_without_a_gap_and_all_expire(seed):
         revisions.commit()
         if rng.random() < 0.3:
             revisions.compact(revisions.revision)
-        revisions.sweep(rng.randrange(10), rules)
+        sweep_rows(revisions, rng.randrange(10), rules)
         gaps = revisions.obsolete.deletion_gaps
         for key, revision in deleted_at.items():
             if not revisions.get(key):
                 assert all(gaps.last_below(key[:end]) >= revision for end in range(len(key)))
-    while revisions.sweep(10, rules, now=10**13):
+    while sweep_rows(revisions, 10, rules, now=10**13):
         pass
     assert revisions.obsolete.retained_bytes == revisions.obsolete.unswept_memory_bytes == 0
 
@@ -228,15 +232,15 @@ def test_the_sums_of_live_and_old_data_are_exact_also_after_a_load(seed):
                 revisions.put(key, bytes(rng.randrange(50)), 0)
         if revisions.commit() and rng.random() < 0.2:
             revisions.compact(revisions.revision)
-        revisions.sweep(5, rules)
+        sweep_rows(revisions, 5, rules)
         live = {item.key: revisions.newest(item) for item in revisions.live_in_range(b"a", b"z")}
         if rng.random() < 0.1:
             state = revisions.state()
             revisions = Revisions(revisions.rows)
             revisions.revision, revisions.compacted, revisions.next_number = state
-            revisions.load(lambda *_: None)
+            load_index(revisions, lambda *_: None)
         assert revisions.live_keys == (len(live), sum(map(len, live)))
-        deleted = [key for key, _ in revisions.changed_since(b"", None, 0) if key not in live]
+        deleted = [key for key, _ in changed_since(revisions, b"", None, 0) if key not in live]
         assert revisions.deleted_keys == (len(deleted), sum(map(len, deleted)))
         assert revisions.size - revisions.obsolete.readable_bytes == sum(map(len, live.values()))
         obsolete = revisions.obsolete
@@ -249,7 +253,9 @@ def test_a_purge_drops_rows_that_were_history_already():
     revisions = overwritten(MemoryRows(), [b"a", b"b"], 3)
     assert sweep_all(revisions, HistoryRules(10**6, 10**12)) == [2, 3, 4, 5, 6, 7]
     purged = HistoryRules(10**6, 10**12, purges=[Purge(b"a", 0, 7, 0)])
-    hidden = [row.revision for row in revisions.since(0) if revisions.is_hidden(row, 7, purged)]
+    hidden = [
+        row.revision for row in rows_since(revisions, 0) if is_hidden(revisions, row, 7, purged)
+    ]
     assert hidden == [2, 4]
     assert sweep_all(revisions, purged) == [3, 5, 6, 7]
 
@@ -262,10 +268,10 @@ def test_a_sweep_keeps_the_rows_that_an_open_reader_needs():
         revisions.commit()
     reader = revisions.readers.open(3)
     revisions.compact(4)
-    assert not revisions.sweep(500)
+    assert not sweep_rows(revisions, 500)
     assert [row.revision for row in rows.read(0)] == [3, 4]
     reader.close()
-    assert not revisions.sweep(500)
+    assert not sweep_rows(revisions, 500)
     assert [row.revision for row in rows.read(0)] == [4]
 
 
@@ -319,6 +325,6 @@ def test_all_stored_changes_of_a_key_are_returned_newest_first(seed: int) -> Non
         for limit in (rng.randint(1, revisions.revision + 1), 1 << 62):
             returned = [
                 (row.revision, None if row.deleted else fields_of(row.kv)[:4])
-                for row in revisions.changes(key, limit)
+                for row in changes_of(revisions, key, limit)
             ]
             assert returned == [change for change in reversed(readable) if change[0] < limit]

@@ -22,6 +22,7 @@ from vard_http._protobuf import administration
 from vard_http._protobuf import messages as pb
 from vard_http._protobuf.protobuf import encode
 from vard_http._statemachine.mvcc import errors
+from vard_http._statemachine.mvcc.keys.past import rows_since
 from vard_http._statemachine.mvcc.log import batches
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.log.batches import KIND_BATCH, TOO_COSTLY, WORK_BUDGET_KEYS
@@ -91,7 +92,7 @@ def test_each_write_is_authorized_when_it_is_applied():
     writes = [batches.encode_write(PUT, "me", user) for user in ("guest", "root", "")]
     denied, allowed, anonymous = member.apply_batch(batches.encode_batch(writes, 1))
     assert (denied, allowed.header.revision, anonymous) == (errors.DENIED, 2, errors.USER_EMPTY)
-    assert [row.by for row in member.applier.store.revisions.since(0)] == ["root@me"]
+    assert [row.by for row in rows_since(member.applier.store.revisions, 0)] == ["root@me"]
 
 
 def test_an_alarm_rejects_only_the_writes_that_it_forbids():

@@ -15,6 +15,7 @@ from vard_http._protobuf.messages import (
 )
 from vard_http._protobuf.protobuf import Message, encode
 from vard_http._statemachine.mvcc.errors import CORRUPT, NO_SPACE, Status, StatusError
+from vard_http._statemachine.mvcc.keys.past import rows_since
 from vard_http._statemachine.mvcc.log.commands import (
     apply_command,
     encode_command,
@@ -29,7 +30,7 @@ def test_a_row_records_the_time_and_the_client_of_its_request() -> None:
     body = encode_command(put, 1_700_000_000 * 10**9, "10.0.0.7:4711")
     assert request_size(body) == len(encode(put))
     assert isinstance(apply_command(store, body), PutResponse)
-    (row,) = store.revisions.since(2)
+    (row,) = rows_since(store.revisions, 2)
     assert (row.at, row.by) == (1_700_000_000 * 10**9, "10.0.0.7:4711")
 
 

@@ -31,6 +31,7 @@ from vard_http._statemachine.mvcc.errors import (
     StatusError,
 )
 from vard_http._statemachine.mvcc.keys import readers
+from vard_http._statemachine.mvcc.keys.sweeping import sweep_rows
 from vard_http._statemachine.mvcc.log import old_limits
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.log.commands import (
@@ -129,7 +130,7 @@ def test_writes_between_the_slices_of_a_range_do_not_change_its_result(
         store.put(PutRequest(key=b"%04d+" % (pauses * 11)))
         store.delete_range(DeleteRangeRequest(key=b"%04d" % (pauses * 9 + 1)))
         store.compact(CompactionRequest(revision=store.revisions.revision))
-        store.revisions.sweep(1000)
+        sweep_rows(store.revisions, 1000)
     assert pending.message == expected
     assert pauses > 1
 

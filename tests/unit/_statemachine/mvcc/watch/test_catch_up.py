@@ -10,6 +10,7 @@ from tests.harness.tiers import first_in_smoke
 from vard_http._protobuf import messages as pb
 from vard_http._protobuf.protobuf import decode
 from vard_http._statemachine.mvcc.keys.readers import Fetch
+from vard_http._statemachine.mvcc.keys.sweeping import sweep_rows
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.log.commands import KIND_V3, encode_command
 from vard_http._statemachine.mvcc.store import MvccStore
@@ -220,7 +221,7 @@ def test_a_watcher_is_cancelled_if_its_prev_kv_is_dropped_before_the_fetch(membe
     member.hub.catch_up()
     assert isinstance(member.hub.pause, Fetch)
     member.store.compact(pb.CompactionRequest(revision=4))
-    member.store.revisions.sweep(100)
+    sweep_rows(member.store.revisions, 100)
     member.catch_up()
     assert [response.compact_revision for response in stream.client.responses] == [0, 4]
 

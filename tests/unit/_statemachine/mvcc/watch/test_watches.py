@@ -24,6 +24,7 @@ from vard_http._protobuf.messages import (
 )
 from vard_http._protobuf.protobuf import decode
 from vard_http._statemachine.mvcc.keys.key_index import bounds
+from vard_http._statemachine.mvcc.keys.sweeping import sweep_rows
 from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._statemachine.mvcc.watch import delivery
 from vard_http._statemachine.mvcc.watch.delivery import RESPONSES_PER_SLICE
@@ -267,7 +268,7 @@ def test_a_watch_from_the_compacted_revision_gets_its_deletion():
     store.put(PutRequest(key=b"a"))
     store.delete_range(DeleteRangeRequest(key=b"a"))
     store.compact(CompactionRequest(revision=4))
-    assert not store.revisions.sweep(100)
+    assert not sweep_rows(store.revisions, 100)
     hub = WatchHub(store.revisions)
     WatchStream(hub, client, 1 << 20).receive(create_watch(b"a", start=4))
     catch_up(hub)
