@@ -21,6 +21,7 @@ from vard_http._peer.connection import Connection
 from vard_http._peer.dialer import CONNECT_ERRORS, Dialer, Route
 from vard_http._peer.stream import Bursts, OutgoingStream
 from vard_http._util import clocks, system
+from vard_http._util.backoff import Backoff
 from vard_http._util.logger import Logger
 from vard_http.raft.messages import AnyMessage, AppendEntries, InstallSnapshot, Propose
 
@@ -218,7 +219,7 @@ class Peer:
 
     async def _stay_connected(self) -> None:
         """Reconnects forever, with exponential backoff, trying the URLs in rotation."""
-        delay = MIN_RETRY_SECONDS
+        delay = Backoff(MIN_RETRY_SECONDS, MAX_RETRY_SECONDS)
         attempt = 0
         while True:
             url = self.urls[attempt % len(self.urls)]
@@ -229,8 +230,9 @@ class Peer:
                 was_connected = await self._try_route(Route(self.member_id, url, is_reverse=True))
             self._report_one_way()
             self._expire_stream()
-            delay = MIN_RETRY_SECONDS if was_connected else min(2 * delay, MAX_RETRY_SECONDS)
-            await self._back_off(delay)
+            if was_connected:
+                delay.reset()
+            await self._back_off(delay.increase())
 
     async def _back_off(self, seconds: float) -> None:
         """Waits for `seconds`, or until `record_alive`, but at least for MIN_RETRY_SECONDS."""

@@ -31,11 +31,12 @@ from vard_http._backup.scheduled.preconditions import (
 from vard_http._backup.scheduled.room import Room
 from vard_http._backup.scheduled.status import BackupStatus
 from vard_http._backup.scheduled.threads import stream_to_thread
-from vard_http._backup.scheduled.unverified import NOT_LISTED, Backoff, listing_pauses
+from vard_http._backup.scheduled.unverified import NOT_LISTED, ReplacementPause, listing_pauses
 from vard_http._config import Config
 from vard_http._config.setting import verification_error
 from vard_http._replica import ServerReplica
 from vard_http._util import threads
+from vard_http._util.backoff import Backoff
 from vard_http._util.logger import Logger
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 
@@ -111,7 +112,7 @@ class ScheduledBackups:
         self._keep = config.backup_keep
         self._newest: BackupFile | None = None
         self._written: BackupFile | None = None
-        self._backoff = Backoff(
+        self._backoff = ReplacementPause(
             replica.clock.monotonic, FIRST_RETRY_SECONDS, self._interval_seconds
         )
         self._rotated_for: BackupFile | None = None
@@ -129,15 +130,14 @@ class ScheduledBackups:
             await self._back_up_forever()
 
     async def _back_up_forever(self) -> None:
-        retry_seconds = FIRST_RETRY_SECONDS
+        retry = Backoff(FIRST_RETRY_SECONDS, MAX_RETRY_SECONDS)
         while True:
             started = self._replica.clock.monotonic()
             await self.back_up_if_due()
             if self._status.reasons:
-                pause = min(retry_seconds, self._interval_seconds)
-                retry_seconds = min(2 * retry_seconds, MAX_RETRY_SECONDS)
+                pause = retry.increase(self._interval_seconds)
             else:
-                retry_seconds = FIRST_RETRY_SECONDS
+                retry.reset()
                 pause = min(self._seconds_until_due(), CHECK_INTERVAL_SECONDS)
             # Backups that take longer than the interval must leave time for compactions.
             busy_seconds = self._replica.clock.monotonic() - started

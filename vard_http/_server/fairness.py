@@ -19,6 +19,7 @@ from vard_http._replica import ServerReplica
 from vard_http._replica.metrics import Append
 from vard_http._replica.peer_calls import CallFailed, PeerMethod, Unsupported
 from vard_http._util import clocks
+from vard_http._util.backoff import Backoff
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -105,13 +106,12 @@ class ClusterFairness:
 
     async def _measure_while_busy(self, member: int) -> None:
         """Measures a member's delays repeatedly, and often at first, as they may have changed."""
-        rest = _FIRST_REST_SECONDS
+        rest = Backoff(_FIRST_REST_SECONDS, _MAX_REST_SECONDS)
         while True:
             await self._measure(member)
-            await asyncio.sleep(rest)
+            await asyncio.sleep(rest.increase())
             if clocks.monotonic() - self._busy_at > _FIRST_REST_SECONDS:
                 break
-            rest = min(2 * rest, _MAX_REST_SECONDS)
         self._measuring.remove(member)
 
     async def _measure(self, member: int) -> None:

@@ -28,6 +28,7 @@ from vard_http._standby.tasks import all_of, first_of, now
 from vard_http._standby.verification import MAX_NAMED_KEYS
 from vard_http._statemachine.mvcc.standby import commands
 from vard_http._statemachine.mvcc.standby.state import Phase, StandbyState
+from vard_http._util.backoff import Backoff
 from vard_http._util.logger import Logger
 
 log = Logger("standby")
@@ -73,7 +74,7 @@ class Follower:
     async def _follow(self) -> None:
         local = self._local
         progress = local.progress
-        pause = RETRY_SECONDS
+        pause = Backoff(2 * RETRY_SECONDS)
         while True:
             await local.until(self._has_work)
             url = progress.url = await self._choose_url()
@@ -88,19 +89,20 @@ class Follower:
                 was_stable = not progress.problem and now() - started > _STABLE_SECONDS
                 if was_stable and not isinstance(error, OSError):
                     self._failures.clear()
-                    pause = RETRY_SECONDS
+                    pause.reset()
                 else:
-                    pause = min(2 * pause, _longest_pause(error))
+                    pause.increase(_longest_pause(error))
                 self._failures[url] = is_unreachable(error)
                 self._report(url, error)
             else:
                 self._needs_snapshot = False
                 self._failures.clear()
                 progress.problem = "the standby is connecting to the source"
-                pause = RETRY_SECONDS
+                pause.reset()
             await asyncio.sleep(RETRY_SECONDS)
             await first_of(
-                asyncio.sleep(pause - RETRY_SECONDS), local.until(lambda: local.is_in_takeover)
+                asyncio.sleep(max(0, pause.seconds - RETRY_SECONDS)),
+                local.until(lambda: local.is_in_takeover),
             )
 
     def _has_work(self) -> bool:

@@ -91,9 +91,7 @@ class Governor:
             await self.until_snapshot_is_due()
             progress.postponed = None
             started = now()
-            self._backoff_seconds = min(
-                max(MIN_BACKOFF_SECONDS, 2 * self._backoff_seconds), MAX_BACKOFF_SECONDS
-            )
+            self._backoff.increase()
             try:
                 await (self._supervise(connection, receive) if self._is_enabled else receive())
             except Postponed as error:

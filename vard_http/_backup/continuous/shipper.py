@@ -26,7 +26,7 @@ from vard_http._backup.scheduled.preconditions import incarnation_tag, require_c
 from vard_http._backup.scheduled.room import Freed, Room
 from vard_http._backup.scheduled.status import BackupStatus
 from vard_http._backup.scheduled.threads import store_in_thread, stream_to_thread
-from vard_http._backup.scheduled.unverified import Backoff
+from vard_http._backup.scheduled.unverified import ReplacementPause
 from vard_http._replica import ServerReplica, await_callback
 from vard_http._statemachine import ApplierCommand, backup_progress
 from vard_http._statemachine.backup_progress import BackupProgress, Origin
@@ -118,7 +118,9 @@ class Shipper:
         self._is_full_wanted = False
         self._next_full_attempt = 0.0
         interval_seconds = schedule.interval_ns / NANOSECONDS_PER_SECOND
-        self._repairs = Backoff(self._clock.monotonic, SHIP_INTERVAL_SECONDS, interval_seconds)
+        self._repairs = ReplacementPause(
+            self._clock.monotonic, SHIP_INTERVAL_SECONDS, interval_seconds
+        )
         self._pruned_for: Piece | None = None
 
     async def run(self) -> None:

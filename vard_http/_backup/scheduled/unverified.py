@@ -5,6 +5,7 @@ from typing import Final
 
 from vard_http._backup.locations.address import is_url
 from vard_http._backup.locations.location import Location, StoredFile
+from vard_http._util.backoff import Backoff
 
 NOT_LISTED: Final = "the location does not list the file as it was written"
 DAMAGED: Final = "a file of the backup is damaged or unreadable"
@@ -27,7 +28,7 @@ def listing_pauses(location: Location) -> tuple[float, ...]:
     return _BUCKET_PAUSES_SECONDS if is_url(location.path()) else ()
 
 
-class Backoff:
+class ReplacementPause:
     """Allows one replacement at once, and doubles the pause after each, up to `max_seconds`.
 
     A replacement may fail for the same cause, and each one costs an upload and stays stored. Only
@@ -38,9 +39,8 @@ class Backoff:
         self, monotonic: Callable[[], float], first_seconds: float, max_seconds: float
     ) -> None:
         self._monotonic = monotonic
-        self._first_seconds = first_seconds
         self._max_seconds = max_seconds
-        self._pause_seconds = 0.0
+        self._pause = Backoff(first_seconds, max_seconds)
         self._until = monotonic()
 
     @property
@@ -50,7 +50,5 @@ class Backoff:
     def record_replacement(self) -> None:
         now = self._monotonic()
         if now - self._until > self._max_seconds:
-            self._pause_seconds = 0.0
-        doubled = max(self._first_seconds, 2 * self._pause_seconds)
-        self._pause_seconds = min(doubled, self._max_seconds)
-        self._until = now + self._pause_seconds
+            self._pause.reset()
+        self._until = now + self._pause.increase()

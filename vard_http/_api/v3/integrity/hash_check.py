@@ -36,6 +36,7 @@ from vard_http._replica import ReplicaError, ServerReplica, await_callback
 from vard_http._statemachine import ApplierCommand, UnsupportedByCluster
 from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http._statemachine.mvcc.log import commands
+from vard_http._util.backoff import Backoff
 from vard_http._util.logger import Logger
 
 if TYPE_CHECKING:
@@ -127,7 +128,7 @@ class HashCheck:
         """This was the state when the last check began."""
         self._last_ended_at = -math.inf
         self._last_duration = 0.0
-        self._retry_seconds = 0.0
+        self._retry = Backoff(*RETRY_SECONDS)
 
     async def run(self) -> None:
         """Runs a check whenever one is due, until cancelled."""
@@ -184,7 +185,7 @@ class HashCheck:
             (triggers.after_start and (started or disarmed))
             or (triggers.after_compaction and compaction)
             or 0 < triggers.period_seconds <= idle_seconds
-            or 0 < self._retry_seconds <= idle_seconds
+            or 0 < self._retry.seconds <= idle_seconds
         )
 
     async def check(self) -> CheckResult:
@@ -202,9 +203,10 @@ class HashCheck:
         finally:
             self._last_ended_at = replica.clock.monotonic()
             self._last_duration = self._last_ended_at - began
-        first, longest = RETRY_SECONDS
-        longer = min(max(first, 2 * self._retry_seconds), longest)
-        self._retry_seconds = longer if check.incomplete else 0.0
+        if check.incomplete:
+            self._retry.increase()
+        else:
+            self._retry.reset()
         return check
 
     async def _compare(self, check: CheckResult) -> None:
