@@ -55,9 +55,8 @@ class _Versioned(msgspec.Struct):
 class Header(msgspec.Struct, frozen=True, omit_defaults=True):
     """Identifies the cluster, and the Raft and etcd indexes at which a backup was taken.
 
-    `version` is the version of the file format. The fields with a default are 0 if unknown.
-    Releases before 0.8.0 do not write them, and every release
-    ignores those that it does not know.
+    `version` is the version of the file format. The fields with a default are 0 if unknown, as in
+    files from before 0.8.0. Every release ignores the fields that it does not know.
     """
 
     version: int

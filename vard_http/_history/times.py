@@ -100,7 +100,7 @@ def _up_to(last: int, changes: Iterable[TimedChange]) -> Iterator[TimedChange]:
 def _clocks(replica: ServerReplica, query: HistoryQuery) -> Clocks:
     """Compares the members' clocks with the client's.
 
-    A change records no doubt if all of them are equally wrong, or if its member is before 0.13.
+    A change records no doubt if all of them are equally wrong, or if it is from before 0.13.
     """
     behind_ns = query.behind * NANOSECONDS_PER_MILLISECOND
     clocks = Clocks(replica.clock.time_ns() + behind_ns).with_offset(-behind_ns, -behind_ns)

@@ -100,10 +100,8 @@ class Follower:
                 progress.problem = "the standby is connecting to the source"
                 pause.reset()
             await asyncio.sleep(RETRY_SECONDS)
-            await first_of(
-                asyncio.sleep(max(0, pause.seconds - RETRY_SECONDS)),
-                local.until(lambda: local.is_in_takeover),
-            )
+            rest = max(0, pause.seconds - RETRY_SECONDS)
+            await first_of(asyncio.sleep(rest), local.until(lambda: local.is_in_takeover))
 
     def _has_work(self) -> bool:
         state = self._local.state

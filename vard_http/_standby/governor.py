@@ -18,6 +18,7 @@ from vard_http._standby.headroom import Headroom, Size
 from vard_http._standby.progress import Progress
 from vard_http._standby.source import SourceConnection, header_of, is_unreachable
 from vard_http._standby.tasks import cancel, first_of, now
+from vard_http._util.backoff import Backoff
 from vard_http._util.logger import Logger
 
 log = Logger("standby")
@@ -53,7 +54,7 @@ class Governor:
         self._is_urgent = is_urgent
         self._snapshot_lock = asyncio.Lock()
         self._next_step_at = 0.0
-        self._backoff_seconds = 0.0
+        self._backoff = Backoff(MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS)
         self._stall_seconds = STALL_SECONDS
 
     @property
@@ -61,7 +62,7 @@ class Governor:
         return self._snapshot_lock.locked()
 
     def end_backoff(self) -> None:
-        self._backoff_seconds = 0.0
+        self._backoff.reset()
         self._progress.next_snapshot_at = 0.0
 
     @asynccontextmanager
@@ -99,11 +100,11 @@ class Governor:
                 log.warning("a snapshot is postponed", cause=str(error), remedy=error.remedy)
                 raise
             else:
-                self._backoff_seconds = 0.0
+                self._backoff.reset()
                 self._stall_seconds = STALL_SECONDS
             finally:
                 rest = min(REST_FACTOR * (now() - started), MAX_BACKOFF_SECONDS)
-                progress.next_snapshot_at = now() + max(self._backoff_seconds, rest)
+                progress.next_snapshot_at = now() + max(self._backoff.seconds, rest)
 
     async def _supervise(
         self, connection: SourceConnection, receive: Callable[[], Coroutine[None, None, object]]

@@ -67,7 +67,7 @@ class BackupProgressApplier:
     def freeze(self) -> Iterator[bytes]:
         """Returns the progress as one chunk of a snapshot.
 
-        There is no chunk while the feature is unused, so that older versions can read the snapshot.
+        There is no chunk while the feature is unused.
         """
         return iter([encode(self.progress)] if self.progress.timeline else [])
 

@@ -17,7 +17,7 @@ import msgspec
 V2: Final = 2
 V3: Final = 3
 V2_DIRECTORY: Final = 1
-"""Marks the deletion of a v2 directory, which versions up to 0.12 keep but do not read.
+"""Marks the deletion of a v2 directory.
 
 Its `key` ends with a slash, `since` is the index that created it, and `expires` is 0 without a TTL.
 """
@@ -60,7 +60,7 @@ class Change(msgspec.Struct, array_like=True, frozen=True, gc=False):
     since: int = 0
     before: bytes | None = None
     expires: int = 0
-    """When the TTL of `before` was to end, or 0 if unknown: 0.8 drops this and the next."""
+    """When the TTL of `before` was to end, or 0 if unknown, as in records from before 0.9."""
     directory_expires: int = 0
     """When the first of the directories above the key was to expire, or 0."""
 

@@ -108,7 +108,7 @@ class ServerMachine:
     def __init__(self, appliers: Sequence[Applier] = ()) -> None:
         """Creates an empty state machine.
 
-        `appliers` are the components that were added after version 0.1. They must be empty.
+        `appliers` are the components besides the v2 store and vard's sessions. They must be empty.
         """
         self.store = Store()
         self.clients = ClientCache()
@@ -301,14 +301,14 @@ class ServerMachine:
 
     @property
     def has_applier_state(self) -> bool:
-        """Returns whether any applier holds state, which version 0.1 could not read."""
+        """Returns whether any applier holds state, which the first format of a backup lacks."""
         return any(applier.size for applier in self.appliers)
 
     def freeze(self) -> Iterator[bytes]:
         return chain(encode_store_snapshot(self.image()), self._freeze(persistent=False))
 
     def image(self) -> StoreSnapshot:
-        """Returns a snapshot of the state of version 0.1: the v2 store and vard's sessions."""
+        """Returns a snapshot of the v2 store and vard's sessions."""
         return msgspec.structs.replace(self.store.freeze(), clients=self.clients.entries())
 
     def freeze_persistent(

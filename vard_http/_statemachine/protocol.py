@@ -28,7 +28,7 @@ class MemberRecord(msgspec.Struct, frozen=True):
     """Describes one server. `name` and `client_urls` are empty until its first start.
 
     A `learner` receives the log but has no vote until it is promoted. `commands` lists the command
-    kinds that the member supports in addition to those of version 0.1.
+    kinds that the member supports in addition to v2's commands.
     """
 
     id: int

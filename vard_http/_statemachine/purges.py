@@ -82,7 +82,7 @@ class PurgeApplier:
     def freeze(self) -> Iterator[bytes]:
         """Returns the purges as one chunk of a snapshot.
 
-        There is no chunk before the first purge, so that older versions can read the snapshot.
+        There is no chunk before the first purge.
         """
         return iter([encode((self.index, self._changes.purges))] if self.index else [])
 

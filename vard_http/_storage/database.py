@@ -258,8 +258,7 @@ class Database:
     def _drop_statistics(self) -> None:
         """Drops the tables that ANALYZE has added, unless the disk is full.
 
-        Their counts are soon outdated and could make SQLite scan a table. Also, versions up to 0.11
-        take them for damage.
+        Their counts are soon outdated and could make SQLite scan a table.
         """
         for (name,) in self.query(_STATISTICS_TABLES):
             with suppress(StorageFull), self.transaction() as connection:

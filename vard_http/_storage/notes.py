@@ -23,7 +23,7 @@ class OutdatedNote(msgspec.Struct, frozen=True):
     survivor: str = ""
     """If the others had no quorum without this member, the URL of the one to force."""
     has_diverged: bool = False
-    """It has writes that the others lack. 0.9 ignores this, and takes it to be outdated."""
+    """It has writes that the others lack."""
 
     @property
     def is_about_first_run_by_0_9(self) -> bool:
@@ -40,7 +40,7 @@ class Notes(msgspec.Struct, frozen=True, omit_defaults=True):
     superseded_by: Incarnation | None = None
     """The incarnation of a forced cluster that has removed this member."""
     force_flag: bool | None = None
-    """Whether the last start had --force-new-cluster. 0.9 does not record it."""
+    """Whether the last start had --force-new-cluster. The notes of 0.9 lack it."""
 
     def had_force_flag(self, incarnation: Incarnation | None) -> bool:
         """Returns whether the last start had --force-new-cluster.

@@ -20,6 +20,7 @@ from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import Generic, Literal, TypeAlias, TypeVar
 
+from vard_http._util.backoff import Backoff
 from vard_http.client import cluster, errors
 from vard_http.client._probe_watch import ProbeWatch
 from vard_http.client.model import Node, Response, Result, error_from_response, read_result
@@ -98,6 +99,7 @@ class BaseWatcher(Generic[T]):
         self._endpoints = endpoints
         self._endpoint = ""
         self._open: Open | None = None
+        self._backoff = Backoff(_MIN_BACKOFF_SECONDS, _MAX_BACKOFF_SECONDS)
         self._failovers = 0
         """Counts the members that were tried since one last worked."""
         self._silent_seconds = 0.0
@@ -159,6 +161,7 @@ class BaseWatcher(Generic[T]):
         """Records that the current member has accepted the watch."""
         self.has_resumed |= self._failovers > 0
         self._failovers = 0
+        self._backoff.reset()
 
     def _check_silence(self) -> Operation[None]:
         """Raises ClusterUnavailable if the poll is silent because its member has failed."""
@@ -200,10 +203,8 @@ class BaseWatcher(Generic[T]):
         self._endpoint = urls[(urls.index(failed) + 1) % len(urls)]
         self._failovers += 1
         yield from self._end_silence()
-        rounds, position = divmod(self._failovers, len(urls))
-        if position == 0:
-            doublings = min(rounds - 1, 10)  # bounded, so that the power cannot overflow a float
-            yield Pause(min(_MIN_BACKOFF_SECONDS * 2**doublings, _MAX_BACKOFF_SECONDS))
+        if self._failovers % len(urls) == 0:
+            yield Pause(self._backoff.increase())
 
 
 class Watcher(BaseWatcher[Item]):

@@ -52,7 +52,7 @@ def test_no_routine_maintenance_makes_a_database_look_damaged(data_dir, tmp_path
         assert read_all(copy) == expected, statements
 
 
-def test_statistics_are_dropped_so_that_the_release_before_starts_too(data_dir):
+def test_statistics_are_dropped(data_dir):
     with connected(data_dir) as connection:
         connection.execute("ANALYZE")
     read_all(data_dir)

@@ -16,7 +16,7 @@ from vard_http._backup.locations.address import is_url
 from vard_http._backup.locations.location import Location, StoredFile
 from vard_http._backup.scheduled.unverified import NOT_LISTED, cause_for, listing_pauses
 from vard_http._backup.scheduled.verifier import Integrity, Verifier
-from vard_http._replica import ServerReplica
+from vard_http._replica.clock import Clock
 from vard_http._statemachine.backup_progress import BackupProgress
 from vard_http._util import threads
 
@@ -91,12 +91,12 @@ class AuditResult(NamedTuple):
 
 
 class Audit:
-    def __init__(self, replica: ServerReplica, location: Location) -> None:
+    def __init__(self, clock: Clock, location: Location) -> None:
         self.result: AuditResult | None = None
         """Is None unless the last audit could read the location."""
-        self.verifier = Verifier(location, replica.clock.monotonic)
+        self.verifier = Verifier(location, clock.monotonic)
         self.is_bucket = is_url(location.path())
-        self._clock = replica.clock
+        self._clock = clock
         self._location = location
 
     def is_due(self, progress: BackupProgress, interval_seconds: float) -> bool:

@@ -42,7 +42,7 @@ class Record(msgspec.Struct, array_like=True, frozen=True, gc=False):
     not_before_ns: int = 0
     """The earlier entries hold every write that was acknowledged by this time. It is 0 if unknown.
 
-    On a standby, these are the writes of its source. 0.8 does not write the field, and ignores it.
+    On a standby, these are the writes of its source. Files of 0.8 lack the field.
     """
 
     @property

@@ -63,7 +63,7 @@ class ContinuousBackup:
         self._status = BackupStatus(
             destination.location.path(), schedule.interval_ns, continuous=True
         )
-        self._audit = Audit(replica, destination.location)
+        self._audit = Audit(replica.clock, destination.location)
         self._room = Room(replica, destination.location, self._status, schedule.keep, self._free)
         self._shipped = (0, 0)
         """The time and the fingerprint of the last progress."""

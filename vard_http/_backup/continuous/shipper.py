@@ -82,8 +82,8 @@ class Shipper:
         schedule: Schedule,
         status: BackupStatus,
         origin: Origin,
-        audit: Audit | None = None,
-        room: Room | None = None,
+        audit: Audit,
+        room: Room | None,
     ) -> None:
         """Starts from the replicated progress.
 
@@ -110,7 +110,7 @@ class Shipper:
         self._full: Piece | None = None
         self._full_version: Version | None = None
         self._shipped_version: Version | None = None
-        self._audit = audit or Audit(replica, destination.location)
+        self._audit = audit
         self._has_audited = False
         self._compared: set[Piece] = set()
         """These pieces are known not to contradict the log."""

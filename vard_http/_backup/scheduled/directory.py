@@ -155,7 +155,7 @@ class BackupDirectory:
             return [file for file in files if file.time_ns in times_ns]
 
         if files and not self._has_listed:
-            # Releases before 0.10 record nothing, and may have run again during a rollback.
+            # The files of releases before 0.10 are in no record.
             earlier = filter(self._is_of_old_release, unknown()) if own.times_ns else files
             own.add([file.time_ns for file in earlier])
             self._has_listed = True

@@ -6,7 +6,7 @@
 | further maps, since 0.8.0 | more metadata; a name that occurs again continues its value |
 | arrays | the rows, in order |
 
-To a member of 0.11.0 or later, a leader sends StoredRows in place of the arrays, each behind a
+To another member, a leader sends StoredRows in place of the arrays, each behind a
 marker. They never reach a file in this form: backups and stored snapshots have the arrays.
 """
 

@@ -84,7 +84,7 @@ _GAPS_NAME: Final = "history-gaps"
 _EXPIRED_WITH_GAPS: Final = 2
 """As `has_expired`, this says that the entry with the DeletionGaps is up to date.
 
-0.9 ignores that entry. It reads this value as true, and writes 1 whenever it drops a row.
+A 1 was written by 0.9, which dropped rows without updating that entry.
 """
 
 _BUMP_NAME: Final = "bump"

@@ -6,7 +6,7 @@ the entry is applied, so a lagging member cannot let a write use a revoked permi
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
@@ -55,11 +55,6 @@ class LeaseAccess(msgspec.Struct, gc=False):
 
     write: bool
     lease: Lease
-
-    @property
-    def keys(self) -> Collection[bytes]:
-        """Returns the lease's keys, which 0.7.0 had as a field."""
-        return self.lease.keys
 
 
 Access = RangeAccess | LeaseAccess

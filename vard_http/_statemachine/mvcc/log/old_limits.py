@@ -17,7 +17,7 @@ MAX_OPERATIONS: Final = 16_384
 """Includes the operations of nested Txns."""
 
 MAX_FIELDS: Final = 200_000
-"""An older member cannot decode a request with more protobuf fields."""
+"""A request of these kinds has no more protobuf fields."""
 
 MAX_KEYS: Final = 100_000
 """Counts the keys in all ranges, also in those of a branch that is not taken."""

@@ -17,7 +17,7 @@ from vard_http._statemachine.mvcc.standby.state import StandbyState
 
 KIND_STANDBY: Final = "standby 0.8.0"
 KIND_STANDBY_STATE: Final = "standby state 0.9.0"
-"""A `SetState` whose state may have the fields that version 0.8 lacks."""
+"""A `SetState` whose state may have the fields that KIND_STANDBY lacks."""
 
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 _Int64: TypeAlias = Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
@@ -53,7 +53,7 @@ class Append(msgspec.Struct, tag="append"):
     lag_ns: _Count = 0
     """The source made the changes at most this long before `at_ns`. It is 0 if that is unknown.
 
-    It only describes the rows. Versions up to 0.12 ignore it, which leaves their lag unknown.
+    It only describes the rows. Entries from before 0.13 lack it, which leaves their lag unknown.
     """
 
 

@@ -48,7 +48,7 @@ class StandbyState(msgspec.Struct, frozen=True, kw_only=True):
     drained_revision: int = 0
     abort_reason: str = ""
 
-    # Version 0.8 would drop the following, so only KIND_STANDBY_STATE may set them.
+    # Only KIND_STANDBY_STATE may set the following.
     is_paused: bool = False
     source_bytes: int = 0
     copy_bytes: int = 0
