@@ -206,9 +206,9 @@ def test_a_standby_that_was_down_deletes_no_good_keys(old):
             moment = now()
             connected.put("/app/0", "bad")
             standby.start()
-            undo = f"--v3 --history-from {url_of(standby)} /app/@"
-            status, choices = undo(etcd, undo + moment, old)
+            line = f"--v3 --history-from {url_of(standby)} /app/@"
+            status, choices = undo(etcd, line + moment, old)
             assert (status, str(good) in choices) == (4, True)
             assert len(list(connected.range("/app/"))) == 31
-            assert undo(etcd, f"{undo}{good}", old) == (0, [])
+            assert undo(etcd, f"{line}{good}", old) == (0, [])
             assert {kv.text for kv in connected.range("/app/")} == {"v", "good"}
