@@ -241,27 +241,14 @@ def test_what_cannot_be_complete_writes_nothing(server, page, tmp_path):
     assert store.revision() == before
 
 
-def test_a_member_that_sends_only_text_is_not_trusted_with_bytes(server, page):
-    """Releases before 0.12 ignore the parameter `base64`, as this member does without it."""
-    store, view = Store(server, 2), KeysView(page, 2)
-    store.put(b"/older/text", "größe".encode())
-    store.put(b"/older/latin", b"caf\xe9")
-    page.route(
-        re.compile("base64=true"),
-        lambda route: route.continue_(url=route.request.url.replace("base64=true", "")),
-    )
-    view.open(b"/older/text")
-    view.append("!")
-    view.open(b"/older/latin")
-    expect(view.root.locator(".message")).to_contain_text("may have replaced bytes")
-    view.press("Edit")
-    expect(view.field).not_to_be_editable()
-    view.press("Delete")
-    expect(view.dialog).to_have_count(0)
-    view.open_directory("/older")
-    view.press("Copy or rename")
-    view.dialog.get_by_label("New name").fill("/newer")
-    view.dialog.get_by_role("button", name="Rename").click()
-    expect(view.dialog.get_by_role("alert")).to_contain_text("cannot read keys exactly")
-    assert store.below(b"/older") == {b"text": "größe!".encode(), b"latin": b"caf\xe9"}
-    assert store.below(b"/newer") == {}
+def test_the_page_sends_no_request_to_a_member_that_is_too_old(page):
+    """Such a member may ignore the parameter `base64`, and replace bytes."""
+    script = """async (version) => {
+      const { Cluster } = await import("/ui/cluster.js");
+      const cluster = new Cluster();
+      await cluster.start();
+      cluster.view.status.version = version;
+      return cluster.request("/ui/tree").then(({ status }) => status, ({ message }) => message);
+    }"""
+    assert "is older than 0.13" in page.evaluate(script, "0.12.0")
+    assert page.evaluate(script, "0.13.0") == 200

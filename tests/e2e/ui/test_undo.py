@@ -85,7 +85,7 @@ def test_a_time_that_can_stand_for_several_states_is_not_guessed(browser):
 def test_a_plan_lists_what_the_history_may_lack(page):
     script = """async ([name, gaps]) => {
       const { planUndo } = await import("/ui/undo.js");
-      const plan = { writes: [], skipped: [], unknown: [], ...gaps };
+      const plan = { writes: [], skipped: [], unknown: [], expired: [], directories: [], ...gaps };
       const api = { name, show: (key) => key, undoPlan: () => plan };
       return (await planUndo(api, "/app", { then: 1 })).omissions.join(" ");
     }"""
@@ -93,9 +93,6 @@ def test_a_plan_lists_what_the_history_may_lack(page):
     assert re.search("deleted up to 7 may be missing.* /a is left out", text)
     assert page.evaluate(script, ["v2", {"expired": [], "deletions_start": 0}]) == ""
     assert "/a/ is left out" in page.evaluate(script, ["v2", {"directories": ["L2E="]}])
-    # A member of 0.11 sends neither field.
-    assert "cannot tell" in page.evaluate(script, ["v2", {}])
-    assert page.evaluate(script, ["v3", {}]) == ""
 
 
 def test_the_page_recognizes_the_same_objects_as_the_server(page):
