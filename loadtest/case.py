@@ -59,7 +59,7 @@ class Bench:
 
     @property
     def is_vard(self) -> bool:
-        """Is also true for an earlier release."""
+        """Is also true for the release before."""
         return self.server.name.startswith(VARD.name)
 
     def cluster(

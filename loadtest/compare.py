@@ -307,7 +307,7 @@ def _parser() -> argparse.ArgumentParser:
         action="append",
         default=[],
         metavar="VERSION",
-        help="an archived release of vard_http to compare with as well; can be repeated",
+        help="the release before this one, to compare with as well",
     )
     add("--no-reference", action="store_true", help="measure no etcd")
     add("--out", default="benchmarks.vard", type=Path, help="default: %(default)s")

@@ -54,9 +54,9 @@ def reference(command_line: str) -> Server:
 
 
 def release(version: str) -> Server:
-    """Unpacks an archived release into build/, and returns it. Raises ServerMissing."""
-    if version not in releases.VERSIONS:
-        raise ServerMissing(f"the release {version} is not archived in {releases.ARCHIVES}")
+    """Unpacks the release before into build/, and returns it. Raises ServerMissing."""
+    if version != releases.VERSIONS[-1]:
+        raise ServerMissing(f"the source of {version} is not archived in {releases.ARCHIVES}")
     source = releases.source_of(version)
     return Server(f"{VARD.name} {version}", VARD.command, {"PYTHONPATH": str(source)})
 
