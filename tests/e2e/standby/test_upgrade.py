@@ -19,7 +19,7 @@ def test_the_dry_run_asks_for_the_upgrade(etcd, version):
         standby.source = source_of(version)
         cluster.start()
         await_status(standby, healthy=True)
-        assert "older version" in fails(standby, "standby", "takeover", "--dry-run")
+        assert "older than 0.13" in fails(standby, "standby", "takeover", "--dry-run")
         standby.source = None
         standby.restart()
         put(etcd, "k", "v")
