@@ -41,9 +41,7 @@ validation:
   nav: {omitted_files: warn, not_found: warn, absolute_links: warn}
   links: {not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn}
 
-# Each section is a folder of docs/. The pages of "Running a cluster" are in docs/ itself, because messages
-# of released versions cite their paths. For the same reason, helm-reference.md points to its sections.
-not_in_nav: /helm-reference.md
+# Each section is a folder of docs/, except "Running a cluster", whose pages are in docs/ itself.
 nav:
   - Home: index.md
   - Getting started:
@@ -62,7 +60,6 @@ nav:
       - History and undo: guides/history.md
       - Backup and restore: guides/backups.md
       - Upgrade and rollback: guides/upgrade.md
-      - Releases before 0.12: guides/earlier-releases.md
       - Networking: guides/networking.md
       - Migration: guides/migration.md
       - A standby: guides/standby.md

@@ -62,8 +62,7 @@ def test_no_command_waits_for_the_deletion_of_a_pod():
 
 
 def test_the_changelog_lists_data_loss_and_security_first():
-    """Releases before 0.12 list them among their upgrade notes."""
-    text = (ROOT / "CHANGELOG.md").read_text().partition("## [0.11.0]")[0]
+    text = (ROOT / "CHANGELOG.md").read_text()
     for release in text.split("\n## ")[1:]:
         before, _, section = release.partition("\n### Data loss and security\n")
         assert not section or "\n### " not in before

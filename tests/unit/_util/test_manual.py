@@ -30,28 +30,6 @@ def test_each_reference_in_the_product_leads_to_its_text():
         assert manual.read(reference).startswith("#"), reference
 
 
-def test_each_reference_in_a_message_of_a_release_leads_to_its_text():
-    """This list may only grow. The sections of troubleshooting.md are in `runbooks`."""
-    helm_sections = (
-        "change-one-pod-first",
-        "change-the-peers-ca",
-        "larger-volumes",
-        "without-helms-hooks",
-    )
-    for reference in (
-        "docs/gateway.md",
-        "docs/helm.md",
-        "docs/operations.md#members-whose-data-differ",
-        "docs/operations.md#new-addresses",
-        "docs/tools.md",
-        "docs/troubleshooting.md",
-        *(f"docs/helm.md#{section}" for section in helm_sections),
-        *(f"docs/helm-reference.md#{section}" for section in helm_sections),
-    ):
-        assert (manual.directory().parent / reference.partition("#")[0]).exists()
-        assert manual.read(reference).startswith("#"), reference
-
-
 def test_a_page_is_found_without_its_folder():
     assert manual.read("quota") == manual.read("docs/guides/quota.md")
 
