@@ -91,7 +91,7 @@ COPIES = [
 ]
 """These need two clusters, and so are walked only as far as their password."""
 
-NOT_WALKED = {"inspect", "snapshot", "dev", "gateway", "resize"}
+NOT_WALKED = {"inspect", "dev", "gateway", "resize"}
 """These read or serve. `resize` has no input and no files, and follows no advertised URL."""
 
 
