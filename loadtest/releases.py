@@ -1,4 +1,4 @@
-"""Unpacks earlier releases for the benchmarks and the tests: their source, and data they wrote.
+"""Unpacks the data that each earlier release wrote, and the source of the last one.
 
 Both are checked in under tests/data/releases/, because a shallow clone or an sdist has no history.
 """
@@ -19,6 +19,7 @@ def version_key(version: str) -> tuple[int, ...]:
 
 
 VERSIONS = sorted((path.parent.name for path in ARCHIVES.glob("*/expected.json")), key=version_key)
+LAST_RELEASE = VERSIONS[-1]
 
 
 def has_v3(version: str) -> bool:
@@ -28,8 +29,8 @@ def has_v3(version: str) -> bool:
 def unpack(version: str, directory: Path, part: str = "source") -> Path:
     """Extracts a part of a release into `directory`, and returns that.
 
-    The part "source" has `vard_http/`. "killed" and "stopped" have `data/`, the directory of a
-    member that has ended so. "copies" has `copies/`, with a backup and dumps of the same content.
+    "killed" and "stopped" have `data/`, the directory of a member that has ended so. "copies" has
+    `copies/`, with a backup and dumps of the same content. Only the last release has "source".
     """
     return extract(ARCHIVES / version / f"{part}.tar.xz", directory)
 
@@ -43,17 +44,17 @@ def extract(path: Path, directory: Path) -> Path:
     return directory
 
 
-def source_of(version: str) -> Path:
-    """Returns a directory with that release's `vard_http/`, which the caller must not change.
+def last_source() -> Path:
+    """Returns a directory with the last release's `vard_http/`, which the caller must not change.
 
     All callers share it, because compiling a new copy takes seconds of processor time.
     """
-    checksum = zlib.crc32((ARCHIVES / version / "source.tar.xz").read_bytes())
-    directory = _UNPACKED / f"{version}-{checksum:08x}"
+    checksum = zlib.crc32((ARCHIVES / LAST_RELEASE / "source.tar.xz").read_bytes())
+    directory = _UNPACKED / f"{LAST_RELEASE}-{checksum:08x}"
     if not directory.exists():
         _UNPACKED.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=_UNPACKED) as scratch:
-            draft = unpack(version, Path(scratch) / "source")
+            draft = unpack(LAST_RELEASE, Path(scratch) / "source")
             with suppress(OSError):  # Another process has been faster.
                 draft.rename(directory)
     return directory

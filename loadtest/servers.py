@@ -55,9 +55,9 @@ def reference(command_line: str) -> Server:
 
 def release(version: str) -> Server:
     """Unpacks the release before into build/, and returns it. Raises ServerMissing."""
-    if version != releases.VERSIONS[-1]:
+    if version != releases.LAST_RELEASE:
         raise ServerMissing(f"the source of {version} is not archived in {releases.ARCHIVES}")
-    source = releases.source_of(version)
+    source = releases.last_source()
     return Server(f"{VARD.name} {version}", VARD.command, {"PYTHONPATH": str(source)})
 
 

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from loadtest.releases import VERSIONS, source_of
+from loadtest.releases import last_source
 from tests.e2e.faults.shim import MISSING, Shim, compiled
 from tests.harness.clients.vardctl import previous_vardctl, run
 from tests.harness.servers.cluster import Cluster
@@ -66,7 +66,7 @@ def start_with_shims(cluster, old=None):
         pytest.skip(MISSING)
     shims = {}
     for server in cluster.servers:
-        server.source = source_of(VERSIONS[-1]) if old == "member" else None
+        server.source = last_source() if old == "member" else None
         shim = shims[server] = Shim(
             library, server.directory / "data", server.directory / "control"
         )
@@ -195,7 +195,7 @@ def test_a_standby_that_was_down_deletes_no_good_keys(old):
             Server("vard", extra_flags=[f"--standby-of={url_of(etcd)}"]) as standby,
             client(etcd) as connected,
         ):
-            standby.source = source_of(VERSIONS[-1]) if old == "member" else None
+            standby.source = last_source() if old == "member" else None
             standby.start()
             await_status(standby, healthy=True)
             connected.put("/app/first", "v")

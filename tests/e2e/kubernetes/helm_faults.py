@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from loadtest.releases import VERSIONS
+from loadtest.releases import LAST_RELEASE
 from tests.e2e.kubernetes.chart import CHART, helm
 from tests.e2e.kubernetes.node.cluster import NAMESPACE, manifest, running_node
 from tests.e2e.kubernetes.process import require, step
@@ -52,7 +52,7 @@ def correct_installation(release):
     release.node.shell(commands_in(output)[0])
     await_state(release, 0, "OOMKilled")
     # The hook of the last release may have no advice, but Helm's notes end in it.
-    output = release.upgrade(image=IMAGE | {"tag": VERSIONS[-1]}, resources=LIMITED)
+    output = release.upgrade(image=IMAGE | {"tag": LAST_RELEASE}, resources=LIMITED)
     release.node.shell(output.strip().splitlines()[-1])
     release.await_members()
 

@@ -9,7 +9,7 @@ import json
 import threading
 from pathlib import Path
 
-from loadtest.releases import VERSIONS, unpack
+from loadtest.releases import LAST_RELEASE, unpack
 from tests.e2e.kubernetes import faults, workload
 from tests.e2e.kubernetes.apiserver import ApiServer
 from tests.e2e.kubernetes.control_plane import ControlPlane
@@ -20,7 +20,7 @@ from tests.harness.clients.v2 import get
 from tests.harness.servers.processes import Server
 from vard_http import __version__
 
-RELEASE = VERSIONS[-1]
+RELEASE = LAST_RELEASE
 
 SNAPSHOT_COUNT = 300
 """Small enough that each version starts on snapshots of the other."""

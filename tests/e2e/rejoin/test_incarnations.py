@@ -6,7 +6,6 @@ from contextlib import closing
 
 import pytest
 
-from loadtest.releases import source_of
 from tests.harness.clients.v2 import list_keys, value_of, wait_converged, write
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.membership import add_member
@@ -60,23 +59,17 @@ def assert_exits_and_keeps_its_data(server, *histories):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(
-    ("accidental_writes", "release", "flags"),
-    [(60, None, [REJOIN]), (0, None, []), (60, "0.8.0", [REJOIN])],
-)
-def test_the_real_data_survives_a_boot_without_volumes(accidental_writes, release, flags):
+@pytest.mark.parametrize(("accidental_writes", "flags"), [(60, [REJOIN]), (0, [])])
+def test_the_real_data_survives_a_boot_without_volumes(accidental_writes, flags):
     with closing(Cluster("vard", 3, [STABLE_LEADER])) as cluster:
         first, *others = cluster.servers
-        for server in cluster.servers:
-            server.source = release and source_of(release)
         cluster.start()
         for number in range(30):
             write(first, f"real/{number}", "")
         wait_converged(cluster.servers)
         for server in cluster.servers:
             unmount(server)
-            server.source = None
-            server.extra_flags = [STABLE_LEADER, *flags]  # 0.8.0's first start can hang with them.
+            server.extra_flags = [STABLE_LEADER, *flags]
         cluster.start()
         for number in range(accidental_writes):
             write(first, f"accident/{number}", "")
@@ -171,36 +164,3 @@ def test_the_members_that_were_forced_out_do_not_serve_again():
         survivor.spawn()
         intact.spawn()
         assert_healthy([survivor, intact])
-
-
-def test_a_rolling_upgrade_gives_an_id_that_only_forcing_changes():
-    with closing(Cluster("vard", 3, [STABLE_LEADER, "--snapshot-count=2"])) as cluster:
-        first = cluster.servers[0]
-        for server in cluster.servers:
-            server.source = source_of("0.8.0")
-        cluster.start()
-        for server in cluster.servers:
-            # With this flag, the first start of a cluster of 0.8.0 can hang.
-            server.extra_flags = [*server.extra_flags, REJOIN]
-            if server is cluster.servers[-1]:
-                server.terminate()
-                unmount(server)
-                server.start()
-            assert "the data belongs to" not in first.log()
-            server.terminate()
-            server.source = None
-            server.start()
-        (upgraded,) = set(map(history_of, cluster.servers))
-        assert f"{upgraded.split()[1]} (begun before" in first.log()
-        assert_healthy(cluster.servers)
-        first.terminate()
-        first.start()
-        assert history_of(first) == upgraded
-        for server in cluster.servers:
-            server.kill()
-        seen = {upgraded}
-        for _ in range(2):
-            force(first)
-            seen.add(history_of(first))
-            first.restart()
-        assert len(seen) == 3

@@ -1,16 +1,13 @@
 """A member whose files have lost acknowledged writes says so, and a leftover WAL undoes none."""
 
-import re
 import shutil
-from pathlib import Path
 
 import pytest
 
-from loadtest.releases import source_of
-from tests.harness.clients.v2 import get, list_keys, write, write_with_retry
+from tests.harness.clients.v2 import get, list_keys, write
 from tests.harness.servers.cluster import running_cluster
-from tests.harness.servers.processes import Server, start_server
-from tests.harness.servers.repairs import REJOIN, assert_healthy, failure_of, wait_for_log
+from tests.harness.servers.processes import start_server
+from tests.harness.servers.repairs import REJOIN, assert_healthy, wait_for_log
 from tests.harness.servers.stable_clusters import leader_first
 from tests.harness.servers.transfers import cluster_created_by, only, run
 from tests.harness.waiting import wait_until
@@ -92,45 +89,3 @@ def test_a_copy_over_the_copy_of_a_running_member_has_all_writes():
         copy.rename(data)
         server.start()
         assert numbers_of(server) == list(range(100))
-
-
-def test_a_release_that_ignores_the_record_can_run_in_between():
-    with start_server("vard") as server:
-        sources = [source_of("0.10.0"), None] * 2
-        for number, source in enumerate(sources):
-            write_with_retry(server, f"k{number}")
-            if number < 2:
-                server.terminate()
-            server.source = source
-            server.restart()
-        wait_until(lambda: numbers_of(server) == list(range(len(sources))), "all keys")
-
-
-@pytest.mark.ci
-@pytest.mark.parametrize("later_writes", [1, 30])
-def test_a_record_that_a_rollback_has_left_over_is_named(later_writes):
-    """The earlier release goes on from its own files, and ends in an earlier term."""
-    with Server("vard") as server:
-        data = server.directory / "data"
-        server.source = source_of("0.10.0")
-        server.start()
-        server.terminate()
-        saved = shutil.copytree(data, server.directory / "saved")
-        server.source = None
-        for _ in range(3):
-            server.start()
-            write_with_retry(server, "abandoned")
-            server.terminate()
-        shutil.copytree(saved, data, dirs_exist_ok=True)
-        server.source = source_of("0.10.0")
-        server.start()
-        write_keys(server, range(later_writes))
-        server.terminate()
-
-        server.source = None
-        message = failure_of(server)
-        assert "damaged" not in message
-        (leftover,) = re.findall(r"(\S+) is left over from the newer ones: delete it", message)
-        Path(leftover).unlink()
-        server.start()
-        wait_until(lambda: numbers_of(server) == list(range(later_writes)), "all keys")

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from loadtest.releases import VERSIONS, source_of
+from loadtest.releases import LAST_RELEASE, last_source
 from tests.harness.clients import v3
 from tests.harness.clients.v2 import wait_converged
 from tests.harness.servers.processes import Server
@@ -68,7 +68,7 @@ def diverge(cluster, elections=0, source=None):
         (0, None, [], "new"),
         (1, None, [REJOIN], "new"),
         (3, None, [], "old"),
-        (0, VERSIONS[-1], [], "old"),
+        (0, LAST_RELEASE, [], "old"),
     ],
 )
 def test_a_later_image_never_serves_beside_two_earlier_ones(
@@ -77,7 +77,7 @@ def test_a_later_image_never_serves_beside_two_earlier_ones(
     """By the number of elections, its last term is below, equal to or above their new one."""
     with stable_cluster(*flags) as cluster:
         first, second, later = cluster.servers
-        diverge(cluster, elections, release and source_of(release))
+        diverge(cluster, elections, release and last_source())
         served = later.log().count("ready to serve")
         message = failure_of(later)
         assert "committed different entries" in message

@@ -6,7 +6,6 @@ from contextlib import closing
 
 import pytest
 
-from loadtest.releases import unpack
 from tests.harness.clients.v2 import value_of, wait_converged, write, write_with_retry
 from tests.harness.servers.cluster import Cluster, running_cluster
 from tests.harness.servers.membership import NO_RECONFIG_CHECK, dynamic_cluster
@@ -37,11 +36,9 @@ def restart_without_quorum(server, flags):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("forced_by", [None, "0.9.0"])
-def test_a_force_that_stays_set_does_not_act_while_the_others_are_down(forced_by, tmp_path):
+def test_a_force_that_stays_set_does_not_act_while_the_others_are_down():
     with dynamic_cluster() as cluster:
         first = cluster.bootstrap()
-        first.source = forced_by and unpack(forced_by, tmp_path)
         first.extra_flags = [NO_RECONFIG_CHECK, FORCE]
         first.restart()
         others = [cluster.join("n2"), cluster.join("n3")]
@@ -50,7 +47,6 @@ def test_a_force_that_stays_set_does_not_act_while_the_others_are_down(forced_by
         write_with_retry(others[0], "key", "kept")
         for server in others:
             server.kill()
-        first.source = None
         restart_without_quorum(first, [FORCE])
         for server in others:
             server.spawn()

@@ -18,7 +18,7 @@ from urllib.request import Request, urlopen
 import pytest
 from msgspec.structs import replace
 
-from loadtest.releases import VERSIONS, extract, source_of
+from loadtest.releases import extract, last_source
 from tests.harness.clients.v2 import get
 from tests.harness.clients.v3 import post_v3, to_base64
 from tests.harness.clients.vardctl import previous_vardctl
@@ -189,7 +189,7 @@ def restart(server, source):
 
 def test_a_member_of_the_release_before_keeps_a_fence_and_hands_back(site):
     fails(site.old, *site.command(site.stop, "false"), "--wait=1")
-    restart(site.old, source_of(VERSIONS[-1]))
+    restart(site.old, last_source())
     assert not accepts_writes(site.old)
     assert "undone" in fails(site.old, *site.command("false"))
     succeeds(site.old, *site.command(kill_command(site.old), site.restore, site.start))

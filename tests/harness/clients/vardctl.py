@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from unittest import mock
 
-from loadtest.releases import VERSIONS, source_of
+from loadtest.releases import last_source
 from tests.harness.servers.processes import Server
 from vard_http._vardctl.main import main
 
@@ -39,7 +39,7 @@ def run_with_environment(
 
 def previous_vardctl(server: Server) -> list[str]:
     """Returns the command line of the release before's vardctl, with `server` as its endpoint."""
-    environment = [f"PYTHONPATH={source_of(VERSIONS[-1])}", "XDG_CONFIG_HOME=/none"]
+    environment = [f"PYTHONPATH={last_source()}", "XDG_CONFIG_HOME=/none"]
     program = "import sys; from vard_http.__main__ import ctl; sys.exit(ctl())"
     endpoints = f"--endpoints={server.endpoint.client_url}"
     return ["env", *environment, sys.executable, "-P", "-c", program, endpoints]

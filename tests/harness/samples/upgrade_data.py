@@ -60,14 +60,6 @@ def compact(server: Server, revision: int) -> None:
     assert "error" not in response, response
 
 
-def flush_rows(server: Server) -> None:
-    """Makes a member of 0.5 write its buffered rows, which go with v2's history on a query."""
-    write(server, "flush", "")
-    with server.connect() as connection:
-        body = msgspec.json.encode({"key": b"/flush", "api": 2})
-        assert connection.request("POST", "/vard/history", {}, body).status == 200
-
-
 def hash_kv(server: Server, token: str = "") -> int:
     """Calls HashKV over gRPC, because the releases differ in its JSON path."""
     with Rpc(server, token) as rpc:

@@ -26,8 +26,11 @@ class NoLeader(RuntimeError):
 class Cluster:
     """A Cluster has `size` members named n1, n2, …, bootstrapped with --initial-cluster."""
 
-    def __init__(self, kind: Kind, size: int, extra_flags: Sequence[str] = ()) -> None:
-        endpoints = [Endpoint(f"n{number}") for number in range(1, size + 1)]
+    def __init__(
+        self, kind: Kind, size: int, extra_flags: Sequence[str] = (), peer_ports: Sequence[int] = ()
+    ) -> None:
+        ports = peer_ports or [None] * size
+        endpoints = [Endpoint(f"n{number}", port) for number, port in enumerate(ports, 1)]
         self.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in endpoints)
         self.servers = [
             Server(

@@ -40,6 +40,14 @@ def lease_port() -> PortLease:
     raise RuntimeError(f"no free port between {FIRST_PORT} and {LAST_PORT}")
 
 
+def lease_fixed_port(port: int) -> PortLease:
+    """Waits for a port below FIRST_PORT, which stored data names."""
+    _LOCKS.mkdir(exist_ok=True)
+    lock = _open_lock(port)
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    return PortLease(port, lock)
+
+
 def lease_consecutive_ports(count: int) -> list[PortLease]:
     """Returns `count` consecutive ports, as a member from `vard-http init` needs them."""
     for _ in range(100):
@@ -53,8 +61,12 @@ def lease_consecutive_ports(count: int) -> list[PortLease]:
     raise RuntimeError(f"no {count} consecutive ports are free")
 
 
+def _open_lock(port: int) -> int:
+    return os.open(_LOCKS / str(port), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+
+
 def _try_lease(port: int) -> PortLease | None:
-    lock = os.open(_LOCKS / str(port), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    lock = _open_lock(port)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

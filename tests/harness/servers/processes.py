@@ -23,7 +23,7 @@ from tests.harness.paths import ROOT
 from tests.harness.servers import fork_server
 from tests.harness.servers.children import die_with_parent
 from tests.harness.servers.fork_server import ForkedProcess
-from tests.harness.servers.ports import PortLease, lease_port
+from tests.harness.servers.ports import PortLease, lease_fixed_port, lease_port
 from tests.harness.servers.readiness import is_ready
 from tests.harness.timeouts import TIMEOUT_SECONDS
 
@@ -56,10 +56,10 @@ class AddressInUse(StartFailed):
 class Endpoint:
     """Holds the name and the two leased ports of one member."""
 
-    def __init__(self, name: str = "default") -> None:
+    def __init__(self, name: str = "default", peer_port: int | None = None) -> None:
         self.name = name
         self._client = lease_port()
-        self._peer = lease_port()
+        self._peer = lease_port() if peer_port is None else lease_fixed_port(peer_port)
 
     @property
     def client_port(self) -> int:

@@ -7,7 +7,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 
-from loadtest.releases import VERSIONS, source_of
+from loadtest.releases import last_source
 from tests.harness.clients.vardctl import run_with_environment
 from tests.harness.servers.cluster import leader_name
 from tests.harness.servers.ports import lease_port
@@ -146,7 +146,7 @@ class OldCluster:
 
     def __init__(self, stack, directory, flags=()):
         self._stack = stack
-        self.release = source_of(VERSIONS[-1])
+        self.release = last_source()
         self.authority = Authority(directory)
         self.members = start_members(stack, self.authority, self.release, flags)
         self.urls = list(self.members)

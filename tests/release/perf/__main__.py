@@ -17,7 +17,7 @@ def parse_arguments():
     parser = argparse.ArgumentParser(prog="python -m tests.release.perf", description=__doc__)
     parser.add_argument(
         "--release",
-        choices=releases.VERSIONS[-1:],
+        choices=[releases.LAST_RELEASE],
         help="measure this release instead of the working tree",
     )
     parser.add_argument("--members", type=int, choices=(1, 3), default=1, help="report their sum")
@@ -33,7 +33,7 @@ def print_row(*cells):
 
 def main():
     options = parse_arguments()
-    source = releases.source_of(options.release) if options.release else ROOT
+    source = releases.last_source() if options.release else ROOT
     # Counting calls takes instructions, and valgrind writes bytes, so each has its own run.
     native, emulated = (
         measure(OPERATIONS, source, options.members, member_type, options.only or "", options.flags)

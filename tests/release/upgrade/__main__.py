@@ -1,5 +1,7 @@
 """Archives a release for the tests of later ones: its source, and the files that it writes.
 
+It deletes the source of the release before, whose files stay.
+
 python -m tests.release.upgrade VERSION COMMIT
 """
 
@@ -10,7 +12,7 @@ import subprocess
 import sys
 import tarfile
 
-from loadtest.releases import ARCHIVES, unpack
+from loadtest.releases import ARCHIVES, LAST_RELEASE, unpack, version_key
 from tests.harness.paths import ROOT
 from tests.harness.samples.release_content import FLAGS, dump_names, fill, summarize
 from tests.harness.servers.processes import Server
@@ -48,9 +50,9 @@ def main():
     commit = git("rev-parse", f"{arguments.commit}^{{commit}}").decode().strip()
     if f'__version__ = "{version}"' not in git("show", f"{commit}:vard_http/__init__.py").decode():
         parser.error(f"{arguments.commit} is not version {version}")
+    if version_key(version) <= version_key(LAST_RELEASE):
+        parser.error(f"{LAST_RELEASE} is already archived")
     folder = ARCHIVES / version
-    if (folder / "expected.json").exists():
-        parser.error(f"{version} is already archived")
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "source.tar.xz").write_bytes(lzma.compress(git("archive", commit, "vard_http")))
     with Server("vard", extra_flags=FLAGS) as server:
@@ -67,6 +69,7 @@ def main():
         server.terminate()
         pack(server.directory / "data", folder / "stopped.tar.xz")
     (folder / "expected.json").write_text(json.dumps(expected, indent=2) + "\n")
+    (ARCHIVES / LAST_RELEASE / "source.tar.xz").unlink()
 
 
 if __name__ == "__main__":

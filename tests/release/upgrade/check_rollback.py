@@ -10,7 +10,7 @@ from contextlib import closing
 
 import pytest
 
-from loadtest.releases import VERSIONS, unpack
+from loadtest.releases import LAST_RELEASE, unpack
 from loadtest.servers import PYPI_ETCD
 from tests.harness.clients.load import writing
 from tests.harness.clients.v2 import wait_converged
@@ -33,7 +33,7 @@ def cluster_version(server):
 
 
 def test_members_go_back_to_the_last_release_and_lose_no_write(tmp_path):
-    release = unpack(VERSIONS[-1], tmp_path)
+    release = unpack(LAST_RELEASE, tmp_path)
     with closing(Cluster("vard", 3, [STABLE_LEADER, "--snapshot-count=20"])) as cluster:
         for server in cluster.servers:
             server.source = release

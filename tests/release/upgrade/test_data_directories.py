@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from loadtest.releases import VERSIONS, unpack
+from loadtest.releases import ARCHIVES, LAST_RELEASE, VERSIONS, unpack
 from tests.harness.clients import v3
 from tests.harness.clients.v2 import write
 from tests.harness.clients.vardctl import run as vardctl
@@ -28,6 +28,7 @@ pytestmark = pytest.mark.ci
 def test_every_earlier_release_is_archived():
     listed = re.findall(r"(?m)^## \[([\d.]+)\]", (ROOT / "CHANGELOG.md").read_text())
     assert set(listed) - {__version__} == set(VERSIONS)
+    assert [path.parent.name for path in ARCHIVES.glob("*/source.tar.xz")] == [LAST_RELEASE]
 
 
 @pytest.mark.parametrize("ending", ["killed", "stopped"])

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from loadtest.releases import VERSIONS, source_of
+from loadtest.releases import last_source
 from tests.harness.clients.v2 import value_of, wait_converged, write
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.membership import add_member, joining_server, members
@@ -32,7 +32,7 @@ IDLE_SECONDS = 2 * detection.SERVING_INTERVAL_SECONDS + 2
 @pytest.fixture(params=["old leader", "old joiner"])
 def sources(request):
     """Returns the source of the members that stay, and that of those that join."""
-    old = source_of(VERSIONS[-1])
+    old = last_source()
     return (old, None) if request.param == "old leader" else (None, old)
 
 
@@ -69,20 +69,6 @@ def test_joining(sources):
     with Server("vard", extra_flags=[STABLE_LEADER]) as first, add_second(first, sources) as second:
         second.start()
         assert_stays_healthy([first, second])
-
-
-@pytest.mark.ci
-def test_a_leader_that_reports_no_first_run_proves_nothing():
-    test_joining((source_of("0.8.0"), None))
-
-
-def test_an_upgrade_lifts_the_verdict_that_0_9_0_has_drawn_from_that():
-    sources = [source_of(version) for version in ("0.8.0", "0.9.0")]
-    with Server("vard", extra_flags=[STABLE_LEADER]) as first, add_second(first, sources) as second:
-        assert "earlier copy" in failure_of(second)
-        second.source = None
-        second.start()
-        assert_healthy([first, second])
 
 
 def test_repair(sources):

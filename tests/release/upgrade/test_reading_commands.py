@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 from pyrage import x25519
 
-from loadtest.releases import VERSIONS, unpack
+from loadtest.releases import LAST_RELEASE, VERSIONS, unpack
 from tests.harness.clients.vardctl import run as vardctl
 from tests.harness.samples.release_content import FLAGS, expected_content, summarize
 from tests.harness.servers.namespaces import needs_namespaces
@@ -67,7 +67,7 @@ def test_no_byte_changes(version, ending, tmp_path, monkeypatch):
 
 @pytest.fixture
 def data(tmp_path):
-    return unpack(VERSIONS[-1], tmp_path, "killed") / "data"
+    return unpack(LAST_RELEASE, tmp_path, "killed") / "data"
 
 
 @needs_namespaces

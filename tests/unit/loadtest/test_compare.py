@@ -9,7 +9,7 @@ import pytest
 from loadtest import cases, compare, servers
 from loadtest.case import Bench
 from loadtest.cases import GROUPS, UnknownRow, choose
-from loadtest.releases import VERSIONS
+from loadtest.releases import LAST_RELEASE
 from loadtest.report import SUMMARY_ROWS
 from loadtest.results import Results
 from loadtest.servers import Server
@@ -221,9 +221,9 @@ def test_a_resumed_run_does_not_take_one_disk_for_the_other(tmp_path, run):
 
 
 def test_a_release_is_measured_beside_the_etcd_of_each_api(fakes, run):
-    run("--rows=k8s,slow-v2-all", f"--release={VERSIONS[-1]}", "--reference=a", "--v2-reference=b")
+    run("--rows=k8s,slow-v2-all", f"--release={LAST_RELEASE}", "--reference=a", "--v2-reference=b")
 
-    ours = ["vard_http", f"vard_http {VERSIONS[-1]}"]
+    ours = ["vard_http", f"vard_http {LAST_RELEASE}"]
     assert [server for _, server, _ in fakes.measured] == ["a", *ours, "b", *ours]
 
 

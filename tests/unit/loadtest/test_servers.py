@@ -7,7 +7,7 @@ import pytest
 
 from loadtest import servers
 from loadtest.cluster import Cluster, StartFailed
-from loadtest.releases import VERSIONS
+from loadtest.releases import LAST_RELEASE
 from loadtest.servers import Server, ServerMissing
 
 pytestmark = pytest.mark.ci
@@ -39,12 +39,12 @@ def test_a_command_that_is_no_server_is_rejected(command, message):
 
 
 def test_a_release_runs_its_own_source(tmp_path):
-    release = servers.release(VERSIONS[-1])
+    release = servers.release(LAST_RELEASE)
     environment = {**os.environ, **release.environment}
 
     output = subprocess.check_output([*release.command, "--version"], cwd=tmp_path, env=environment)
 
-    assert VERSIONS[-1].encode() in output.splitlines()[0]
+    assert LAST_RELEASE.encode() in output.splitlines()[0]
 
 
 def test_a_member_that_exits_is_reported_with_its_log_and_leaves_no_data(tmp_path):

@@ -12,7 +12,7 @@ import tempfile
 import tomllib
 from pathlib import Path
 
-from loadtest.releases import VERSIONS, unpack
+from loadtest.releases import LAST_RELEASE, unpack
 from tests.harness.paths import ROOT
 from vard_http import __version__
 
@@ -35,7 +35,7 @@ def build(archive):
         debian = _add_layer(content, _debian())
         dependencies = _add_layer(content, _dependencies(work))
         manifest = [_add_image(content, PAUSE, [debian], ["catatonit", "-P"])]
-        sources = {VERSIONS[-1]: unpack(VERSIONS[-1], work), __version__: ROOT}
+        sources = {LAST_RELEASE: unpack(LAST_RELEASE, work), __version__: ROOT}
         for version, source in sources.items():
             layers = [debian, dependencies, _add_layer(content, _server(source, work / version))]
             name = f"localhost/vard-http:{version}"

@@ -1,4 +1,4 @@
-"""The server's code: this source, or an earlier release under another package name."""
+"""The server's code: this source, or the last release under another package name."""
 
 import functools
 import importlib
@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from loadtest.releases import VERSIONS, unpack
+from loadtest.releases import LAST_RELEASE, unpack
 from tests.harness.paths import ROOT
 from tests.harness.previous_paths import PREVIOUS_ATTRIBUTES, previous_path
 
@@ -38,17 +38,13 @@ class Release(NamedTuple):
 CURRENT = Release("vard_http")
 
 
-def last_release():
-    return earlier_release(VERSIONS[-1])
-
-
 @functools.cache
-def earlier_release(version):
-    package = "vard_http_" + version.replace(".", "_")
+def last_release():
+    package = "vard_http_" + LAST_RELEASE.replace(".", "_")
     _UNPACKED.mkdir(parents=True, exist_ok=True)
     if not (_UNPACKED / package).exists():
         with tempfile.TemporaryDirectory(dir=_UNPACKED) as scratch:
-            source = unpack(version, Path(scratch)) / "vard_http"
+            source = unpack(LAST_RELEASE, Path(scratch)) / "vard_http"
             for path in source.rglob("*.py"):
                 path.write_text(_PACKAGE_NAME.sub(package, path.read_text("utf-8")), "utf-8")
             with suppress(OSError):  # Another process has been faster.

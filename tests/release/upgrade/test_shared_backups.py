@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from loadtest.releases import VERSIONS, source_of
+from loadtest.releases import last_source
 from tests.harness.clients.v3 import put
 from tests.harness.servers.backups import keys, metric, state_in
 from tests.harness.servers.processes import start_server
@@ -14,8 +14,9 @@ from tests.harness.waiting import wait_until
 pytestmark = pytest.mark.ci
 
 
-def test_each_release_restores_and_rotates_the_backups_of_the_other(location, tmp_path):
-    old_source = source_of(VERSIONS[-1])
+def test_each_release_restores_and_rotates_the_backups_of_the_other(tmp_path):
+    location = tmp_path / "location"
+    old_source = last_source()
 
     def await_rotation():
         """The second round replaces any backup that was being written at the call."""
