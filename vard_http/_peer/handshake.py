@@ -4,14 +4,15 @@ The request names the cluster, the sender and the receiver, in the headers that 
 use. Because it is HTTP, the same port can serve `/members` and `/version`, and a client that
 connects by mistake gets a readable error.
 
-Versions before 0.8.0 ignore these two headers, and do not send them:
+These headers are not etcd's:
 
 | header | in a request | in the response |
 | --- | --- | --- |
+| X-Vard-History | the sender's `IncarnationClaim`, as JSON | |
 | X-Vard-Stream | the stream to continue, or `new` | the stream, and the offset to continue at |
 | X-Vard-Reverse | this is an offer (reverse.py) | offers are accepted from this sender |
 
-Since 0.9.0, a request also has X-Vard-History, with an `IncarnationClaim` as JSON.
+Only a bulk connection has a stream.
 """
 
 import re
@@ -29,6 +30,12 @@ MAX_HEAD_BYTES = 8192
 CLUSTER_MISMATCH = "cluster ID mismatch"
 MEMBER_MISMATCH = "ignored streaming request; ID mismatch"
 """Start scripts look for these two texts of etcd's in the log."""
+
+TOO_OLD = (
+    "runs a release before 0.13, which cannot be in a cluster with this one: upgrade through 0.13,"
+    " or stop all members and upgrade them together"
+)
+"""Follows the name of a member, in its own log and in those of its peers."""
 
 HEAD_END = b"\r\n\r\n"
 """An empty line ends the head of an HTTP message."""
@@ -76,7 +83,7 @@ class Handshake(msgspec.Struct, frozen=True):
 
 
 class Acceptance(msgspec.Struct, frozen=True):
-    """The response to a handshake. Without a `stream`, the receiver acknowledges no bytes."""
+    """The response to a handshake. Only that of a bulk connection has a `stream`."""
 
     stream: str = ""
     offset: int = 0
@@ -89,6 +96,14 @@ class HandshakeRejected(Exception):
     def __init__(self, status: int, reason: str) -> None:
         super().__init__(reason)
         self.status = status
+
+
+def too_old(member: int) -> HandshakeRejected:
+    """Returns the rejection of a member whose release is too old.
+
+    Every release logs the reason for a 412, keeps its data and tries again.
+    """
+    return HandshakeRejected(412, f"member {member:x} {TOO_OLD}")
 
 
 def encode_request(handshake: Handshake, host: str) -> bytes:
@@ -115,7 +130,7 @@ def parse_request(head: bytes) -> Handshake:
     if line != f"GET {PATH} HTTP/1.1" or headers.get("upgrade") != PROTOCOL:
         raise HandshakeRejected(400, _UPGRADE_MISSING)
     try:
-        return Handshake(
+        handshake = Handshake(
             cluster_id=_parse_id(headers["x-etcd-cluster-id"]),
             source=_parse_id(headers["x-server-from"]),
             target=_parse_id(headers["x-raft-to"]),
@@ -128,6 +143,9 @@ def parse_request(head: bytes) -> Handshake:
         raise HandshakeRejected(400, "the handshake has an invalid X-Vard-History") from error
     except (KeyError, ValueError) as error:
         raise HandshakeRejected(400, "the handshake names no cluster or server") from error
+    if "x-vard-history" not in headers:
+        raise too_old(handshake.source)
+    return handshake
 
 
 def check(handshake: Handshake, *, cluster_id: int, me: int, removed: frozenset[int]) -> None:

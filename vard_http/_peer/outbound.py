@@ -3,7 +3,7 @@
 As in etcd, there are two connections to each peer. The bulk connection carries entries, snapshot
 chunks and proposals, in order and with one frame per message. Heartbeats, votes and replies use the
 control connection, so that they never wait behind a large message. The bulk connection has the flow
-control of stream.py, unless the peer is older than 0.8.0.
+control of stream.py.
 """
 
 import asyncio
@@ -111,14 +111,14 @@ class Peer:
 
     def send(self, messages: Sequence[AnyMessage], shared: SharedFrames | None = None) -> int:
         """Sends or drops `messages`, and returns the number of bytes that were not dropped."""
-        control, bulk = self._transports or (None, None)
+        control, _ = self._transports or (None, None)
         sent = 0
         small = []
         for message in messages:
             if not _is_bulk(message):
                 small.append(message)
             elif self._stream is None:
-                sent += self._write(bulk, (message,))
+                self.lost_messages += 1
             else:
                 sent += self._add_to_stream(self._stream, message, shared)
         if small:
@@ -173,16 +173,14 @@ class Peer:
 
     @property
     def stream(self) -> OutgoingStream | None:
-        """Returns the stream of the bulk connection, if that is open and has one."""
+        """Returns the stream of the bulk connection, if that is open."""
         return None if self._transports is None else self._stream
 
     @property
     def room(self) -> int:
         """Returns how many bytes the bulk connection would send soon. It may be negative."""
-        if self._transports is None or not _is_writable(self._transports[1]):
+        if self._stream is None or not (self._transports and _is_writable(self._transports[1])):
             return 0
-        if self._stream is None:
-            return MAX_BUFFER_BYTES
         return min(self._stream.room, MAX_BUFFER_BYTES - self._stream.backlog)
 
     @property
@@ -250,10 +248,10 @@ class Peer:
         try:
             async with connect(route, self._make_reader()) as control:
                 self._expire_stream()
-                stream = hs.NEW_STREAM if self._stream is None else self._stream.id
-                async with connect(route, self._make_reader(), stream=stream) as bulk:
-                    self._continue_stream(bulk.accepted.result(), bulk.handshake_seconds)
-                    await self._run_connections(route, control, bulk)
+                stream_id = hs.NEW_STREAM if self._stream is None else self._stream.id
+                async with connect(route, self._make_reader(), stream=stream_id) as bulk:
+                    stream = self._continue_stream(bulk.accepted.result(), bulk.handshake_seconds)
+                    await self._run_connections(route, control, bulk, stream)
         except CONNECT_ERRORS as error:
             cause = describe_error(error) if isinstance(error, ssl.SSLError) else str(error)
             text = f"{type(error).__name__}: {cause or 'timed out'}"
@@ -285,17 +283,20 @@ class Peer:
         if is_overdue or (has_backlog and self.has_sent_withdrawn()):
             self._stream = None
 
-    def _continue_stream(self, acceptance: hs.Acceptance, round_trip: float) -> None:
+    def _continue_stream(self, acceptance: hs.Acceptance, round_trip: float) -> OutgoingStream:
+        if not acceptance.stream:
+            raise hs.too_old(self.member_id)
         if self._stream is None or self._stream.id != acceptance.stream:
             # Nothing is sent again: the peer may have handled a proposal before it restarted.
-            self._stream = None
-            if acceptance.stream:
-                self._stream = OutgoingStream(acceptance.stream, round_trip, self.bursts)
+            self._stream = OutgoingStream(acceptance.stream, round_trip, self.bursts)
         elif not self._stream.rewind(acceptance.offset, round_trip):
             self._stream = None
             raise ConnectionError("the peer continues the stream at an impossible offset")
+        return self._stream
 
-    async def _run_connections(self, route: Route, control: Connection, bulk: Connection) -> None:
+    async def _run_connections(
+        self, route: Route, control: Connection, bulk: Connection, stream: OutgoingStream
+    ) -> None:
         """Uses both connections until one of them closes or stalls."""
         self._transports = control.transport, bulk.transport
         self.active_since = clocks.monotonic()
@@ -308,14 +309,12 @@ class Peer:
             peer=f"{self.member_id:x}",
             url=route.url,
         )
-        tasks = []
+        tasks = [asyncio.create_task(_until_stalled(stream))]
         if route.is_reverse:
             log.info("using connections that the peer has opened", peer=f"{self.member_id:x}")
         else:
             tasks.append(asyncio.create_task(self._watch_inbound(route, control)))
-        if self._stream is not None:
-            tasks.append(asyncio.create_task(_until_stalled(self._stream)))
-            self._flush(self._stream)
+        self._flush(stream)
         try:
             await asyncio.wait((control.ended, bulk.ended, *tasks), return_when="FIRST_COMPLETED")
         finally:

@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from typing import Final, Protocol
 
 from vard_http._dial.tls import SYSTEM_TLS
@@ -70,6 +70,7 @@ class Transport:
         self._introduced: dict[int, tuple[str, ...]] = {}
         """The members that another member has listed, and that the log does not have yet."""
         self._members: dict[int, tuple[str, ...]] = {}
+        self._excluded: Set[str] = frozenset()
         self._unverified: dict[int, InboundConnection] = {}
         """Maps ids to the inbound connections whose peer URLs the log does not confirm."""
         self.peers: dict[int, Peer] = {}
@@ -117,11 +118,16 @@ class Transport:
         self._introduced |= {member: urls[member] for member in urls.keys() - self._members.keys()}
         self._update_peers()
 
+    def exclude(self, urls: Set[str]) -> None:
+        """Has no connection to the members at these peer URLs, until the next call."""
+        self._excluded = urls
+        self._update_peers()
+
     def _update_peers(self) -> None:
         wanted = {
             member: peer_urls
             for member, peer_urls in (self._introduced | self._members).items()
-            if peer_urls and member != self._me
+            if peer_urls and member != self._me and self._excluded.isdisjoint(peer_urls)
         }
         for member in self.peers.keys() - wanted.keys():
             task = asyncio.get_running_loop().create_task(self.peers.pop(member).close())

@@ -9,10 +9,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from vard_http._peer import Handshake
-from vard_http._peer.handshake import NEW_STREAM
+from vard_http._peer.handshake import NEW_STREAM, too_old
 from vard_http._rejoin.messages import describe_loss, exit_error, explain
 from vard_http._rejoin.reading import indexes_to_compare, last_committed, read_data
-from vard_http._rejoin.report import BOOTSTRAP_TERM, Query, Reports, responses
+from vard_http._rejoin.report import BOOTSTRAP_TERM, Query, Reports, responses, too_old_peers
 from vard_http._rejoin.start import decide_start
 from vard_http._rejoin.start.divergence import diverged_peers
 from vard_http._rejoin.start.facts import Data, Flags
@@ -70,6 +70,8 @@ class LossDetector:
         self._compared = set[Sequence[str]]()
         self._diverged = set[str]()
         """Nothing is read from these URLs, even if the process there has since exited."""
+        self._too_old = set[str]()
+        """The releases at these URLs were too old when they were last asked."""
         self._paused = asyncio.Queue[tuple[Sequence[str], list[asyncio.Transport]]]()
 
     def check_verdict(self) -> None:
@@ -129,22 +131,30 @@ class LossDetector:
         The peer may have been down at the start. Otherwise it would get this member's vote at once,
         even if it lacks entries that this member has acknowledged and lost. Or the others' disks
         were set back while this member was cut off. So one that serves asks each new process once.
+        A handshake also does not show whether the peer's release is too old.
         """
         self._replica.accept_peer(handshake, connection)
         if connection in self._seen or handshake.is_offer:
             return
+        if not self._too_old.isdisjoint(handshake.urls):
+            if self._is_known(handshake.urls):  # It may have been upgraded since.
+                self._paused.put_nowait((handshake.urls, []))
+            raise too_old(handshake.source)
         self._seen = {each: urls for each, urls in self._seen.items() if not each.is_closing()}
         urls = self._seen[connection] = handshake.urls
         if self._has_published() and urls in self._compared and handshake.stream != NEW_STREAM:
             return
-        # Anyone can send a handshake, so only URLs from the log or the flags are called.
-        if urls in (*self._replica.known_peer_urls(), *self._initial_peers):
+        if self._is_known(urls):
             # A peer opens its control connection first, but sends nothing until it has both.
             self._compared.discard(urls)
             connections = [each for each in self._seen if self._seen[each] == urls]
             for each in connections:
                 each.pause_reading()
             self._paused.put_nowait((urls, connections))
+
+    def _is_known(self, urls: Sequence[str]) -> bool:
+        """Returns whether the log or the flags have these URLs. Anyone can send a handshake."""
+        return urls in (*self._replica.known_peer_urls(), *self._initial_peers)
 
     async def run(self) -> None:
         """Stops the replica if a check fails."""
@@ -219,8 +229,20 @@ class LossDetector:
             term, index = last_committed(self._raft.state)
             query = Query(compare=indexes_to_compare(self._raft.state))
             reports = await survey(peers, query, timeout_seconds, self._make_context)
+            self._exclude_too_old(reports)
             if last_committed(self._raft.state)[0] == term:
                 return self._decide(reports, (term, index))
+
+    def _exclude_too_old(self, reports: Reports) -> None:
+        """Ends the connections with peers that are too old, and admits the others again."""
+        urls = self._too_old - reports.keys() | set(too_old_peers(reports))
+        if urls == self._too_old:
+            return
+        self._too_old = urls
+        self._replica.transport.exclude(urls)
+        for connection, peer_urls in self._seen.items():
+            if not urls.isdisjoint(peer_urls):
+                connection.abort()
 
     def _decide(self, reports: Reports, committed: tuple[int, int] = (0, 0)) -> bool:
         """Returns whether the member may take part now. Raises StartError if it never may."""

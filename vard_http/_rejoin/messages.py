@@ -3,6 +3,7 @@
 import shlex
 from typing import Final
 
+from vard_http._peer.handshake import TOO_OLD
 from vard_http._rejoin.report import ListedMember, Reports, responses
 from vard_http._rejoin.start.facts import (
     BackupsUnknown,
@@ -69,6 +70,12 @@ _TEXTS: Final = {
         " this one lacks; remove that setting, and repair their disks, which hang or are full. To"
         f" abandon those writes, stop the others, {_FORCE_AGAIN}"
     ),
+    Cause.OTHERS_TOO_OLD: (
+        "ignoring --force-new-cluster, because the cluster may work without this member; remove"
+        f" that setting. The member at {{peers}} {TOO_OLD}. To abandon the others' data and keep"
+        f" this member's, stop them, {_FORCE_AGAIN}"
+    ),
+    Cause.PEER_TOO_OLD: f"the member at {{peers}} {TOO_OLD}",
     Cause.OTHER_INCARNATION: (
         "this member has data of {ours}, but {theirs}; it accepts only its own incarnation"
     ),

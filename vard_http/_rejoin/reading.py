@@ -103,7 +103,7 @@ def _valid_verdict(
         and claim.incarnation in (notes.incarnation, None)  # --force-new-cluster begins another.
         and replica.raft.state.log.last_index < verdict.required_index
     )
-    # A leader of 0.8 reports no first run, and 0.9.0 took that for another process's.
+    # 0.9.0 has stored this verdict by mistake if it joined a leader of 0.8.
     has_joined_old_leader = claim.predates_ids and me is not None and me.first_run
     is_mistaken = verdict.is_about_first_run_by_0_9 and has_joined_old_leader
     return verdict if is_same_data and not is_mistaken else None

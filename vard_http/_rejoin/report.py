@@ -45,12 +45,11 @@ class ListedMember(msgspec.Struct, frozen=True):
     has_published: bool
     acknowledged: int = 0
     """It had this committed entry on disk. Only a present or former leader knows one."""
-    first_run: int | None = None
-    """0.8 does not report it. Never send None, which 0.9 cannot decode."""
+    first_run: int = 0
     is_voter: bool = True
     """According to Raft's latest configuration, which decides what a quorum is."""
     is_learner: bool = False
-    """According to the member list. 0.9 reports neither this nor the name."""
+    """According to the member list."""
     name: str = ""
 
     @property
@@ -84,25 +83,27 @@ class Report(msgspec.Struct, frozen=True):
     """A random number, from a member without data."""
     term: int = 0
     committed: tuple[EntryDigest, ...] = ()
-    """Its last committed entry, and those of `Query.compare` before it. 0.9 reports none."""
+    """Its last committed entry, and those of `Query.compare` before it."""
     has_force_flag: bool = False
     """It runs with --force-new-cluster, which its next start would therefore ignore."""
     waits_for_backups: bool = False
     """It founds no cluster, because its --backup-dir may have a state of this one."""
     cannot_store: bool = False
-    """Its disk is full, or has not completed a write for an election timeout. 0.10 omits this."""
+    """Its disk is full, or has not completed a write for an election timeout."""
     cannot_commit: bool = False
-    """It leads, but no quorum has stored its latest write in time. 0.10 omits this too."""
+    """It leads, but no quorum has stored its latest write in time."""
     stored_entry: tuple[int, int] | None = None
-    """The term and the index of the last entry on its disk. 0.10 omits this too."""
+    """The term and the index of the last entry on its disk."""
+    version: str = ""
+    """Its release, if it has a directory. 0.13 omits this."""
 
     @property
     def has_directory(self) -> bool:
         """Returns whether the reporting member has a data directory in use.
 
-        A member that has just joined lists nobody, and 0.8 does not report its own ID.
+        A member that has just joined lists nobody, but has its ID.
         """
-        return bool(self.members or self.member_id)
+        return self.member_id is not None
 
     def acknowledged_by(self, member_id: str) -> int:
         return next((each.acknowledged for each in self.members if each.id == member_id), 0)
@@ -111,6 +112,8 @@ class Report(msgspec.Struct, frozen=True):
 class Silence(Enum):
     REFUSED = auto()
     TIMED_OUT = auto()
+    TOO_OLD = auto()
+    """It has responded, but its release cannot be in a cluster with this one."""
     OTHER = auto()
 
 
@@ -131,6 +134,14 @@ Reports = Mapping[str, Report | NoReport]
 
 def responses(reports: Reports) -> dict[str, Report]:
     return {url: report for url, report in reports.items() if isinstance(report, Report)}
+
+
+def too_old_peers(reports: Reports) -> tuple[str, ...]:
+    return tuple(
+        url
+        for url, report in reports.items()
+        if isinstance(report, NoReport) and report.cause is Silence.TOO_OLD
+    )
 
 
 def are_quorum(members: Iterable[ListedMember], ids: Collection[str | None]) -> bool:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from vard_http import __version__
 from vard_http._api.common.request import CONTENT_JSON, Response, plain_error
 from vard_http._api.http.metrics import family
 from vard_http._config.identity import format_id
@@ -142,6 +143,7 @@ class Supervisor:
             cannot_store=is_stalled or replica.quota.disk_full,
             cannot_commit=replica.leadership.cannot_commit,
             stored_entry=None if stored_term is None else (stored_term, raft_log.durable_index),
+            version=__version__,
         )
 
     async def _check_sender(self, lost: int, token: int) -> None:
@@ -150,7 +152,7 @@ class Supervisor:
         A second machine with that member's settings would otherwise win at its next restart.
         """
         member = self._replica.cluster.members.get(lost)
-        if member is None or self._make_context is None or not token:  # 0.8 sends no token.
+        if member is None or self._make_context is None:
             return
         reports = await survey([member.peer_urls], Query(), TIMEOUT_SECONDS, self._make_context)
         ((url, found),) = reports.items()

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import aclosing
+from http import HTTPStatus
 from ssl import SSLContext
 from typing import Final
 
@@ -11,6 +12,7 @@ import msgspec
 from vard_http._dial.errors import describe_error
 from vard_http._dial.http import HttpClient
 from vard_http._listener.tls import TlsError
+from vard_http._peer import handshake
 from vard_http._rejoin.report import (
     PATH,
     NoReport,
@@ -20,6 +22,7 @@ from vard_http._rejoin.report import (
     Silence,
     responses,
 )
+from vard_http._replica.cluster.quorum_check import CHECK_CHANGE
 from vard_http._replica.peer_calls import (
     CallFailed,
     PeerMethod,
@@ -29,6 +32,7 @@ from vard_http._replica.peer_calls import (
 MAX_REPORT_BYTES: Final = 4 << 20
 
 TIMED_OUT: Final = NoReport("timed out", Silence.TIMED_OUT)
+TOO_OLD: Final = NoReport(f"it {handshake.TOO_OLD}", Silence.TOO_OLD)
 
 REPORTS: Final = PeerMethod(PATH, Query, Report, MAX_REPORT_BYTES)
 """The only method without an addressee: its purpose is to learn who listens at a URL."""
@@ -74,13 +78,26 @@ def _is_complete(reports: Reports) -> bool:
 
 async def _ask(client: HttpClient, url: str, query: Query) -> Report | NoReport:
     try:
-        return REPORTS.decode_reply(*await REPORTS.post(client, url, msgspec.json.encode(query)))
+        report = REPORTS.decode_reply(*await REPORTS.post(client, url, msgspec.json.encode(query)))
+        return TOO_OLD if await _is_too_old(client, url, report) else report
     except Unsupported:
-        return NoReport("status 404; it may run a version before 0.8")
+        return NoReport(f"status 404, so it is no member, or it {handshake.TOO_OLD}")
     except CallFailed as error:
         return NoReport(str(error), _silence(error))
     except (OSError, TlsError, ValueError) as error:
         return NoReport(describe_error(error), _silence(error))
+
+
+async def _is_too_old(client: HttpClient, url: str, report: Report) -> bool:
+    """Returns whether the sender of a report runs a release before 0.13.
+
+    The handshakes and reports of 0.12 and 0.13 are equal, but only 0.13 has CHECK_CHANGE. It
+    rejects this query as invalid. A member without a directory serves neither, and takes no part.
+    """
+    if report.version or not (report.members or report.member_id):
+        return False
+    response, _ = await CHECK_CHANGE.post(client, url, b"null")
+    return response.status == HTTPStatus.NOT_FOUND
 
 
 def _silence(error: BaseException) -> Silence:

@@ -1,8 +1,7 @@
 """Calls from member to member: a POST with JSON to the peer port.
 
 Every call names its cluster, its incarnation and its addressee in headers. A receiver that differs
-responds with 421 (`_api/http/peers.py`). Versions before 0.9.0 neither send nor check these
-headers.
+responds with 421 (`_api/http/peers.py`).
 
 Without peer TLS, anyone may reach the peer port. A call that acts for an authorized client is
 therefore *confirmed*: the receiver posts its body back to the sender, at a peer URL from the log,
@@ -47,7 +46,7 @@ class Unreachable(CallFailed):
 
 
 class Unsupported(CallFailed):
-    """The member's version lacks the method."""
+    """The member does not serve the method, for example because that feature is off."""
 
 
 class Rejected(CallFailed):
@@ -83,7 +82,7 @@ class PeerMethod(Generic[Query, Reply]):
     def decode_reply(self, response: Response, body: bytes) -> Reply:
         """Decodes a reply. Raises CallFailed for an error status or an invalid body."""
         if response.status == HTTPStatus.NOT_FOUND:
-            raise Unsupported(f"the member's version has no {self.path.decode()}")
+            raise Unsupported(f"the member does not serve {self.path.decode()}")
         if response.status != HTTPStatus.OK:
             raise Rejected(response.status, body)
         try:
@@ -150,7 +149,7 @@ class PeerCalls:
     async def read_clock(self, member: int) -> int | None:
         """Returns a member's time in whole seconds since 1970, or None if it does not respond."""
         try:
-            # Every version rejects this at once, and the rejection has a Date.
+            # A member rejects this at once, and the rejection has a Date.
             response, _ = await self.exchange(member, _CONFIRM, msgspec.Raw(b"null"))
             return int(parsedate_to_datetime(response.headers.get("date", "")).timestamp())
         except (Unreachable, ValueError):

@@ -21,7 +21,7 @@ class Rollout(NamedTuple):
 
     @classmethod
     def from_variables(cls, variables: Mapping[str, str]) -> Self | None:
-        """Reads what the chart's hook.yaml sets. The image of 0.9 would reject new flags."""
+        """Reads what the chart's hook.yaml sets."""
         if "ROLLOUT_CHECKSUM" not in variables:
             return None
         return cls(

@@ -17,7 +17,7 @@ from vard_http._listener.fairness.scheduler import PERIOD_SECONDS, FairScheduler
 from vard_http._listener.fairness.shares import SharePolicy
 from vard_http._replica import ServerReplica
 from vard_http._replica.metrics import Append
-from vard_http._replica.peer_calls import CallFailed, PeerMethod, Unsupported
+from vard_http._replica.peer_calls import CallFailed, PeerMethod
 from vard_http._util import clocks
 from vard_http._util.backoff import Backoff
 
@@ -35,15 +35,12 @@ class _Load(msgspec.Struct):
 
 SYNC_TIME: Final = PeerMethod(b"/vard/sync-time", type(None), _Load, timeout_seconds=1.0)
 
-DEMAND_PATH: Final = b"/vard/demand"
-"""Members of 0.9 call this instead of SYNC_TIME."""
-
 MAX_ROUND_TRIP_SECONDS: Final = 0.5
 """A window of more work could cause an election."""
 
 _SYNCS_PER_WRITE: Final = 4
-"""A member finishes the sync in progress, and does one for the write. Before 0.10.0 the leader
-and a follower did so one after the other."""
+"""A member finishes the sync in progress, and does one for the write. This allows for two members
+that do so one after the other."""
 
 _WRITE_SECONDS_PER_BYTE: Final = 20e-9
 """For this long a disk counts as busy with an append's bytes. More work would not shorten that."""
@@ -139,10 +136,7 @@ class ClusterFairness:
     async def _call(self, member: int) -> _Delays:
         started = clocks.monotonic()
         cpu_before = clocks.process_time()
-        try:
-            load = await self._replica.calls.call(member, SYNC_TIME, None)
-        except Unsupported:
-            load = _Load(self._sync_seconds())
+        load = await self._replica.calls.call(member, SYNC_TIME, None)
         self._lightest[member] = load.lightest or inf
         # The reply has also waited for this member's own work.
         own_work = min(clocks.process_time() - cpu_before, _MAX_OWN_WORK_SECONDS)
@@ -184,15 +178,6 @@ class ClusterFairness:
     async def handle(self, _body: bytes) -> Response:
         load = _Load(self._sync_seconds(), self._scheduler.usage.lightest)
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(load))
-
-    async def handle_demand(self, _body: bytes) -> Response:
-        """Tells a member of 0.9 the costs of the lightest and the heaviest recent client.
-
-        That member also times the call to size its window. The addresses are no longer tracked.
-        """
-        usage = self._scheduler.usage
-        demand = {"addresses": (), "lightest": usage.lightest, "heaviest": usage.heaviest}
-        return Response(200, (CONTENT_JSON,), msgspec.json.encode(demand))
 
     def metrics(self) -> Iterator["Metric"]:
         """Yields who is held back. It names no users, because /metrics needs no credentials."""

@@ -44,7 +44,7 @@ from vard_http._replica.maintenance.scrub import scrub
 from vard_http._resize.messages import RESIZE
 from vard_http._resize.service import ResizeService
 from vard_http._server.backups import make_backups
-from vard_http._server.fairness import DEMAND_PATH, SYNC_TIME, ClusterFairness, share_metrics
+from vard_http._server.fairness import SYNC_TIME, ClusterFairness, share_metrics
 from vard_http._server.routes import member_routes, standby_route
 from vard_http._server.stalls import StallMonitor
 from vard_http._standby.member_settings import SETTINGS as STANDBY_SETTINGS
@@ -90,7 +90,7 @@ def fairness(replica: ServerReplica, scheduler: FairScheduler, *, enabled: bool 
         scheduler.enable()
     cluster = ClusterFairness(replica, scheduler)
     return Feature(
-        peer_methods={SYNC_TIME.path: cluster.handle, DEMAND_PATH: cluster.handle_demand},
+        peer_methods={SYNC_TIME.path: cluster.handle},
         metrics=[cluster.metrics],
         jobs=[cluster.run],
         on_stop=[scheduler.close],

@@ -42,7 +42,9 @@ ABORTED_BY_OPERATOR: Final = "the operator aborted it"
 ACCOUNTS_CHANGED: Final = "users or roles were changed under the fence, and stay so in the source"
 """This is a format: `AbortReason` finds it in what any release has stored."""
 
-NOT_UPGRADED: Final = "a member of the standby runs an older version: upgrade it, or remove it"
+NOT_UPGRADED: Final = (
+    "a member of the standby has last run an older version: upgrade and start it, or remove it"
+)
 
 UNWATCHED: Final = (
     "the standby has not watched the fence until the source stopped, so it cannot know what the"
@@ -120,9 +122,9 @@ class Status(msgspec.Struct, kw_only=True):
     pause_seconds: float | None = None
     """These two follow a "check". The pause is an estimate, without the time for the stop."""
     attempt: int | None = None
-    """Rises with each fence, and with each abort before one. Members before 0.10 omit it."""
+    """Rises with each fence, and with each abort before one."""
     has_strict_fences: bool = False
-    """Every member runs 0.13 or later. Earlier ones omit this and the following."""
+    """Every member has published STRICT_FENCES, which a record from before 0.13 lacks."""
     old_source_comparison: Comparison = "unknown"
     source_id: int = 0
     promoted_revision: int = 0

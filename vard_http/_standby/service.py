@@ -46,7 +46,6 @@ from vard_http._standby.status import (
     with_old_source,
 )
 from vard_http._standby.tasks import first_of
-from vard_http._statemachine import incarnation
 from vard_http._statemachine.mvcc.standby.state import Phase
 from vard_http._statemachine.v2 import Directory
 from vard_http._util.units import NANOSECONDS_PER_SECOND
@@ -69,8 +68,8 @@ _STATUS: Final = Query("status")
 class _Forwarded(msgspec.Struct):
     cluster: int
     query: Query
-    sender: int = 0
-    nonce: str = ""
+    sender: int
+    nonce: str
 
 
 _FORWARD: Final = PeerMethod(PATH.encode(), _Forwarded, Status, is_confirmed=True)
@@ -194,18 +193,12 @@ class StandbyService:
             return message_response(400, "Bad Request")
         if forwarded.cluster != self._replica.cluster_id:
             return message_response(503, "another cluster is listening at the leader's peer URL")
-        if not await self._is_from_member(forwarded, body):
+        if not await self._replica.calls.is_confirmed_by(forwarded.sender, body):
             return message_response(403, "no member has confirmed this query")
         return await _respond(self._answer_as_leader(forwarded.query))
 
     async def handle_settings(self, _: bytes) -> Response:
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(self._settings), cors=False)
-
-    async def _is_from_member(self, forwarded: _Forwarded, body: bytes) -> bool:
-        if forwarded.nonce:
-            return await self._replica.calls.is_confirmed_by(forwarded.sender, body)
-        # Version 0.8 cannot confirm. It is trusted while a member still runs it.
-        return not self._replica.supports(incarnation.KIND)
 
     async def _answer(self, query: Query) -> Status:
         replica = self._replica

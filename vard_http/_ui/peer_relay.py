@@ -6,11 +6,9 @@ A member may lack a certificate that their client ports accept, but it can alway
 
 No credentials are passed on, so only paths that need none can be read. A leadership transfer is
 authorized by the member that the browser has called. The peer port may be open to clients, so the
-leader asks that member to confirm it. Status 404 comes from a version before 0.8.0.
+leader asks that member to confirm it.
 """
 
-import asyncio
-import contextlib
 from http import HTTPStatus
 from typing import Final
 
@@ -34,10 +32,6 @@ log = Logger("ui")
 PATH: Final = b"/vard/ui"
 LEADER_PATH: Final = "/ui/leader"
 
-_CONFIRM_PATH: Final = "/ui/leader/confirm"
-"""Version 0.8 sends no nonce, and confirms a transfer with a query for this path."""
-
-_CONFIRM_TIMEOUT_SECONDS: Final = 5.0
 _READABLE: Final = frozenset(
     {"/ui/status", "/ui/figures", "/debug/vars", "/metrics", "/health", "/v2/members"}
 )
@@ -48,9 +42,9 @@ class PeerQuery(msgspec.Struct, frozen=True):
     cluster: int
     member: int
     path: str
-    new_leader: int | None = None
-    sender: int = 0
-    nonce: str = ""
+    new_leader: int | None
+    sender: int
+    nonce: str
 
 
 RELAY: Final = PeerMethod(PATH, PeerQuery, bytes, _MAX_RESPONSE_BYTES, is_confirmed=True)
@@ -59,8 +53,6 @@ RELAY: Final = PeerMethod(PATH, PeerQuery, bytes, _MAX_RESPONSE_BYTES, is_confir
 class PeerRelay:
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._forwarded: list[int | None] = []
-        """Holds the new leader of each transfer that this member is waiting for."""
 
     async def query(
         self, member_id: int, path: str, new_leader: int | None = None
@@ -76,11 +68,7 @@ class PeerRelay:
 
     async def forward_transfer(self, to: int | None) -> tuple[http.Response, bytes] | None:
         """Queries the leader for a transfer that the caller has authorized."""
-        self._forwarded.append(to)
-        try:
-            return await self.query(self._service.replica.leader, LEADER_PATH, to)
-        finally:
-            self._forwarded.remove(to)
+        return await self.query(self._service.replica.leader, LEADER_PATH, to)
 
     async def handle(self, body: bytes) -> Response:
         """Serves a query that was posted to PATH."""
@@ -89,25 +77,13 @@ class PeerRelay:
         replica = self._service.replica
         if (query.cluster, query.member) != (replica.cluster_id, replica.me):
             return not_found()
-        if query.path == _CONFIRM_PATH:
-            return uncached_json({}) if query.new_leader in self._forwarded else not_found()
         if query.path == LEADER_PATH:
-            if not await self._is_confirmed(query, body):
+            if not await replica.calls.is_confirmed_by(query.sender, body):
                 return message_response(403, "No member has confirmed the leadership transfer")
             return await transfer_leadership(replica, query.new_leader)
         if query.path not in _READABLE:
             return not_found()
         return await read_locally(self._service, query.path)
-
-    async def _is_confirmed(self, query: PeerQuery, body: bytes) -> bool:
-        if query.nonce:
-            return await self._service.replica.calls.is_confirmed_by(query.sender, body)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_CONFIRM_TIMEOUT_SECONDS):
-                if reply := await self.query(query.sender, _CONFIRM_PATH, query.new_leader):
-                    response, _ = reply
-                    return response.status == HTTPStatus.OK
-        return False
 
 
 async def read_locally(service: Service, path: str) -> Response:

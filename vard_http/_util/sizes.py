@@ -22,7 +22,4 @@ MAX_MESSAGE_BYTES: Final = 512 << 20
 """Limits a frame between peers and a part of a backup. etcd's peers have the same limit."""
 
 LARGE_MESSAGES: Final = "large messages 0.8.0"
-"""A member publishes this with its command kinds. Without it, it receives frames of up to 64 MiB,
-and expects all of a snapshot's v3 metadata in one chunk."""
-
-MAX_COMMAND_BYTES_BEFORE_0_8: Final = 62 << 20
+"""A member publishes this with its command kinds. Without it, 0.13 sends less at a time."""

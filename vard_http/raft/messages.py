@@ -118,7 +118,7 @@ class FollowerStatus(msgspec.Struct, array_like=True, frozen=True):
     write_ms: Number
     """Its disk has recently needed this long for a write."""
     unheard: tuple[Node, ...] | None = None
-    """The members that it has not heard from lately. Versions before 0.11.0 send no such field."""
+    """The members that it has not heard from lately, or None if it cannot tell."""
 
 
 class AppendEntriesReply(Message, frozen=True, tag="a"):
@@ -129,7 +129,7 @@ class AppendEntriesReply(Message, frozen=True, tag="a"):
     `hint_term` is the follower's term at `hint_index` (thesis 3.5).
 
     The log in memory matches up to `received`. A crash can undo that, so it serves only flow
-    control. Versions before 0.10.0 neither send nor read the last two fields.
+    control.
     """
 
     term: Number
@@ -154,7 +154,6 @@ class InstallSnapshot(Message, frozen=True, tag="S"):
 
     The core leaves `data` empty and its caller fills it in. The caller may encode the same snapshot
     differently each time it starts to send it, and then gives each `transfer` a different number.
-    Members before version 0.6.0 neither send nor read that field.
     """
 
     term: Number
@@ -172,7 +171,7 @@ class InstallSnapshotReply(Message, frozen=True, tag="s"):
     index: Number
     next_chunk: Number
     room_bytes: Number | None = None
-    """Its disk could take a snapshot of this size. Versions before 0.11.0 send no such field."""
+    """Its disk could take a snapshot of this size."""
 
 
 class TimeoutNow(Message, frozen=True, tag="T"):
@@ -199,7 +198,7 @@ class Propose(Message, frozen=True, tag="P"):
 class ReadIndex(Message, frozen=True, tag="R"):
     """Requests a read index from the leader. The follower chooses `context` to match the reply.
 
-    `term` is the follower's term. Versions before 0.7.0 neither send nor read it.
+    `term` is the follower's term.
     """
 
     context: int

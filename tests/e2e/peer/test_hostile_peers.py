@@ -46,6 +46,7 @@ def handshake(cluster: str, target: str, source: str = "abc") -> bytes:
         "X-Etcd-Cluster-Id": cluster,
         "X-Raft-To": target,
         "X-Server-From": source,
+        "X-Vard-History": "{}",
     }
     return request_bytes("GET", "/vard/raft", headers)
 

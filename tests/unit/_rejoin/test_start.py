@@ -47,7 +47,7 @@ FIRST_RUN = 7
 BOTH = (False, True)
 
 SILENT = {"down", "slow"}
-LEADERS = {"leader", "leader of 0.9", "leader of 0.8"}
+LEADERS = {"leader"}
 INTACT = {"follower", "lagging", "deposed", *LEADERS}
 LOST = {"empty", "damaged"}
 STATES = sorted({*SILENT, *INTACT, *LOST, "other history", "forced", "diverged"})
@@ -89,10 +89,6 @@ def report_of(id, state, size):
         "lagging": lagging,
         "deposed": change(lagging, is_leader=True),
         "leader": leader,
-        "leader of 0.9": change(leader, term=0, committed=()),
-        "leader of 0.8": Report(
-            "1", False, members(size, acknowledged=10, first_run=None), **leads
-        ),
         "other history": change(leader, claim=IncarnationClaim(OTHER)),
         "forced": change(
             leader, claim=IncarnationClaim(FORCED), members=(), removed=frozenset("a")
@@ -168,8 +164,7 @@ def test_an_old_copy_is_given_up_only_on_proof_and_if_it_has_no_write_of_its_own
             assert count(others, LEADERS), others
             assert not is_restored
             assert not count(others, {"forced", "diverged"}), others
-            if "leader of 0.8" not in others:
-                assert bool(outcome.survivor) != may_have_quorum(others), others
+            assert bool(outcome.survivor) != may_have_quorum(others), others
 
 
 @pytest.mark.parametrize("flags", first_in_smoke(FLAGS))

@@ -285,7 +285,6 @@ def vard_metrics(replica: ServerReplica) -> Iterator[Metric]:
     yield family("vard_nospace_cause", causes, "cause")
     v2 = replica.store.size
     v3 = replica.mvcc.size
-    yield family("vard_quota_used_bytes", max(v2, v3) if replica.quota.limit else v3)
     yield family("vard_raft_term", replica.term)
     transfers = {(format_id(id),): each for id, each in replica.disk.snapshot_transfers().items()}
     expected = {to: each.expected_bytes for to, each in transfers.items()}

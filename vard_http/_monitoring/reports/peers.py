@@ -32,7 +32,6 @@ from vard_http._replica.peer_calls import (
     CallFailed,
     PeerMethod,
     Rejected,
-    Unsupported,
     new_nonce,
 )
 from vard_http.raft import NOBODY
@@ -113,8 +112,6 @@ class PartCollector:
             return await self._local_part(query, address)
         try:
             return await self._service.replica.calls.call(query.member, PARTS, query)
-        except Unsupported:
-            return "runs a version before 0.7.0"
         except CallFailed as error:
             if isinstance(error, Rejected) and error.status == HTTPStatus.FORBIDDEN:
                 return "cannot confirm that the query comes from a member"

@@ -10,6 +10,7 @@ from vard_http._rejoin.report import (
     Silence,
     are_quorum,
     responses,
+    too_old_peers,
 )
 from vard_http._rejoin.start.facts import DataToForce, Flags
 from vard_http._rejoin.start.outcomes import Cause, Force, Reason, Resume, Wait
@@ -20,6 +21,8 @@ def decide(local: DataToForce, flags: Flags, reports: Reports) -> Force | Resume
         return Force()
     if local.was_flag_set:
         return Resume((Reason(Cause.FLAG_LEFT_SET),))
+    if too_old := too_old_peers(reports):
+        return Resume((Reason(Cause.OTHERS_TOO_OLD, too_old),))
     related = list(filter(local.is_related, responses(reports).values()))
     storing = [report for report in related if not report.cannot_store]
     members = _latest_members(related)

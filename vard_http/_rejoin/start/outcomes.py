@@ -29,6 +29,7 @@ class Cause(Enum):
     FLAG_LEFT_SET = auto()
     CLUSTER_WORKS = auto()
     OTHERS_AHEAD = auto()
+    OTHERS_TOO_OLD = auto()
 
     # With data that only an operator may give up
     OTHER_MEMBER = auto()
@@ -37,6 +38,9 @@ class Cause(Enum):
     DIVERGED = auto()
     RESTORED_BESIDE_CLUSTER = auto()
     RESTORED_ALONE = auto()
+
+    # With data it is a warning, and without data a reason to wait
+    PEER_TOO_OLD = auto()
 
     # Warnings of a member without a leader
     ADDRESSES_DIFFER = auto()

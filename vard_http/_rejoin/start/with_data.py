@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterator, Mapping
 
-from vard_http._rejoin.report import Report, Reports, are_quorum, responses
+from vard_http._rejoin.report import Report, Reports, are_quorum, responses, too_old_peers
 from vard_http._rejoin.start.divergence import (
     comparable_peers,
     diverged_peers,
@@ -198,7 +198,7 @@ def find_loss(local: Data, flags: Flags, report: Report) -> Proof | None:
             continue
         if member.has_published and local.is_new:
             return Proof.NEW_DIRECTORY
-        is_other_run = first_run and member.first_run not in (None, first_run)
+        is_other_run = first_run and member.first_run != first_run
         # Without a leader, this may be the first member of a cluster that is being restored.
         if member.has_published and is_other_run and report.is_leader:
             return Proof.OTHER_FIRST_RUN
@@ -218,13 +218,14 @@ def _survivor(local: Data, related: Mapping[str, Report], peers: Mapping[str, Re
         if member.id != local.member_id
         and (not member.has_taken_part or empty.isdisjoint(member.peer_urls))
     }
-    # 0.8 reports neither its own ID nor who votes.
-    return "" if related[url].member_id is None or are_quorum(members, remaining) else url
+    return "" if are_quorum(members, remaining) else url
 
 
 def _warnings(
     local: Data, flags: Flags, reports: Reports, foreign: Mapping[str, Report]
 ) -> Iterator[Reason]:
+    for url in too_old_peers(reports):
+        yield Reason(Cause.PEER_TOO_OLD, (url,))
     if foreign:
         yield Reason(Cause.OTHER_INCARNATION, tuple(foreign))
     peers = responses(reports)
@@ -236,7 +237,7 @@ def _warnings(
         for member in local.members
         if in_flags.get(member.name) and set(in_flags[member.name]).isdisjoint(member.peer_urls)
     )
-    if moved and not (peers or flags.has_default_peer_urls):
+    if moved and not (peers or too_old_peers(reports) or flags.has_default_peer_urls):
         yield Reason(Cause.ADDRESSES_DIFFER, moved)
     for member in local.members:
         # A leader would correct the list (`missing_promotion`), but may need this very vote.

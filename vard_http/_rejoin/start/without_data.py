@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from vard_http._rejoin.report import Report, Reports, responses
+from vard_http._rejoin.report import Report, Reports, responses, too_old_peers
 from vard_http._rejoin.start.facts import Flags, NoData, NoNewerBackup
 from vard_http._rejoin.start.outcomes import (
     Bootstrap,
@@ -29,6 +29,8 @@ def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
     for report in peers.values():
         if report.is_confirmed:
             return _follow_leader(local, report)
+    if too_old := too_old_peers(reports):
+        return Wait(Cause.PEER_TOO_OLD, too_old)
     if local.new_cluster_id is not None and all(report.is_pristine for report in peers.values()):
         # A majority is not enough: the one that is silent may have the only copy of the data.
         return Wait(Cause.FOUNDERS_SILENT, silent) if silent else _found(local, flags, peers)
@@ -145,13 +147,12 @@ def _count_voters(local: NoData, peers: Mapping[str, Report]) -> _Voters | None:
     listed = {member.id: member for member in latest.members if member.is_voter}
     intact = set()
     used = set()
-    for url, report in peers.items():
+    for report in peers.values():
         used |= {member.id for member in report.members if member.has_taken_part} | report.removed
         if report.cluster_id != latest.cluster_id or report.claim.conflicts_with(latest.claim):
             continue
-        # A member of 0.8 does not report its own ID.
-        if report.member_id in listed or (report.member_id is None and report.members):
-            intact.add(report.member_id or url)
+        if report.member_id in listed:
+            intact.add(report.member_id)
     voters = _Voters(source, len(listed), len(intact))
     waiting = {url for url, peer in peers.items() if not peer.has_directory}
     for member in listed.values():

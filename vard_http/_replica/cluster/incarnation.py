@@ -11,7 +11,6 @@ from typing import Final
 from vard_http._peer import Handshake, HandshakeRejected
 from vard_http._replica.callbacks import await_callback
 from vard_http._replica.cluster.logged import read_logged
-from vard_http._replica.cluster.succession import rejoining
 from vard_http._replica.errors import ReplicaError
 from vard_http._replica.replica import Replica
 from vard_http._statemachine import (
@@ -28,9 +27,6 @@ log = Logger("start")
 
 POLL_SECONDS: Final = 0.01
 IDLE_POLL_SECONDS: Final = 0.2
-
-START_WAIT_SECONDS: Final = 1.0
-"""A leader waits this long for members that have never started, and may run an older version."""
 
 
 def random_id() -> int:
@@ -148,12 +144,12 @@ class IncarnationGuard:
         replica = self._replica
         await asyncio.shield(replica.published)
         while not self._applier.is_confirmed:
-            if replica.quota.disk_full or self._may_have_old_members():
+            if replica.quota.disk_full or not replica.machine.supports(incarnation_entries.KIND):
                 self.settled.set()
                 self._is_founder = False
                 await asyncio.sleep(IDLE_POLL_SECONDS)
                 continue
-            if replica.is_current_leader and self._knows_all_versions():
+            if replica.is_current_leader:
                 body = incarnation_entries.encode(
                     self._applier.incarnation or self._new_incarnation()
                 )
@@ -165,20 +161,6 @@ class IncarnationGuard:
         self.settled.set()
         if (incarnation := self.claim().incarnation) is not None:
             log.info(f"the cluster's data has the ID {_id_and_origin(incarnation)}")
-
-    def _may_have_old_members(self) -> bool:
-        """Returns whether some member may run a version that has no incarnation IDs.
-
-        A member that repairs itself has no published version for a while.
-        """
-        replica = self._replica
-        is_unknown = any(not member.has_started for member in rejoining(replica.cluster))
-        return is_unknown or not replica.machine.supports(incarnation_entries.KIND)
-
-    def _knows_all_versions(self) -> bool:
-        replica = self._replica
-        has_waited = replica.clock.monotonic() - replica.leadership.elected_at > START_WAIT_SECONDS
-        return has_waited or all(member.has_started for member in replica.cluster.members.values())
 
     def _new_incarnation(self) -> Incarnation:
         draw = partial(Incarnation, random_id(), max(0, self._replica.clock.time_ns()))

@@ -2,7 +2,7 @@
 
 The leader decides, by the acknowledgements of a new entry, and appends no change that it has not
 approved. A follower asks it first, so that its client learns the reason for a rejection. If no
-leader answers, a member goes by the peers that it hears. Versions before 0.13.0 never answer.
+leader answers, a member goes by the peers that it hears.
 """
 
 import asyncio

@@ -50,9 +50,8 @@ class PeerLinks:
 def unheard_by(leader: State, follower: int, is_new: bool) -> Collection[int] | None:
     """Returns the members that a follower does not hear, or None if it cannot tell.
 
-    A version before 0.11.0 sends no pings, and a follower that lacks the latest configuration does
-    not know whom to ping. One that `is_new` to this leader may only need time to report, so it is
-    taken to hear no other follower until it does.
+    A follower that lacks the latest configuration does not know whom to ping. One that `is_new` to
+    this leader may only need time to report, so it is taken to hear no other follower until then.
     """
     progress = leader.progress[follower]
     known_index = progress.next_index - 1 if progress.mode == "replicate" else progress.match_index

@@ -150,16 +150,14 @@ class SnapshotSender:
         return transfer.recent[-distance], distance == 1 and transfer.next is None
 
     def _freeze_persistent(self, to: int, room_bytes: int | None) -> Iterator[bytes]:
-        """Returns the persistent state, without v3's key history if the follower has no room.
-
-        The versions that report their room are those that can take rows as they are stored.
-        """
+        """Returns the persistent state, without v3's key history if the follower has no room."""
         machine = self._machine
-        if room_bytes is None or not isinstance(machine, ServerMachine):
+        if not isinstance(machine, ServerMachine):
             return machine.freeze_persistent()
         history_bytes = machine.v3_history_bytes
         # The history counts twice, as a margin for partly filled pages and for later writes.
-        has_room = not history_bytes or machine.transfer_bytes + history_bytes <= room_bytes
+        needed = machine.transfer_bytes + history_bytes
+        has_room = not history_bytes or room_bytes is None or needed <= room_bytes
         if not has_room:
             log.warning(
                 "sending a snapshot without the v3 key history: the member's disk is too small",

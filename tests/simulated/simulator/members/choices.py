@@ -78,7 +78,6 @@ NUMBERS = {
     "final_takeover": (0, 1, 1),
     "calm": (0,),
     "mixed_releases": (0,),
-    "old_reports": (0, 1, 1),  # only if calm
     "flags_stay": (0, 1, 1),
     "auto_resize": (0, 1),  # only with auto_rejoin
     "auto_rejoin": (0, 1, 1),
@@ -164,7 +163,6 @@ class Choices:
             value = values[0] if words else rng.choice(focus.numbers.get(name, values))
             setattr(self, name, fixed.get(name, value))
 
-        self.old_reports &= self.calm and not (self.standby_size or self.backup_minutes)
         self.auto_resize &= self.auto_rejoin
         self.releases = (CURRENT, last_release()) if self.mixed_releases else (CURRENT,)
         if self.calm or (self.standby_size and not words):

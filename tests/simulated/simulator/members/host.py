@@ -106,8 +106,6 @@ class Host(Machine):
     @property
     def branch(self):
         """Is the same for all members that must agree."""
-        if self.world.choices.old_reports:
-            return self.site
         history = self.replica and self.replica.incarnation_id
         return (history, self.reverts) if history and not self.is_copy else self.member
 

@@ -25,8 +25,7 @@ from tests.simulated.simulator.schedule import Schedule
 from tests.simulated.simulator.system.process import Machine, Process, System
 from tests.simulated.simulator.system.seams import simulated_system
 from vard_http._config.model import MAX_REQUEST_BYTES
-from vard_http._rejoin.report import ListedMember
-from vard_http._statemachine import incarnation, members
+from vard_http._statemachine import members
 from vard_http._statemachine.mvcc.log.batches import KIND_BATCH
 from vard_http._statemachine.mvcc.log.sliced_txn import KIND_TXN
 
@@ -105,22 +104,8 @@ def _set_constants(patch, release, values):
         patch.setattr(release.path(name), value)
 
 
-def _report_like_older_members(patch):
-    """0.8 lacks the seams that the simulator needs. It has no `first_run` and no history ID."""
-    attributes = members.attributes
-
-    def old_attributes(name, urls, kinds, *others):
-        return attributes(name, urls, set(kinds) - {incarnation.KIND}, *others)
-
-    def listed_member(*fields, first_run, **others):
-        return ListedMember(*fields, **others)
-
-    patch.setattr("vard_http._rejoin.reading.ListedMember", listed_member)
-    patch.setattr(members, "attributes", old_attributes)
-
-
 def _propose_old_kinds(patch):
-    """As beside a member of 0.6, each write has an entry of its own, and a Txn has limits."""
+    """As with a member record of 0.6, each write has an entry of its own, and a Txn has limits."""
     attributes = members.attributes
 
     def old_attributes(name, urls, kinds, *others):
@@ -159,8 +144,6 @@ def simulated_world(profile, seed, schedule, releases=None):
             patch.setattr(release.module("_util.logger").Logger, "_log", log_event)
             choose_budgets(patch, seed, choices.budget_percent / 100, release, choices.budgets)
             _choose_settings(patch, choices, release)
-        if choices.old_reports:
-            _report_like_older_members(patch)
         if choices.old_kinds:
             _propose_old_kinds(patch)
         System.running = clients = Process(Machine(system, "clients", "127.0.9.1"))

@@ -355,9 +355,7 @@ class World:
         histories = {replica.incarnation_id for replica in replicas} | {
             self.operator.wanted_incarnation
         }
-        require(
-            len(histories - {0}) == 1 - self.choices.old_reports, "histories_never_mix", histories
-        )
+        require(len(histories - {0}) == 1, "histories_never_mix", histories)
         if len({each.applied for each in replicas}) > 1 or any(
             each.is_writing for each in replicas
         ):

@@ -415,10 +415,6 @@ REPAIR = (
 
 STARTS = (
     caught(
-        starts.take_a_missing_first_run_for_another,
-        mistakes("calm=1,old_reports=1,v3_keys", "no_guard_acts", "no_false_warning"),
-    ),
-    caught(
         starts.assume_that_committed_entries_match,
         mistakes(
             "catch_up_entries=5000,revert_disks",

@@ -8,7 +8,10 @@ of its own (`mvcc.log.commands`, or `mvcc.log.sliced_txn` for a Txn) in these ca
 - It has no client, because the cluster itself makes it. Such a Txn tries a batch first.
 - It is a Txn with very many operations.
 - It was too costly to be applied in its batch.
-- A member runs a version that cannot apply batches.
+- A member has not published that it can apply batches.
+
+The last case follows a start on the data of an early release, and lasts while a member stays down.
+Its Txns need the early kinds of commands, because a leader of 0.13 goes by the same records.
 """
 
 from collections import deque
@@ -168,7 +171,7 @@ class Proposer:
         if size > LARGE_REQUEST_BYTES and self._lacks_memory(peer):
             raise errors.TOO_MANY_REQUESTS.error()
         if size > batches.MAX_BYTES:
-            self._check_replicable(size)
+            _check_replicable(size)
         batch = self._batches[-1] if self._batches else None
         if (
             batch is None
@@ -197,19 +200,13 @@ class Proposer:
             self._batches_supported = self._supports(batches.KIND_BATCH)
         return self._batches_supported
 
-    def _check_replicable(self, size: int) -> None:
-        """Rejects a command that some member could not receive, as it would block later ones."""
-        is_current = self._supports(sizes.LARGE_MESSAGES)
-        if size > (sizes.MAX_COMMAND_BYTES if is_current else sizes.MAX_COMMAND_BYTES_BEFORE_0_8):
-            raise errors.TOO_LARGE.error()
-
     def _take_batches(self) -> list[_BatchProposal]:
         """Returns the command of each waiting batch, with the callback for its outcome."""
         taken: list[_BatchProposal] = []
         while self._batches:
             batch = self._batches.popleft()
             if not self._supports_batches():
-                # A member of an older version has joined since these requests were accepted.
+                # An old member record was applied since these requests were accepted.
                 self._complete(batch, [batches.TOO_COSTLY] * len(batch.requests))
                 continue
             batch.at = self._replica.change_time_ns()
@@ -257,7 +254,7 @@ class Proposer:
         if self._would_miss_hand_back(request):
             raise errors.CORRUPT.error()
         command = self._command_of(request, peer, user)
-        self._check_replicable(len(command.body))
+        _check_replicable(len(command.body))
         size = len(command.body) + _operations_of(request) * _DECODED_OPERATION_BYTES
         reservation = Reservation() if size > LARGE_REQUEST_BYTES else None
         if reservation is not None and self._lacks_memory(peer):
@@ -305,7 +302,7 @@ class Proposer:
                 raise errors.TOO_MANY_OPERATIONS.error() from None
         store = self._replica.mvcc
         if isinstance(request, pb.TxnRequest) and any(old_limits.value_ranges(request)):
-            # Members before 0.6 cannot enforce this limit when they apply the Txn.
+            # Of the early kinds, only KIND_BOUNDED enforces this limit when it is applied.
             old_limits.check_values(store.revisions, request)
             if self._supports(commands.KIND_BOUNDED):
                 user_body = commands.encode_user_command(user, body)
@@ -314,6 +311,12 @@ class Proposer:
             # The entry names the user, whose permissions are checked again when it is applied.
             return ApplierCommand(commands.KIND_ACCESS, commands.encode_user_command(user, body))
         return ApplierCommand(commands.KIND_V3, body)
+
+
+def _check_replicable(size: int) -> None:
+    """Rejects a command that no peer could receive, as it would block later ones."""
+    if size > sizes.MAX_COMMAND_BYTES:
+        raise errors.TOO_LARGE.error()
 
 
 def _operations_of(request: Message) -> int:

@@ -374,6 +374,6 @@ class SpaceQuota:
                 run_callback(self._rejected_before_alarm.pop(0), errors.NO_SPACE.error())
 
         request = AlarmRequest(action=action, memberID=member, alarm=AlarmType.NOSPACE)
-        with contextlib.suppress(StatusError):  # An older member may not support alarms.
+        with contextlib.suppress(StatusError):  # An old member record may lack alarms.
             self._proposer.propose(request, "", done)
             self._alarm_in_flight = True

@@ -21,5 +21,5 @@ def status_of_failed_write(replica: ServerReplica, error: ReplicaError) -> Statu
 
 
 def not_capable(replica: ServerReplica) -> StatusError:
-    """Returns the error for a request that an older member of the cluster could not apply."""
+    """Returns the error for a request whose kind of command some member has not published."""
     return errors.NOT_CAPABLE.error_with_code(replica.settings.claim.unsupported_code)

@@ -28,7 +28,6 @@ from vard_http._api.v3.integrity.peer_hashes import (
     HashQuery,
     HashReply,
     NoReply,
-    Unsupported,
 )
 from vard_http._config.identity import format_id
 from vard_http._protobuf.messages import AlarmAction, AlarmRequest, AlarmType
@@ -244,7 +243,7 @@ class HashCheck:
             try:
                 replies[member] = await self._query(query)
             except NoReply as reason:
-                check.incomplete |= not isinstance(reason, Unsupported)
+                check.incomplete = True
                 log.info(
                     "hash check skipped a member", member=format_id(member), reason=str(reason)
                 )

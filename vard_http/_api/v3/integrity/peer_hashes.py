@@ -65,10 +65,6 @@ class NoReply(Exception):
     """The member did not serve this query, but may serve a later one."""
 
 
-class Unsupported(NoReply):
-    """The member's version does not support hash queries."""
-
-
 class PeerHashes:
     """Serves hash queries for this member, and sends them to other members."""
 
@@ -82,8 +78,6 @@ class PeerHashes:
             return await self.reply(query)
         try:
             return await self._replica.calls.call(query.member, HASHES, query)
-        except peer_calls.Unsupported:
-            raise Unsupported("the member's version has no hash check") from None
         except peer_calls.CallFailed as error:
             raise NoReply(str(error)) from None
 
@@ -129,7 +123,7 @@ class PeerHashes:
         clock = self._replica.clock
         revisions = self._replica.mvcc.revisions
         reader = revisions.readers.open(query.compacted)
-        # Version 0.7 ignores the row of a bump, and its snapshots do not pass it on.
+        # A member that got its data in a snapshot from 0.7 lacks the row of a bump.
         pairs = stored_pairs(revisions, query.revision, query.compacted, with_bump=False)
         slices = timed(checksums(pairs), clock.monotonic)
         checksum = 0

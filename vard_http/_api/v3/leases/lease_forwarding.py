@@ -9,14 +9,12 @@ Members send queries to each other's peer port, where they trust each other:
     POST /vard/leases   [[lease, whether to renew it, user], …]  ->  [result, …]
 
 The results are those of `Lessor.resolve`. A member that is not the leader responds with 409.
-Members before version 0.6.0 send no user, reject one with 400, and know only results in seconds.
 """
 
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from http import HTTPStatus
 from typing import Any, Final
 
 import msgspec
@@ -26,11 +24,7 @@ from vard_http._api.v3.leases.lessor import DENIED, UNDECIDED, LeaseQuery, Lesso
 from vard_http._listener.fairness.shares import Budget, SharePolicy, Shares
 from vard_http._replica import ServerReplica, await_callback
 from vard_http._replica.callbacks import run_callback
-from vard_http._replica.peer_calls import (
-    CallFailed,
-    PeerMethod,
-    Rejected,
-)
+from vard_http._replica.peer_calls import CallFailed, PeerMethod
 from vard_http._statemachine.mvcc import errors
 from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http._util.logger import Logger
@@ -64,7 +58,6 @@ encode_results: Final = msgspec.json.Encoder().encode
 decode_queries: Final = msgspec.json.Decoder(list[LeaseQuery]).decode
 
 LEASES: Final = PeerMethod(PATH, list[LeaseQuery], list[int], _MAX_RESPONSE_BYTES)
-_LEASES_BEFORE_0_6: Final = PeerMethod(PATH, list[tuple[int, bool]], list[int], _MAX_RESPONSE_BYTES)
 
 
 class _PendingQuery(msgspec.Struct):
@@ -134,8 +127,6 @@ class LeaseForwarder:
     async def serve_peer(self, queries: Sequence[LeaseQuery]) -> list[int] | None:
         """Returns the results for another member's queries, or None to make it retry."""
         results: list[int] | None = await await_callback(partial(self._lessor.resolve, queries))
-        if results is None or (UNDECIDED in results and queries[0].user is None):
-            return None  # A member before 0.6.0 would mistake UNDECIDED for a TTL.
         return results
 
     def close(self) -> None:
@@ -275,17 +266,7 @@ class PeerClient:
     async def send_queries(self, member_id: int, queries: Sequence[LeaseQuery]) -> list[int] | None:
         """Returns the member's results, or None if there is no valid response."""
         try:
-            return await self._query(member_id, queries)
+            return await self._replica.calls.call(member_id, LEASES, list(queries))
         except CallFailed as error:
             log.debug("lease query to the leader failed", error=str(error))
             return None
-
-    async def _query(self, member_id: int, queries: Sequence[LeaseQuery]) -> list[int]:
-        calls = self._replica.calls
-        try:
-            return await calls.call(member_id, LEASES, list(queries))
-        except Rejected as error:
-            if error.status != HTTPStatus.BAD_REQUEST:
-                raise
-        without_users = [(query.lease, query.renew) for query in queries]
-        return await calls.call(member_id, _LEASES_BEFORE_0_6, without_users)

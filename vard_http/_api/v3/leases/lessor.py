@@ -67,7 +67,7 @@ class LeaseQuery(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """Requests a lease's renewal or its remaining time. Members exchange it as a JSON array.
 
     `user` is the user who requests the renewal, and is empty for an anonymous client. It is None if
-    there is nothing to authorize, and in queries from members before version 0.6.0.
+    there is nothing to authorize.
     """
 
     lease: int

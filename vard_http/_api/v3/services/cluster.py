@@ -9,7 +9,6 @@ from typing import Final, TypeVar
 
 from vard_http._api.v3.backend.authorizer import Authorizer
 from vard_http._api.v3.backend.backend import V3Backend
-from vard_http._api.v3.backend.write_errors import not_capable
 from vard_http._api.v3.rpc.calls import Call
 from vard_http._api.v3.services.declaration import Allow, OnStandby, Rpc, RpcService
 from vard_http._config.urls import parse_peer_urls
@@ -28,7 +27,6 @@ from vard_http._statemachine.mvcc.errors import (
     UNAVAILABLE,
     StatusError,
 )
-from vard_http._statemachine.mvcc.log.commands import KIND_ACCESS
 
 _TRANSLATED_ERRORS: Final = {
     "membership: ID exists": (FAILED_PRECONDITION, "member ID already exist"),
@@ -79,9 +77,6 @@ class ClusterService(RpcService):
     )
     async def add(self, call: Call, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
         urls = _parse_peer_urls(request.peerURLs)
-        # Support for learners came in the same version as this kind of command.
-        if request.isLearner and not self._replica.supports(KIND_ACCESS):
-            raise not_capable(self._replica)
         is_withdrawn = partial(self._backend.is_withdrawn, call)
         change = self._replica.reconfiguration.add(
             urls, learner=request.isLearner, is_withdrawn=is_withdrawn

@@ -60,7 +60,7 @@ _FENCED_BY_HAND_BACK: Final = Status(
     errors.FAILED_PRECONDITION,
     "this alarm is the fence of a hand-back, and etcd may serve by now: repeat `vardctl standby"
     " hand-back` with its FILE. To abandon the move without its journal, stop etcd, delete its data"
-    " and the snapshot, and run `vardctl alarm disarm` of version 0.13 or later",
+    " and the snapshot, and run `vardctl alarm disarm`",
 )
 _BAD_TRANSFEREE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: bad leader transferee")
 _NO_DOWNGRADE: Final = Status(errors.FAILED_PRECONDITION, "etcdserver: no inflight downgrade job")

@@ -133,10 +133,6 @@ _CALM = Focus(
     "v3_keys v3_reads v3_watches",
     client_shares=(0.6,),
 )
-_OLD_REPORTS = _CALM._replace(
-    numbers=_CALM.numbers | ALONE | {"size": (3,), "old_reports": (1,), "duration_percent": (5,)},
-    client_shares=(0,),
-)
 _UPGRADES = Focus(
     {"mixed_releases": (1,), "size": (1, 3, 3), "burst": (4, 8), "duration_percent": (70,)},
     "v3_keys v3_reads",
@@ -146,7 +142,7 @@ _UPGRADES = Focus(
 TURNS = (
     *(_V3, _V2, _SNAPSHOTS, _PERMISSIONS, _LEASES, _HISTORIES, _CALM),
     *(_SMALL_BUDGETS, _FULL_STORES, _UPGRADES, _OLD_KINDS, ANYTHING, _SLOW_DISKS, _CONFLICTS),
-    *(_ALARMS, _OLD_REPORTS, _LEASES_AT_ELECTIONS),
+    *(_ALARMS, _LEASES_AT_ELECTIONS),
 )
 
 READ_TURNS = 2 * (_READS_AT_ELECTIONS, _READS_ON_FIVE_MEMBERS)

@@ -1,7 +1,6 @@
 """Mutants that put back the faults of 0.9 in starts and recovery."""
 
 import pytest
-from msgspec.structs import replace
 
 from vard_http._api.v3 import assembly
 from vard_http._rejoin import detection
@@ -11,17 +10,6 @@ from vard_http._server import own_backups
 from vard_http._storage.mark import Mark
 from vard_http._storage.notes import Notes
 from vard_http.raft.state import State
-
-
-def take_a_missing_first_run_for_another(patch: pytest.MonkeyPatch) -> None:
-    """A healthy member beside an older leader exits as an earlier copy of itself."""
-    find_loss = with_data.find_loss
-
-    def find_loss_with_default(local, flags, report):
-        members = [replace(each, first_run=each.first_run or 0) for each in report.members]
-        return find_loss(local, flags, replace(report, members=members))
-
-    patch.setattr(with_data, "find_loss", find_loss_with_default)
 
 
 def assume_that_committed_entries_match(patch: pytest.MonkeyPatch) -> None:

@@ -156,8 +156,8 @@ async def test_a_txn_that_an_older_member_would_reject_stays_out_of_the_log(writ
     assert writer.kinds() == [KIND_V3]
 
 
-async def test_a_request_that_an_older_member_could_not_receive_is_rejected(writer, monkeypatch):
-    monkeypatch.setattr("vard_http._util.sizes.MAX_COMMAND_BYTES_BEFORE_0_8", len(LARGE_PUT.value))
+async def test_a_request_that_no_peer_could_receive_is_rejected(writer, monkeypatch):
+    monkeypatch.setattr("vard_http._util.sizes.MAX_COMMAND_BYTES", len(LARGE_PUT.value))
     drop_batch_support(writer.replica)
     with pytest.raises(StatusError, match=TOO_LARGE.text):
         writer.propose(LARGE_PUT)

@@ -25,7 +25,7 @@ from vard_http._api.v3.integrity.hash_check import (
     Triggers,
     find_corrupt_members,
 )
-from vard_http._api.v3.integrity.peer_hashes import HashQuery, HashReply, PeerHashes, Unsupported
+from vard_http._api.v3.integrity.peer_hashes import HashQuery, HashReply, NoReply, PeerHashes
 from vard_http._protobuf import messages as pb
 from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http._statemachine.mvcc.keys.etcd_rows import hash_kv
@@ -254,14 +254,14 @@ async def test_a_lagging_member_is_skipped_and_the_check_is_retried(
     await until(cluster.checker.is_due)
 
 
-async def test_an_older_member_is_skipped_and_a_tie_raises_no_alarm(cluster: Cluster) -> None:
-    async def old_version(query: HashQuery) -> None:
+async def test_a_silent_member_is_skipped_and_a_tie_raises_no_alarm(cluster: Cluster) -> None:
+    async def stay_silent(query: HashQuery) -> None:
         if query.member == 3:
-            raise Unsupported
+            raise NoReply
 
-    cluster.before_query = old_version
+    cluster.before_query = stay_silent
     check = await cluster.checker.check()
-    assert (check.incomplete, check.equal) == (False, 2)
+    assert (check.incomplete, check.equal) == (True, 2)
     await cluster.resurrect(2, b"deleted")
     check = await cluster.checker.check()
     assert (len(check.fingerprints), check.equal, cluster.alarmed) == (2, 0, set())

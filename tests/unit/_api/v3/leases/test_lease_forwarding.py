@@ -5,17 +5,13 @@ import time
 from types import SimpleNamespace
 
 import pytest
-from aiohttp import web
-from aiohttp.test_utils import TestServer as HttpServer
 
 from tests.harness.in_process.v3_api import run_loop
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import until
 from vard_http._api.v3.leases import lease_forwarding
-from vard_http._api.v3.leases.lease_forwarding import LeaseForwarder, PeerClient
+from vard_http._api.v3.leases.lease_forwarding import LeaseForwarder
 from vard_http._api.v3.leases.lessor import UNDECIDED, LeaseQuery
-from vard_http._dial.http import HttpClient
-from vard_http._replica.peer_calls import PeerCalls
 from vard_http._statemachine.mvcc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS
 
 RENEW = LeaseQuery(1, True, b"user")
@@ -129,23 +125,6 @@ async def test_queries_share_batches_of_bounded_size():
     assert len(batch_sizes) < 20
     assert max(batch_sizes) < lease_forwarding.MAX_BATCH_BYTES
     follower.close()
-
-
-async def test_a_leader_of_version_0_5_is_queried_without_users():
-    async def old_leader(request):
-        queries = await request.json()
-        if any(len(query) != 2 for query in queries):
-            return web.Response(status=400)
-        return web.json_response([5] * len(queries))
-
-    app = web.Application()
-    app.router.add_post(lease_forwarding.PATH.decode(), old_leader)
-    async with HttpServer(app) as server:
-        http = HttpClient(None)
-        calls = PeerCalls(http, 1, 1, lambda: 0, lambda _: [f"http://127.0.0.1:{server.port}"])
-        client = PeerClient(SimpleNamespace(calls=calls))
-        assert await client.send_queries(2, [RENEW]) == [5]
-        await http.aclose()
 
 
 async def test_a_slow_batch_does_not_delay_the_next():
