@@ -26,6 +26,12 @@ PREVIOUS_PATHS = {
     "_protobuf": "_base.pb",
     "_rejoin": "_features.rejoin",
     "_replica": "_member.replica",
+    "_replica.cycle.loop.HOUSEKEEPING_INTERVAL_SECONDS": (
+        "_member.replica.cycle.periodic.HOUSEKEEPING_INTERVAL_SECONDS"
+    ),
+    "_replica.cycle.loop.LEADER_TICK_INTERVAL_SECONDS": (
+        "_member.replica.cycle.periodic.LEADER_TICK_INTERVAL_SECONDS"
+    ),
     "_replica.server_replica": "_member.replica.start",
     "_resize": "_features.resize",
     "_standby": "_features.standby",

@@ -62,7 +62,7 @@ class Bursts:
         """Returns how many bytes `sender` may have in flight during a burst. It may be negative.
 
         Followers may all forward proposals at the same moment, so they divide the limit. Only if
-        there are two does each get all of it, and Raft then waits longer (cycle/congestion.py).
+        there are two does each get all of it, and Raft then waits longer (cycle/loop.py).
         """
         streams = self._streams()
         if is_forwarding:

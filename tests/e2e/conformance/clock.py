@@ -12,7 +12,7 @@ from unittest.mock import patch
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._api.v2_gateway import backend
 from vard_http._api.v2_gateway.mirror import TreeMirror
-from vard_http._replica.cycle import periodic
+from vard_http._replica.cycle import loop as raft_loop
 from vard_http._statemachine.machine import ServerMachine
 from vard_http._util import clocks
 from vard_http.client.v3 import keys
@@ -75,7 +75,7 @@ def driven_clock(scenario):
     with (
         patch.object(clocks, "time_ns", clock.time_ns),
         patch.object(ServerMachine, "due_commands", member_tick),
-        patch.object(periodic, "LEADER_TICK_INTERVAL_SECONDS", TICK_SECONDS),
+        patch.object(raft_loop, "LEADER_TICK_INTERVAL_SECONDS", TICK_SECONDS),
         patch.object(TreeMirror, "plan_expiries", gateway_tick),
         patch.object(backend, "EXPIRY_INTERVAL_SECONDS", TICK_SECONDS),
         patch.object(keys, "grant", grant_for_longer),

@@ -19,7 +19,7 @@ from tests.harness.in_process.replicas import (
     wait_until_ready,
 )
 from tests.harness.waiting import until
-from vard_http._replica.cycle import periodic
+from vard_http._replica.cycle import loop as raft_loop
 from vard_http._replica.disk.snapshotter import RETAINED_LOG_BYTES, Snapshotter
 from vard_http._statemachine.v2 import Update
 from vard_http._storage import open_storage
@@ -28,7 +28,7 @@ from vard_http._util.memory_limit import catch_up_factor
 
 @pytest.fixture(autouse=True)
 def frequent_housekeeping(monkeypatch):
-    monkeypatch.setattr(periodic, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
+    monkeypatch.setattr(raft_loop, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
 
 
 async def test_entries_and_snapshots_left_by_a_crash_are_deleted_after_a_restart(storage, tmp_path):

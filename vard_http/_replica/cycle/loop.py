@@ -22,23 +22,25 @@ Two rules must hold. No cycle runs after an error. And untrusted input never rai
 because `admission` rejects it first.
 """
 
+import asyncio
+from collections.abc import Callable
 from typing import Final
 
+from vard_http._peer.stream import SLOWED_LINK_BYTES_PER_SECOND
+from vard_http._replica.clock import Clock
 from vard_http._replica.cluster.components import Membership
 from vard_http._replica.context import ReplicaContext
-from vard_http._replica.cycle.congestion import Congestion
 from vard_http._replica.cycle.full_disk import FullDiskHandler
 from vard_http._replica.cycle.leader_placement import LeaderPlacement
 from vard_http._replica.cycle.pauses import Pauses
-from vard_http._replica.cycle.periodic import PeriodicWork
 from vard_http._replica.cycle.ready import finish_ready, process_ready
 from vard_http._replica.cycle.ready_handler import ReplicaReadyHandler
-from vard_http._replica.cycle.timer import DeadlineTimer
 from vard_http._replica.disk.disk import Disk
 from vard_http._replica.requests.waiting import (
     TIMEOUT_CHECK_INTERVAL_SECONDS,
     WaitingRequests,
 )
+from vard_http._statemachine import MORE_DUE
 from vard_http._storage import StorageFull
 from vard_http.raft import (
     AnyMessage,
@@ -58,6 +60,14 @@ CYCLE_BUDGET_SECONDS: Final = 0.02
 
 CHECK_INTERVAL_SECONDS: Final = 0.02
 """Checks that depend on no request run in the first cycle after this long."""
+
+HOUSEKEEPING_INTERVAL_SECONDS: Final = 1.0
+LEADER_TICK_INTERVAL_SECONDS: Final = 0.5
+
+_CONGESTED_BYTES_PER_SECOND: Final = SLOWED_LINK_BYTES_PER_SECOND // 2
+"""A slowed link that is full delivers twice this rate. Responses alone stay far below it."""
+
+_MIN_TIMER_SECONDS: Final = 0.001
 
 
 class RaftLoop:
@@ -82,7 +92,8 @@ class RaftLoop:
         self._handler = handler
         self._full_disk = FullDiskHandler(context, disk, requests, membership.admission, handler)
         self._snapshotter = disk.snapshotter
-        self._periodic = PeriodicWork(context, disk, requests.proposals)
+        self._disk = disk
+        self._peer_clocks = context.peer_clocks
         self._placement = LeaderPlacement(context, disk.writer, lambda: handler.applied)
         self._requests = requests
         self._transport = context.transport
@@ -98,17 +109,21 @@ class RaftLoop:
 
         self.stopped = False
         self._next_check = 0.0
+        self._next_housekeeping = 0.0
         self._may_have_maintenance = True
         self._inbox: list[tuple[int, AnyMessage]] = []
         self._forwarded: list[tuple[int, Propose]] = []
-        self._timer = DeadlineTimer(context.clock, context.scheduler.schedule)
+        self._timer = _DeadlineTimer(context.clock, context.scheduler.schedule)
         self._cycle_started = context.clock.monotonic()
         self._late_heartbeat_seconds = 2 * context.raft.state.settings.heartbeat_interval / 1000
         self._pauses = Pauses(context, requests)
-        self._congestion = Congestion(context.transport, context.raft.state, self._cycle_started)
+        self._congestion_checked_at = self._cycle_started
+        self._received_bytes = 0
+        """All peers had sent this many bytes at that check."""
         self._has_yielded = False
         """True while a leader's first cycle after a long gap waits for the sockets to be read."""
 
+        context.raft.set_snapshot_room(disk.quota.snapshot_room_bytes)
         context.scheduler.register_cycle(self._run_cycle)
         handler.register_written_callback(self._on_written)
 
@@ -197,17 +212,17 @@ class RaftLoop:
             self._step_messages(now)
         is_tick_due = state.is_leader and now >= self._scheduler.next_leader_tick
         if is_tick_due and self._handler.is_ready_leader:
-            self._periodic.run_leader_tick(now)
+            self._run_leader_tick(now)
         if not (self._scheduler.holds_proposals and self._is_committing()):
             self._step_proposals(now)
         # Under load, the storage is idle only in the cycle that follows a job.
-        if now >= self._periodic.next_housekeeping and not self._writer.busy:
-            self._periodic.run_housekeeping(now)
+        if now >= self._next_housekeeping and not self._writer.busy:
+            self._run_housekeeping(now)
         if is_check_due:
             self._next_check = now + CHECK_INTERVAL_SECONDS
             self._may_have_maintenance = True
             if self._transport.peers:
-                self._congestion.check(now)
+                self._check_congestion(now)
             if now >= self._placement.next_check:
                 self._placement.check(now)
         if self._reads.are_waiting():
@@ -309,6 +324,58 @@ class RaftLoop:
         if self._may_have_maintenance:
             self._writer.run(snapshotter.run_slice, self._on_maintenance_done)
 
+    # Work that is due by the clock. It needs no timer, because heartbeats ensure a next cycle.
+
+    def _run_housekeeping(self, now: float) -> None:
+        """Measures round trips and free disk space, and lets storage maintenance become due.
+
+        The storage thread must be idle.
+        """
+        self._next_housekeeping = now + HOUSEKEEPING_INTERVAL_SECONDS
+        self._metrics.record_round_trips(self._transport.peers)
+        disk = self._disk
+        disk.storage.inspect_files()
+        disk.quota.refresh()
+        disk.key_memory.record_peak()
+        self._raft.set_snapshot_room(disk.quota.snapshot_room_bytes)
+        disk.receiver.tick(self._raft, now)
+        disk.snapshotter.tick(now)
+
+    def _run_leader_tick(self, now: float) -> None:
+        """Proposes the state machine's due commands. Earlier terms' entries must be applied.
+
+        The tick keeps its interval even when nothing can expire. So, as in etcd, a new key lives at
+        least until the next tick.
+        """
+        self._scheduler.next_leader_tick = now + LEADER_TICK_INTERVAL_SECONDS
+        leader_seconds = now - self._leadership.elected_at
+        time_ns = self._peer_clocks.stamp(self._clock.time_ns())
+        for command in self._machine.due_commands(time_ns, leader_seconds):
+            self._proposals.propose_as_leader(command, self._on_due_command_applied)
+
+    def _on_due_command_applied(self, outcome: object) -> None:
+        if outcome is MORE_DUE:
+            self._scheduler.schedule_leader_tick()
+
+    def _check_congestion(self, now: float) -> None:
+        """Tells the Raft core if forwarded proposals may be congesting the link to the leader.
+
+        Two followers may each send a whole burst at the same moment (_peer/stream.py). If the link
+        has become slow, their responses to heartbeats wait behind both. So do their TCP
+        acknowledgements, and the leader's kernel then holds back its heartbeats too.
+        """
+        state = self._raft.state
+        received = sum(self._transport.received_bytes.values())
+        if state.is_leader:
+            limit = (now - self._congestion_checked_at) * _CONGESTED_BYTES_PER_SECOND
+            is_congested = received - self._received_bytes > limit
+        else:
+            is_congested = self._transport.bursts.is_half_used
+        if is_congested:
+            state.record_congestion()
+        self._congestion_checked_at = now
+        self._received_bytes = received
+
     # When the storage thread has ended a job.
 
     def _on_written(self, ready: Ready, error: BaseException | None) -> None:
@@ -370,3 +437,41 @@ class RaftLoop:
         self.stopped = True
         if not self._finished.done():
             self._finished.set_exception(error)
+
+
+class _DeadlineTimer:
+    """Calls `wake` at a deadline that changes with almost every Ready cycle.
+
+    Replacing an asyncio timer that often would be expensive. So when the deadline moves further
+    away, the timer is left alone: it fires early, and its owner sets it again.
+    """
+
+    def __init__(self, clock: Clock, wake: Callable[[], None]) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._clock = clock
+        self._wake = wake
+        self._timer: asyncio.TimerHandle | None = None
+        self._deadline = 0.0
+
+    def set(self, deadline: float) -> None:
+        """Makes the timer fire no later than `deadline`, in monotonic() seconds."""
+        if self._timer is None or deadline < self._deadline:
+            self.cancel()
+            self.set_if_idle(max(_MIN_TIMER_SECONDS, deadline - self._clock.monotonic()))
+            self._deadline = deadline
+
+    def set_if_idle(self, seconds: float) -> None:
+        """Makes the timer fire after `seconds`, unless it is already set."""
+        if self._timer is None:
+            self._deadline = self._clock.monotonic() + seconds
+            self._timer = self._loop.call_later(seconds, self._fire)
+
+    def cancel(self) -> None:
+        """Stops the timer if it is set."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _fire(self) -> None:
+        self._timer = None
+        self._wake()

@@ -30,7 +30,8 @@ from tests.harness.waiting import until
 from tests.unit._storage.full_disk import FillableDisk
 from vard_http._protobuf.messages import PutRequest
 from vard_http._replica import DiskFull
-from vard_http._replica.cycle import full_disk, periodic
+from vard_http._replica.cycle import full_disk
+from vard_http._replica.cycle import loop as raft_loop
 from vard_http._replica.disk import snapshotter
 from vard_http._replica.maintenance.free_space import shrink_file
 from vard_http._replica.start import resume
@@ -46,7 +47,7 @@ from vard_http.raft import NOBODY, InstallSnapshot
 def short_retry_intervals(monkeypatch):
     monkeypatch.setattr(full_disk, "RETRY_SECONDS", 0.005)
     monkeypatch.setattr(snapshotter, "POSTPONE_SECONDS", 0.005)
-    monkeypatch.setattr(periodic, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
+    monkeypatch.setattr(raft_loop, "HOUSEKEEPING_INTERVAL_SECONDS", 0.01)
 
 
 def make_member(storage, network=None, snapshot_count=100_000):
