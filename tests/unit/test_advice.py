@@ -50,6 +50,7 @@ FOLLOWED_BY = {
     "makes it a voter": "test_a_learner_is_promoted",
     "listed as a learner": "test_the_log_names_the_ways_out_of_a_silent_promotion",
     "have committed writes that this": "test_a_stale_member_is_forced_only_once_the_others_stop",
+    "may work without this member": "test_a_member_is_forced_once_the_old_ones_are_stopped",
     "the cluster has a quorum": "test_a_force_that_was_ignored_does_not_act_later",
     "Otherwise move this directory": (
         "test_a_machine_that_has_missed_the_second_restore_is_not_accepted"

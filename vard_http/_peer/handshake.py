@@ -98,12 +98,12 @@ class HandshakeRejected(Exception):
         self.status = status
 
 
-def too_old(member: int) -> HandshakeRejected:
+def too_old(member: int, remark: str = "") -> HandshakeRejected:
     """Returns the rejection of a member whose release is too old.
 
     Every release logs the reason for a 412, keeps its data and tries again.
     """
-    return HandshakeRejected(412, f"member {member:x} {TOO_OLD}")
+    return HandshakeRejected(412, f"member {member:x} {TOO_OLD}{remark}")
 
 
 def encode_request(handshake: Handshake, host: str) -> bytes:

@@ -137,9 +137,9 @@ class LossDetector:
         if connection in self._seen or handshake.is_offer:
             return
         if not self._too_old.isdisjoint(handshake.urls):
-            if self._is_known(handshake.urls):  # It may have been upgraded since.
+            if self._is_known(handshake.urls):
                 self._paused.put_nowait((handshake.urls, []))
-            raise too_old(handshake.source)
+            raise too_old(handshake.source, "; if you just have, the next attempt succeeds")
         self._seen = {each: urls for each, urls in self._seen.items() if not each.is_closing()}
         urls = self._seen[connection] = handshake.urls
         if self._has_published() and urls in self._compared and handshake.stream != NEW_STREAM:
@@ -200,6 +200,10 @@ class LossDetector:
             )
             if not replica.is_leader and replica.commit_index == commit_index:
                 await self._check(replica.known_peer_urls(), TIMEOUT_SECONDS)
+            elif self._too_old:
+                # An upgraded peer may be unable to connect, and wait for this member to do so.
+                peers = [urls for urls in replica.known_peer_urls() if urls[0] in self._too_old]
+                await self._check(peers, TIMEOUT_SECONDS)
 
     async def _check_removal(self) -> None:
         """Waits until this member is removed, and checks with the peers before it leaves.

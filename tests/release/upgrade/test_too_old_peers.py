@@ -9,10 +9,10 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.harness.clients.v2 import value_of, write_with_retry
+from tests.harness.clients.v2 import value_of, wait_converged, write_with_retry
 from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.membership import members
-from tests.harness.servers.repairs import REJOIN, assert_healthy, wait_for_log, wipe
+from tests.harness.servers.repairs import REJOIN, assert_healthy, force, wait_for_log, wipe
 from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.ci
@@ -45,30 +45,39 @@ def shake_hands(sender, receiver, headers):
     return exchange(receiver, "GET", "/vard/raft", headers=common | headers)
 
 
+class OldPeerPort(BaseHTTPRequestHandler):
+    """Responds like 0.12, which lacks /vard/members/check. Without a report, it is like 0.7."""
+
+    report = None
+
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        has_route = self.report is not None and self.path == "/vard/rejoin"
+        body = json.dumps(self.report).encode() if has_route else b""
+        self.send_response(200 if has_route else 404)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_GET(self):
+        if self.report is not None:
+            self.send_error(503)  # The imitation does not speak Raft.
+            return
+        self.send_response(101)
+        self.send_header("Upgrade", "vard-raft/1")
+        self.end_headers()
+
+    def log_message(self, *arguments):
+        pass
+
+
 @contextmanager
-def imitating_0_12(server):
-    """Stops a member, and responds at its peer URL with its last report, as 0.12 would.
-
-    That release has the same handshake as 0.13, but no /vard/members/check.
-    """
-    report = report_of(server)
-    del report["version"]
+def imitating(server, report):
+    """Stops a member, and responds at its peer URL in its place."""
     server.kill()
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self):
-            self.rfile.read(int(self.headers["Content-Length"]))
-            body = json.dumps(report).encode() if self.path == "/vard/rejoin" else b""
-            self.send_response(200 if body else 404)
-            self.send_header("Content-Length", str(len(body)))
-            self.end_headers()
-            self.wfile.write(body)
-
-        def log_message(self, *arguments):
-            pass
-
     url = urlsplit(server.endpoint.peer_url)
-    with ThreadingHTTPServer((url.hostname, url.port), Handler) as imitation:
+    handler = type("Handler", (OldPeerPort,), {"report": report})
+    with ThreadingHTTPServer((url.hostname, url.port), handler) as imitation:
         thread = threading.Thread(target=imitation.serve_forever, args=(0.02,))
         thread.start()
         try:
@@ -78,10 +87,17 @@ def imitating_0_12(server):
             thread.join()
 
 
+def imitating_0_12(server):
+    report = report_of(server)
+    del report["version"]
+    return imitating(server, report)
+
+
 @pytest.fixture
 def cluster():
     with running_cluster("vard", 3, [REJOIN]) as cluster:
         write_with_retry(cluster.leader(), "key", "kept")
+        wait_converged(cluster.servers)
         yield cluster
 
 
@@ -103,12 +119,13 @@ def test_a_peer_of_0_12_is_rejected_until_its_upgrade(cluster):
     assert members(first) == before
 
 
-def test_a_handshake_without_an_incarnation_is_rejected(cluster):
+def test_a_peer_of_0_7_is_rejected_in_both_directions(cluster):
     first, _, old = cluster.servers
-    status, reason = shake_hands(old, first, {})
+    with imitating(old, None):
+        wait_for_log(first, ADVICE)
+        status, reason = shake_hands(old, first, {})
     assert status == 412
     assert ADVICE in reason
-    wait_for_log(first, ADVICE)
 
 
 @pytest.mark.parametrize("start", ["restart", "without data", "forced"])
@@ -128,3 +145,19 @@ def test_a_member_among_old_ones_says_why_it_waits_and_founds_no_cluster(cluster
     assert_healthy(cluster.servers)
     assert value_of(member, "key") == "kept"
     assert "forcing a new cluster" not in member.log()
+
+
+def test_a_member_is_forced_once_the_old_ones_are_stopped(cluster):
+    member, second, third = cluster.servers
+    with imitating_0_12(second), imitating_0_12(third):
+        member.kill()
+        member.extra_flags = ["--force-new-cluster"]
+        member.spawn()
+        wait_for_log(member, "ignoring --force-new-cluster")
+        wait_for_log(member, "listening for peers", 2)
+    member.kill()
+    member.extra_flags = []
+    member.spawn()
+    wait_for_log(member, "listening for peers", 3)
+    force(member)
+    assert_healthy([member])

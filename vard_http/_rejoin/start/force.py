@@ -22,7 +22,7 @@ def decide(local: DataToForce, flags: Flags, reports: Reports) -> Force | Resume
     if local.was_flag_set:
         return Resume((Reason(Cause.FLAG_LEFT_SET),))
     if too_old := too_old_peers(reports):
-        return Resume((Reason(Cause.OTHERS_TOO_OLD, too_old),))
+        return Resume((Reason(Cause.OTHERS_TOO_OLD, too_old[:1]),))
     related = list(filter(local.is_related, responses(reports).values()))
     storing = [report for report in related if not report.cannot_store]
     members = _latest_members(related)

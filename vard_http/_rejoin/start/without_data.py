@@ -30,7 +30,7 @@ def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
         if report.is_confirmed:
             return _follow_leader(local, report)
     if too_old := too_old_peers(reports):
-        return Wait(Cause.PEER_TOO_OLD, too_old)
+        return Wait(Cause.PEER_TOO_OLD, too_old[:1])
     if local.new_cluster_id is not None and all(report.is_pristine for report in peers.values()):
         # A majority is not enough: the one that is silent may have the only copy of the data.
         return Wait(Cause.FOUNDERS_SILENT, silent) if silent else _found(local, flags, peers)

@@ -1,4 +1,4 @@
-"""Guesses the lane of a gRPC request before it is decoded (`net.fairness.lanes`)."""
+"""Guesses the lane of a gRPC request before it is decoded (`_listener.fairness.lanes`)."""
 
 from typing import Final
 

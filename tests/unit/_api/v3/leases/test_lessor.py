@@ -188,8 +188,6 @@ async def test_unapplied_grants_and_revocations_hold_back_only_their_own_leases(
         await follower.propose(pb.LeaseGrantRequest(ID=8, TTL=80))
         queries = [LeaseQuery(lease, renew) for lease in (7, 8) for renew in (True, False)]
         assert await leader.resolve(*queries) == [UNDECIDED] * 4
-        # A query without a user comes from version 0.5, which cannot handle UNDECIDED.
-        assert await leader.forwarder.serve_peer([RENEW]) is None
         revoked = follower.keep_alive(7)
         granted = follower.keep_alive(8)
         assert (await follower.keep_alive(9)).TTL == 90
