@@ -42,9 +42,10 @@ class PeerQuery(msgspec.Struct, frozen=True):
     cluster: int
     member: int
     path: str
-    new_leader: int | None
-    sender: int
-    nonce: str
+    new_leader: int | None = None
+    sender: int = 0
+    nonce: str = ""
+    """These three matter only for LEADER_PATH."""
 
 
 RELAY: Final = PeerMethod(PATH, PeerQuery, bytes, _MAX_RESPONSE_BYTES, is_confirmed=True)

@@ -2,7 +2,7 @@
 
 Silence does not show that a chunk is lost, because the link or the follower may just be slow. So
 the leader sends a *marker* behind the chunks: an empty second chunk of a snapshot that cannot
-exist. Followers of every version handle it in order, and request the first chunk of that snapshot.
+exist. A follower handles it in order, and requests the first chunk of that snapshot.
 What is still unacknowledged when that reply arrives was lost. If messages are reordered, the only
 harm is a repeated chunk.
 

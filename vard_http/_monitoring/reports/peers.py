@@ -4,8 +4,6 @@ The member that a client calls authenticates it, and passes on what that client 
 names keys and users, so the call is confirmed (`_replica/peer_calls.py`):
 
     POST /vard/insight   PartQuery as JSON  ->  Part as JSON, or status 403
-
-Status 404 comes from a version without this endpoint.
 """
 
 import asyncio

@@ -53,7 +53,7 @@ async def _fill(replica: ServerReplica) -> None:
 
 
 async def _append_no_ops(replica: ServerReplica, count: int) -> None:
-    """Commits empty transactions, which change nothing and which every version can apply."""
+    """Commits empty transactions, which change nothing and which every member record allows."""
     command = ApplierCommand(KIND_V3, encode_command(TxnRequest(), replica.clock.time_ns(), ""))
     for _ in range(count - 1):
         replica.proposals.propose_as_leader(command, lambda _: None)

@@ -150,7 +150,7 @@ class AuthService(RpcService):
     async def set_password(self, call: Call, request: Any) -> Any:
         """Serves UserAdd and UserChangePassword, proposing only the bare bcrypt hash.
 
-        Members of every version store what the entry holds, so all input forms are resolved here.
+        Members store what the entry holds, so all input forms are resolved here.
         """
         await self._authorizer.authorize(call, request)
         options = getattr(request, "options", None)  # Only UserAdd has options.
