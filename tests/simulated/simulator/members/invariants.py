@@ -88,7 +88,7 @@ class Invariants:
         if isinstance(error, errors.DataLost) or storage.is_damage(error):
             require(host.has_lost_data, "intact_data_is_kept", f"{host.name}: {error}")
             host.old_disk = host.old_disk and "detected"
-        elif isinstance(error, errors.OtherHistory):
+        elif isinstance(error, errors.OtherIncarnation):
             require(self._world.operator.has_forked, "one_history_is_accepted", error)
         elif isinstance(error, storage.StorageError):
             is_injected = "simulated disk" in str(error) or host.has_lost_data
