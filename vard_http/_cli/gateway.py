@@ -88,8 +88,10 @@ def gateway(
         raise click.UsageError(str(error)) from error
     files = {"--peer-trusted-ca-file": cacert, "--peer-cert-file": cert, "--peer-key-file": key}
     tls_flags = [f"{flag}={file}" for flag, file in files.items() if file is not None]
+    if tls_flags and any(url.strip().startswith("http://") for url in endpoints.split(",")):
+        raise click.UsageError("--cacert, --cert and --key have no effect on http://; use https://")
     upstream = UpstreamConfig(endpoints.split(","), parse_prefix(prefix), user, password)
-    return serve([*tls_flags, *flags], lambda config: run_gateway(config, upstream))
+    return serve([*tls_flags, *flags], lambda config: run_gateway(config, upstream), gateway=True)
 
 
 def _read_password(file: Path) -> str:

@@ -109,10 +109,10 @@ def _without_etcdutl_spelling(argv: Sequence[str]) -> Sequence[str]:
     return argv
 
 
-def serve(flags: Sequence[str], run: Callable[[Config], _Server]) -> int:
+def serve(flags: Sequence[str], run: Callable[[Config], _Server], *, gateway: bool = False) -> int:
     """Runs a server with the configuration that `flags` give. Returns the exit status."""
     try:
-        config = load(flags, os.environ)
+        config = load(flags, os.environ, gateway=gateway)
     except InformationRequested as information:
         print(information.text, flush=True)
         return 0
@@ -147,7 +147,7 @@ def _run(server: _Server) -> int:
 async def _member_or_proxy(config: Config) -> signal.Signals | None:
     """Runs a member or a proxy. An existing data directory decides which; otherwise --proxy does.
 
-    Raises the errors of `run_member` and `run_proxy`, and StartError if the directory has both.
+    Raises the errors of `run_member` and `run_proxy`, and StartError if they disagree.
     """
     data_dir = Path(config.data_dir)
     was_member = exists(data_dir)
@@ -155,8 +155,11 @@ async def _member_or_proxy(config: Config) -> signal.Signals | None:
     if was_member and was_proxy:
         raise StartError("invalid datadir. Both member and proxy directories exist.")
     if was_member and config.proxy != "off":
-        log.warning("--proxy ignored: the data directory is that of a member")
-    if was_proxy or (config.proxy != "off" and not was_member):
+        raise StartError(
+            f"--proxy would have no effect, because {data_dir} is the data directory of a member;"
+            " remove --proxy, or give the proxy another --data-dir"
+        )
+    if was_proxy or config.proxy != "off":
         return await _run_proxy(config)
     try:
         return await run_member(config)

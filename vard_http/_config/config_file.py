@@ -4,7 +4,6 @@ The keys are flag names, and some settings may also be in sections. Each value i
 string that the flag would have, so that a file and the equivalent flags give the same Config.
 """
 
-import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, TypeAlias
@@ -12,7 +11,7 @@ from typing import Final, TypeAlias
 from vard_http._config.go_yaml import Node, Scalar, Section, is_empty, parse_documents
 from vard_http._config.near_misses import NEVER_EMPTY
 from vard_http._config.setting import DURATION, TEXT, RawValue, Setting, verification_error
-from vard_http._config.table import FILE_SETTINGS, hint, misspelt_security_setting
+from vard_http._config.table import FILE_SETTINGS, hint
 
 Layout: TypeAlias = Mapping[str, "str | Layout | None"]
 """Maps each key to the name of a setting, to a section, or to None if it means nothing."""
@@ -75,20 +74,12 @@ _FLAG_PREFIXES: Final = {
 _OLD_CA_KEYS: Final = ("ca-file", "peer-ca-file")
 """etcd 3.4 has replaced these with trusted-ca-file."""
 
-_EXPOSURE_SETTINGS: Final = re.compile(r"enable-(v2|ui|grpc-gateway)|listen-(client|peer)-urls")
-"""Their defaults open an API or a plain port, so a wrong indentation must not drop them."""
-
 _TOP_LEVEL: Final[Layout] = {
     **{name: name for name in FILE_SETTINGS},
     # etcd spells this key differently from its flag.
     "experimental-snapshot-catch-up-entries": "experimental-snapshot-catchup-entries",
     **SECTIONS,
 }
-
-_SECURITY_WORDS: Final = re.compile(
-    r"tls|ssl|cert(?!ain)|crl|cipher|secur|auth(?!or\b)|allowed|password|key.?file|\bca\b"
-)
-"""An unknown key concerns security if it has one of these words, or is in a section that has."""
 
 _TYPE_NAMES: Final = {
     str: "a string",
@@ -99,7 +90,7 @@ _TYPE_NAMES: Final = {
 
 
 def read_config_file(file: RawValue) -> tuple[dict[str, RawValue], list[str]]:
-    """Returns the file's values by setting name, and warnings about unknown and repeated keys.
+    """Returns the file's values by setting name, and warnings about misplaced and repeated keys.
 
     `file` holds the path and the flag or variable that gave it. Raises ConfigError.
     """
@@ -128,7 +119,7 @@ class _Reader:
         self._path = path
         self.values: dict[str, RawValue] = {}
         self.warnings: list[str] = []
-        self._misplaced: list[tuple[str, Setting, RawValue]] = []
+        self._misplaced: list[tuple[Setting, RawValue]] = []
 
     def read_section(self, node: Node, layout: Layout, section: str) -> None:
         """Reads a mapping. `section` is its dotted name, which is empty at the top level."""
@@ -154,13 +145,13 @@ class _Reader:
         return f"{self._path}: {key}" if key else self._path
 
     def _store(self, setting: Setting, raw: RawValue) -> None:
-        """Records a value. The last one wins, unless that would drop a security setting."""
+        """Records a value. The last one wins, unless that would drop a critical setting."""
         if "\0" in raw.text:  # No flag can have this character, and no path may.
             raise verification_error(f"{raw.source}: the value has a NUL character")
         earlier = self.values.get(setting.name)
         if earlier and earlier.text and earlier.text != raw.text:
             conflict = f"{raw.source}: {setting.name} is set twice, to different values"
-            if not setting.security:
+            if not setting.critical:
                 self.warnings.append(f"{conflict}; the last one is used")
             elif raw.text:
                 raise verification_error(f"{conflict}; remove one of them")
@@ -170,39 +161,31 @@ class _Reader:
 
     def apply_misplaced(self) -> None:
         """Adds the security settings that etcd would ignore. None can weaken a proper key."""
-        for key, setting, raw in self._misplaced:
-            proper = self.values.get(setting.name)
-            if key in _OLD_CA_KEYS and proper and proper.text:
-                self.warnings.append(f"{raw.source} is ignored, because {setting.name} is set")
-                continue
+        for setting, raw in self._misplaced:
             if setting.name.endswith("client-cert-auth"):
                 self.values.pop(setting.name, None)  # A misplaced `false` does not get here.
             self._store(setting, raw)
             self.warnings.append(f"{raw.source} is read as {setting.name}; etcd ignores it there")
 
     def _read_unknown(self, key: str, value: Node, layout: Layout, section: str) -> None:
-        """Handles a key that etcd ignores. Raises ConfigError if that could lose security."""
+        """Handles a key that etcd ignores. Raises ConfigError unless it is empty or can apply."""
         if is_empty(value):
             return
-        is_off = isinstance(value, Scalar) and value.value is False and "insecure" not in key
+        location = self._location(section)
         meant = _setting_meant_by(key, section)
-        if meant and _EXPOSURE_SETTINGS.fullmatch(meant.name):
+        if meant and meant.group == "Security":
+            is_off = isinstance(value, Scalar) and value.value is False
+            raw = _to_raw_value(meant, value, self._location(f"{section}.{key}"))
+            if raw and not is_off:
+                self._misplaced.append((meant, raw))
+        elif section and key in _TOP_LEVEL:
+            raise verification_error(f"{location}: {key} belongs at the top level; unindent it")
+        else:
+            advice = f" ({section} takes {', '.join(layout)})" if section else hint(key, layout)
             raise verification_error(
-                f"{self._location(section)}: {key} belongs at the top level; a security setting is"
-                " never ignored"
+                f"{location}: unknown key {_printable(key)}{advice}; correct or remove it, because"
+                " it would have no effect"
             )
-        if meant and meant.security and not is_off:
-            if raw := _to_raw_value(meant, value, self._location(f"{section}.{key}")):
-                self._misplaced.append((key, meant, raw))
-            return
-        unknown = f"{self._location(section)}: unknown key {_printable(key)}"
-        inner_keys = [inner for inner, _ in value.entries] if isinstance(value, Section) else []
-        words = " ".join([key, *inner_keys, "" if meant else section]).lower().replace("_", "-")
-        if is_off or not (_SECURITY_WORDS.search(words) or misspelt_security_setting(key)):
-            self.warnings.append(f"{unknown} is ignored{hint(key, layout)}")
-            return
-        advice = f" ({section} takes {', '.join(layout)})" if section else hint(key, layout)
-        raise verification_error(f"{unknown}{advice}; a security setting is never ignored")
 
 
 def _setting_meant_by(key: str, section: str) -> Setting | None:

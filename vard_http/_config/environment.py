@@ -35,6 +35,17 @@ _FOREIGN_SUFFIX: Final = re.compile(
 _REMOVED_CA_SUFFIXES: Final = {"CA_FILE": "trusted-ca-file", "PEER_CA_FILE": "peer-trusted-ca-file"}
 """Before etcd 3.4, these variables required certificates. The values are their replacements."""
 
+PACKAGED_DEFAULTS: Final = {
+    # Our container image sets these.
+    "VARD_DATA_DIR": "/var/lib/vard-http/data",
+    "VARD_LISTEN_CLIENT_URLS": "http://0.0.0.0:2379",
+    "VARD_LISTEN_PEER_URLS": "http://0.0.0.0:2380",
+    "VARD_LISTEN_METRICS_URLS": "http://127.0.0.1:2381",
+    # Debian's etcd.service sets this.
+    "ETCD_DATA_DIR": "/var/lib/etcd/default",
+}
+"""The operator has not chosen these values, so a configuration file may override them."""
+
 
 def select_variables(environ: Mapping[str, str]) -> dict[str, str]:
     """Returns the variables that are meant for this server, sorted by name.
@@ -87,7 +98,7 @@ def check_unknown_variables(variables: Mapping[str, str], given: Container[str])
     """Returns a warning for each unknown variable that has a value.
 
     `given` has the names of the settings that are set. Raises ConfigError for a variable that
-    appears to be a security setting. No message has the value, which may be a password.
+    appears to be a critical setting. No message has the value, which may be a password.
     """
     warnings = []
     for variable, text in variables.items():
@@ -99,12 +110,12 @@ def check_unknown_variables(variables: Mapping[str, str], given: Container[str])
         if replacement := _REMOVED_CA_SUFFIXES.get(suffix):
             intended = None if replacement in given else replacement
         else:
-            intended = table.misspelt_security_setting(name)
+            intended = table.misspelt_critical_setting(name)
         unknown = f"unrecognized environment variable {variable}"
         if intended:
             raise verification_error(
                 f"{unknown} (did you mean {spellings[intended]}?);"
-                " a security setting is never ignored"
+                " correct or unset it, because it would have no effect"
             )
         warnings.append(unknown + table.hint(name, spellings, spellings.__getitem__))
     return warnings

@@ -14,6 +14,7 @@ from typing import Any
 
 from vard_http._config import environment, table
 from vard_http._config.claim import claim_of
+from vard_http._config.effects import check_effects
 from vard_http._config.model import Config
 from vard_http._config.near_misses import describe_doubt
 from vard_http._config.setting import (
@@ -42,19 +43,22 @@ Flags = dict[str, list[RawValue]]
 """Maps the name of each flag on the command line to its values, in order. The last one wins."""
 
 
-def load(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
+def load(argv: Sequence[str], environ: Mapping[str, str], *, gateway: bool = False) -> Config:
     """Returns the configuration for a command line (without the program name) and environment.
 
-    It reads no file except the configuration file, and writes none. Raises ConfigError or
-    InformationRequested.
+    It reads no file except the configuration file, and writes none. `gateway` is for a process that
+    forwards to an etcd instead of being a member. Raises ConfigError or InformationRequested.
     """
     flags = parse_command_line(argv)
     variables = environment.select_variables(environ)
     if "version" in flags and parse_bool(flags["version"][-1].text):
         raise InformationRequested(table.version_text(_claimed_version(flags, variables)))
     if file := _find_config_file(flags, variables):
-        return _load_file(file, flags, variables)
-    return _load_flags_and_variables(flags, variables)
+        config, raw_values = _load_file(file, flags, variables)
+    else:
+        config, raw_values = _load_flags_and_variables(flags, variables)
+    check_effects(config, raw_values, gateway=gateway)
+    return config
 
 
 def _claimed_version(flags: Flags, variables: Mapping[str, str]) -> str:
@@ -97,21 +101,19 @@ def _read_file(file: RawValue) -> tuple[dict[str, RawValue], list[str]]:
     return read_config_file(file)
 
 
-def _load_file(file: RawValue, flags: Flags, variables: Mapping[str, str]) -> Config:
-    """Loads the file, and warns about the flags and variables that are ignored because of it."""
+def _load_file(
+    file: RawValue, flags: Flags, variables: Mapping[str, str]
+) -> tuple[Config, RawValues]:
+    """Loads the file, and checks the flags and variables that are ignored because of it."""
     from_file, warnings = _read_file(file)
     raw_values = resolve_synonyms(from_file)
     warnings += _drop_unused_invalid(raw_values)
-    config = _parse_values(raw_values)
     # The warning below already names the unknown variables.
     environment.check_unknown_variables(variables, raw_values)
     ignored: list[tuple[str | None, RawValue]] = [*_last_values(flags).items()]
     for variable, text in variables.items():
         if text:
             ignored.append((environment.setting_of(variable), RawValue(text, variable)))
-    for name, raw in ignored:
-        if name in table.FILE_SETTINGS:
-            _check_not_overridden(table.FILE_SETTINGS[name], raw, config, file)
     sources = [raw.source for _, raw in ignored if raw.source not in ("--config-file", file.source)]
     if sources:
         warnings.insert(
@@ -119,22 +121,35 @@ def _load_file(file: RawValue, flags: Flags, variables: Mapping[str, str]) -> Co
             f"the configuration file {file.text} is used: all other command line flags and"
             f" environment variables are ignored, here {', '.join(sources)}",
         )
-    return _finalize(config, raw_values, warnings)
+    config = _finalize(_parse_values(raw_values), raw_values, warnings)
+    has_data_dir = "data-dir" in raw_values and raw_values["data-dir"].text
+    for name, raw in [*ignored, *translate_vard_flags(flags).items()]:
+        is_packaged = environment.PACKAGED_DEFAULTS.get(raw.source) == raw.text
+        # Without the file's own data-dir, the data would be outside the packaged volume.
+        if name and not (is_packaged and (has_data_dir or name != "data-dir")):
+            for current_name, value in resolve_synonyms({name: raw}).items():
+                _check_not_overridden(current_name, value, config, file)
+    return config, raw_values
 
 
-def _check_not_overridden(setting: Setting, raw: RawValue, config: Config, file: RawValue) -> None:
-    """Raises ConfigError if `raw` sets a security setting that the file's `config` lacks."""
-    if setting.security:
-        harmless = (getattr(config, setting.field_name), getattr(_DEFAULTS, setting.field_name))
-        if parse_value(setting, raw) not in harmless:
-            raise verification_error(
-                f"{raw.source} cannot be combined with the configuration file {file.text}, which"
-                f" overrides all flags and variables; set {setting.name} in the file, because a"
-                " security setting is never ignored"
-            )
+def _check_not_overridden(name: str, raw: RawValue, config: Config, file: RawValue) -> None:
+    """Raises ConfigError if `raw` gives a critical setting another value than the file does."""
+    setting = ETCD_SETTINGS.get(name)
+    if not (setting and setting.critical and raw.text):
+        return
+    in_force = getattr(config, setting.field_name, setting.default)
+    if parse_value(setting, raw) != in_force:
+        # Copying the ignored directory into the file would leave a member's data behind.
+        where = f" (with this file, the data is in {in_force})" if name == "data-dir" else ""
+        raise verification_error(
+            f"{raw.source} would have no effect, because the configuration file {file.text}"
+            f" overrides all flags and variables; remove it, and set {name} in the file{where}"
+        )
 
 
-def _load_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Config:
+def _load_flags_and_variables(
+    flags: Flags, variables: Mapping[str, str]
+) -> tuple[Config, RawValues]:
     from_variables = environment.settings_from_variables(variables, flags)
     raw_values = resolve_synonyms(_last_values(flags) | from_variables)
     warnings = environment.check_unknown_variables(variables, raw_values)
@@ -155,7 +170,7 @@ def _load_flags_and_variables(flags: Flags, variables: Mapping[str, str]) -> Con
     if only_listen and not may_be_proxy(config):
         # etcd drops the default here, so that validation demands an explicit value.
         config = replace(config, advertise_client_urls=())
-    return _finalize(config, raw_values, warnings)
+    return _finalize(config, raw_values, warnings), raw_values
 
 
 def _drop_unused_invalid(raw_values: dict[str, RawValue]) -> list[str]:
@@ -240,9 +255,7 @@ def _near_miss_warnings(raw_values: RawValues) -> Iterator[str]:
             yield f"{raw.source} has white space at its start or end, which is part of the value"
         # etcd's sample file has many empty keys, but an empty flag hints at an unset variable.
         elif (
-            not raw.text
-            and raw.source.startswith("-")
-            and (setting.security or name.endswith("-dir"))
+            not raw.text and raw.source.startswith("-") and setting.critical and not setting.default
         ):
             yield f"{raw.source} is empty, so it counts as not set"
 

@@ -288,7 +288,7 @@ class Setting:
       then exits with this status and without the usage text (v2 contract 16.1).
     - `old_name` is the setting's name in earlier versions of etcd.
     - `gate` is the feature gate that sets the same value.
-    - `security` marks a setting that must take effect or end the start.
+    - `critical` marks a setting for the data or its protection: it takes effect or ends the start.
     - `secret` marks a value that no message may show.
     """
 
@@ -302,7 +302,7 @@ class Setting:
     late_exit_code: int = 0
     old_name: str = ""
     gate: str = ""
-    security: bool = False
+    critical: bool = False
     secret: bool = False
 
     @property

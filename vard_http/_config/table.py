@@ -17,6 +17,8 @@ from vard_http._config.setting import KINDS, TEXT, Kind, Setting, choice
 _IGNORED_VALUE = Kind(str, "anything, and ignores it", (str, int, list))
 _IGNORED_BOOLEAN = Kind(str, "anything, and ignores it", (bool,))
 
+_CRITICAL_GROUPS = ("Security", "Auth", "Scheduled backups", "Standby", "v3 discovery")
+
 
 class _Entry(msgspec.Struct, forbid_unknown_fields=True):
     """Declares one table of settings.toml. The top of that file explains the fields."""
@@ -32,7 +34,7 @@ class _Entry(msgspec.Struct, forbid_unknown_fields=True):
     no_effect: str = ""
     old_name: str = ""
     gate: str = ""
-    security: bool = False
+    critical: bool = False
     secret: bool = False
 
 
@@ -58,7 +60,7 @@ def _build_setting(group: str, name: str, entry: _Entry) -> Setting:
         late_exit_code=entry.late_exit_code,
         old_name=entry.old_name,
         gate=entry.gate,
-        security=entry.security or group == "Security",
+        critical=entry.critical or group.startswith(_CRITICAL_GROUPS),
         secret=entry.secret,
     )
 
@@ -112,7 +114,9 @@ IGNORED_SETTINGS = {
 VARIABLE_SETTINGS = {
     **FILE_SETTINGS,
     **IGNORED_SETTINGS,
-    "config-file": Setting("config-file", TEXT, "", "Path to the configuration file."),
+    "config-file": Setting(
+        "config-file", TEXT, "", "Path to the configuration file.", critical=True
+    ),
     "version": Setting("version", KINDS["bool"], "false", "Print the version and exit."),
 }
 """Holds the settings that have an environment variable, by name."""
@@ -158,10 +162,10 @@ _MISSPELLING_SIMILARITY = 0.87
 """Two swapped letters in `key-file` reach this, but another program's `ca-cert-file` does not."""
 
 
-def misspelt_security_setting(name: str) -> str | None:
-    """Returns the security setting of which the unknown `name` is a misspelling, if any."""
-    matches = get_close_matches(name.replace("_", "-"), FILE_SETTINGS, 1, _MISSPELLING_SIMILARITY)
-    return matches[0] if matches and FILE_SETTINGS[matches[0]].security else None
+def misspelt_critical_setting(name: str) -> str | None:
+    """Returns the critical setting of which the unknown `name` is a misspelling, if any."""
+    matches = get_close_matches(name, VARIABLE_SETTINGS, 1, _MISSPELLING_SIMILARITY)
+    return matches[0] if matches and VARIABLE_SETTINGS[matches[0]].critical else None
 
 
 _HELP_TEMPLATE = Path(__file__).with_name("usage.txt").read_text("utf-8")

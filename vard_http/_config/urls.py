@@ -109,6 +109,14 @@ def is_ip(host: str) -> bool:
     return "%" not in host
 
 
+def is_local(url: str) -> bool:
+    """Returns whether only this machine can reach a listener on `url`."""
+    if scheme_of(url) in UNIX_SCHEMES:
+        return True
+    host, _ = split_host_port(address_of(url))
+    return host == "localhost" or (is_ip(host) and ipaddress.ip_address(host).is_loopback)
+
+
 def bind_error(url: str) -> str:
     """Returns why a server cannot listen on `url`, or "" if it can.
 

@@ -4,11 +4,17 @@ The rules and their order are etcd's (v2 contract 16.2, 16.3).
 """
 
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
-from typing import NamedTuple
 
-from vard_http._config.model import Config, TlsSettings, client_tls_settings, peer_tls_settings
+from vard_http._config.listeners import (
+    CLIENT_LISTEN_FLAGS,
+    PEER_LISTEN_FLAGS,
+    TLS_SCHEMES,
+    tls_sides,
+    urls_of,
+)
+from vard_http._config.model import Config
 from vard_http._config.setting import ConfigError, RawValue, verification_error
 from vard_http._config.table import ETCD_SETTINGS
 from vard_http._config.urls import (
@@ -36,34 +42,14 @@ _BCRYPT_COSTS = range(4, 32)
 _MAX_CERT_VALIDITY_YEARS = 7000
 """A certificate cannot express a date after the year 9999."""
 
-_PEER_LISTEN_FLAGS = ("listen-peer-urls",)
-_CLIENT_LISTEN_FLAGS = (
-    "listen-client-urls",
-    "listen-client-http-urls",
-    "listen-grpc-urls",
-    "listen-metrics-urls",
-    "listen-vard-urls",
-    "takeover-client-urls",
-)
 _ADVERTISE_FLAGS = {
     "listen-peer-urls": "initial-advertise-peer-urls",
     "listen-client-urls": "advertise-client-urls",
 }
 """Maps a listen flag to the flag that advertises the same listener."""
 
-_TLS_SCHEMES = ("https", "unixs", "tls")
-
 Violation = tuple[str, ...]
 """Holds the message for a broken rule, followed by the names of the settings involved."""
-
-
-class _TlsSide(NamedTuple):
-    """Groups the TLS settings and listen flags of either the peer side or the client side."""
-
-    name: str
-    flag_prefix: str
-    tls: TlsSettings
-    listen_flags: Sequence[str]
 
 
 def validate(config: Config, raw_values: Mapping[str, RawValue]) -> None:
@@ -82,11 +68,11 @@ def may_be_proxy(config: Config) -> bool:
 
 def collect_warnings(config: Config) -> Iterator[str]:
     """Yields warnings about settings that are valid but probably unintended."""
-    yield from _ignored_tls_warnings(config)
+    for side in tls_sides(config):
+        if side.tls.auto and side.tls.cert_file:
+            yield f"ignoring {side.name} auto TLS since certs given"
     if name := next(_unreachable_peer_settings(config), None):
         yield f"--{name} has a Unix socket: change it to TCP before you add a member"
-    if config.backup_dir and config.proxy != "off":
-        yield "a proxy has no data: --backup-dir has no effect on it"
     if config.listen_vard_urls and config.proxy != "off":
         yield "a proxy does not speak vard's protocol: --listen-vard-urls has no effect on it"
     if config.logger != "zap" and config.log_format != "json":
@@ -99,10 +85,10 @@ def collect_warnings(config: Config) -> Iterator[str]:
     if config.metrics not in ("basic", "extensive"):
         yield f"--metrics takes basic or extensive: {quote(config.metrics)} counts as basic"
     for listen_flag, advertise_flag in _ADVERTISE_FLAGS.items():
-        advertised = _urls_of(config, advertise_flag)
+        advertised = urls_of(config, advertise_flag)
         listens_everywhere = any(
             address_of(url).startswith(("0.0.0.0:", "[::]:"))
-            for url in _urls_of(config, listen_flag)
+            for url in urls_of(config, listen_flag)
         )
         only_localhost = all(address_of(url).startswith("localhost:") for url in advertised)
         if listens_everywhere and only_localhost:
@@ -286,19 +272,13 @@ def _timing_violations(heartbeat: int, election: int) -> Iterator[Violation]:
         yield f"--election-timeout[{election}ms] {reason}", "election-timeout"
 
 
-def _urls_of(config: Config, name: str) -> Sequence[str]:
-    """Returns all URLs in a setting. For `initial-cluster`, those are the URLs of all members."""
-    value = getattr(config, name.replace("-", "_"))
-    return sum(value.values(), ()) if isinstance(value, Mapping) else tuple(value)
-
-
 def _url_violations(config: Config) -> Iterator[Violation]:
-    for name in (*_PEER_LISTEN_FLAGS, *_CLIENT_LISTEN_FLAGS):
-        for url in _urls_of(config, name):
+    for name in (*PEER_LISTEN_FLAGS, *CLIENT_LISTEN_FLAGS):
+        for url in urls_of(config, name):
             if reason := bind_error(url):
                 yield reason, name
     for name in _ADVERTISE_FLAGS.values():
-        urls = _urls_of(config, name)
+        urls = urls_of(config, name)
         for url in urls:
             if scheme_of(url) not in UNIX_SCHEMES and not split_host_port(address_of(url))[0]:
                 reason = f'must be "host:port" (unexpected empty host ({url}))'
@@ -313,18 +293,18 @@ def _unreachable_peer_settings(config: Config) -> Iterator[str]:
     if all(scheme_of(url) in UNIX_SCHEMES for url in config.listen_peer_urls):
         yield "listen-peer-urls"
     for name in ("initial-advertise-peer-urls", "initial-cluster"):
-        if any(scheme_of(url) in UNIX_SCHEMES for url in _urls_of(config, name)):
+        if any(scheme_of(url) in UNIX_SCHEMES for url in urls_of(config, name)):
             yield name
 
 
 def _certificate_violations(config: Config) -> Iterator[Violation]:
     """Checks that every TLS listener has a certificate and a key, and can enforce its settings."""
-    for side, prefix, tls, listen_flags in _tls_sides(config):
+    for side, prefix, tls, listen_flags in tls_sides(config):
         if bool(tls.client_cert_file) != bool(tls.client_key_file):
             pair = f"{prefix}client-cert-file", f"{prefix}client-key-file"
             yield "ClientKeyFile and ClientCertFile must both be present or both absent", *pair
         for flag in listen_flags:
-            tls_urls = [url for url in _urls_of(config, flag) if scheme_of(url) in _TLS_SCHEMES]
+            tls_urls = [url for url in urls_of(config, flag) if scheme_of(url) in TLS_SCHEMES]
             if not tls_urls:
                 continue
             if bool(tls.cert_file) != bool(tls.key_file):
@@ -338,27 +318,6 @@ def _certificate_violations(config: Config) -> Iterator[Violation]:
                     f" with {side} settings that require them",
                     f"{prefix}auto-tls",
                 )
-
-
-def _ignored_tls_warnings(config: Config) -> Iterator[str]:
-    """Warns about TLS settings that a plaintext or auto-TLS listener ignores."""
-    for side, prefix, tls, listen_flags in _tls_sides(config):
-        if tls.auto and (tls.cert_file or tls.key_file):
-            yield f"ignoring {side} auto TLS since certs given"
-        # Only the main listener is checked. A plaintext metrics listener beside TLS is common.
-        for url in _urls_of(config, listen_flags[0]):
-            if scheme_of(url) not in _TLS_SCHEMES:
-                if tls.cert_file or tls.key_file:
-                    yield f"{url} is plain: --{prefix}cert-file has no effect on it"
-                if tls.client_cert_auth:
-                    yield f"{url} is plain: --{prefix}client-cert-auth has no effect on it"
-                elif tls.verifies_callers:
-                    yield f"{url} is plain: {side} certificates are not checked on it"
-
-
-def _tls_sides(config: Config) -> Iterator[_TlsSide]:
-    yield _TlsSide("peer", "peer-", peer_tls_settings(config), _PEER_LISTEN_FLAGS)
-    yield _TlsSide("client", "", client_tls_settings(config), _CLIENT_LISTEN_FLAGS)
 
 
 def check_bootstrap(config: Config, resolve: Callable[[str], str] = str) -> None:
@@ -396,7 +355,7 @@ def check_bootstrap(config: Config, resolve: Callable[[str], str] = str) -> None
             f"--initial-cluster has {_format_member(config.name, listed)}, but"
             f" --initial-advertise-peer-urls is {','.join(advertised)}: both must name the same"
         )
-    urls = _urls_of(config, "initial-cluster")
+    urls = urls_of(config, "initial-cluster")
     if len(set(urls)) < len(urls):
         raise ConfigError(f"initial cluster {cluster} has duplicate url")
 

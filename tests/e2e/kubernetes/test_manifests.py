@@ -86,6 +86,13 @@ def test_a_configuration_file_overrides_the_claim_of_the_etcd_command(tmp_path):
 
 
 @pytest.mark.ci
+def test_a_configuration_file_overrides_the_variables_of_the_image(tmp_path):
+    file = tmp_path / "etcd.yaml"
+    file.write_text("data-dir: /data\n")
+    assert load([f"--config-file={file}"], image_variables()).data_dir == "/data"
+
+
+@pytest.mark.ci
 def test_the_stateful_set_opens_only_its_metrics_to_other_namespaces():
     manifests = read_manifests(MANIFESTS / "statefulset.yaml")
     (policy,) = (each["spec"] for each in manifests if each["kind"] == "NetworkPolicy")

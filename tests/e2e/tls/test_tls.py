@@ -17,7 +17,7 @@ import pytest
 
 from tests.harness.clients.v2 import value_of, write, write_with_retry
 from tests.harness.clients.wire import Connection, request_bytes
-from tests.harness.servers.processes import Kind, Server, start_server
+from tests.harness.servers.processes import Server
 from tests.harness.servers.secure import (
     Authority,
     SecureServer,
@@ -184,20 +184,6 @@ def test_a_renewed_certificate_is_used_without_a_restart(authority: Authority) -
         assert https_status(server.tls_port, authority.client(), "GET", "/version") == 200
         assert len(server.lines_with("keeping the current certificate")) == 1
         assert len(server.lines_with("certificate renewed")) == 1
-
-
-@pytest.mark.parametrize(
-    ("kind", "warning"),
-    [
-        ("vard", "--cert-file has no effect"),
-        pytest.param("etcd", "Ignored key/cert files.", marks=pytest.mark.etcd),
-    ],
-)
-def test_plain_listeners_ignore_tls_files(kind: Kind, warning: str) -> None:
-    flags = ["--cert-file=/nowhere", "--key-file=/nowhere", "--trusted-ca-file=/nowhere"]
-    with start_server(kind, flags) as server:
-        assert value_of(server, "a") is None
-        assert warning in server.log()
 
 
 @pytest.mark.ci

@@ -66,6 +66,7 @@ def test_every_contract_flag_accepts_its_default_with_one_dash_or_two(name: str)
 
 
 @pytest.mark.parametrize("name", NO_LONGER_SUPPORTED)
+@pytest.mark.usefixtures("parsing_only")
 def test_obsolete_flags_give_etcds_warning(name: str) -> None:
     for flag in (f"-{name}", f"--{name}=5"):
         assert load([flag], {}).warnings == (f'flag "-{name}" is no longer supported - ignoring.',)

@@ -31,6 +31,7 @@ def load_error(path: Path, text: str) -> ConfigError:
     return caught.value
 
 
+@pytest.mark.usefixtures("parsing_only")
 def test_file_is_equivalent_to_flags(path: Path) -> None:
     config = load_file(
         path,
@@ -127,14 +128,12 @@ def test_missing_file_error_names_its_source(tmp_path: Path) -> None:
     assert caught.value.exit_code == 1
 
 
-def test_unknown_keys_are_ignored_with_a_warning(path: Path) -> None:
-    config = load_file(path, "name: a\ndata-dri: /d\nzzz: 1\n")
-    assert config.warnings == (
-        f"{path}: unknown key data-dri is ignored (did you mean data-dir?)",
-        f"{path}: unknown key zzz is ignored",
-    )
+def test_an_unknown_key_is_rejected_with_a_suggestion(path: Path) -> None:
+    error = load_error(path, "name: a\ndata-dri: /d\n")
+    assert f"{path}: unknown key data-dri (did you mean data-dir?)" in str(error)
 
 
+@pytest.mark.usefixtures("parsing_only")
 def test_tls_settings_work_outside_their_sections(path: Path) -> None:
     config = load_file(path, "peer-crl-file: crl.pem\ncert-file: c.pem\nkey-file: k.pem\n")
     assert (config.peer_crl_file, config.cert_file, config.key_file) == (
@@ -236,6 +235,7 @@ def test_a_repeated_key_gives_a_warning(path: Path, second: str) -> None:
     )
 
 
+@pytest.mark.usefixtures("parsing_only")
 def test_the_sections_of_etcd_3_6_are_equivalent_to_flags(path: Path) -> None:
     config = load_file(
         path,
@@ -264,6 +264,7 @@ def test_the_sections_of_etcd_3_6_are_equivalent_to_flags(path: Path) -> None:
     assert config == load(flags, {})
 
 
+@pytest.mark.usefixtures("parsing_only")
 def test_a_listed_common_name_may_contain_a_comma(path: Path) -> None:
     config = load_file(path, "peer-transport-security: {allowed-cn: ['Acme, Inc.']}")
     assert config.peer_cert_allowed_cn == ("Acme, Inc.",)

@@ -45,9 +45,9 @@ def test_empty_variable_is_unset() -> None:
 
 
 def test_unknown_variable_gives_a_warning_without_its_value() -> None:
-    environ = {"ETCD_DATA_DRI": "/d", "VARD_PASSWORD": "secret", "ETCDCTL_API": "2", "HOME": "/"}
+    environ = {"ETCD_LOG_LEVLE": "x", "VARD_PASSWORD": "secret", "ETCDCTL_API": "2", "HOME": "/"}
     assert load([], environ).warnings == (
-        "unrecognized environment variable ETCD_DATA_DRI (did you mean ETCD_DATA_DIR?)",
+        "unrecognized environment variable ETCD_LOG_LEVLE (did you mean ETCD_LOG_LEVEL?)",
         "unrecognized environment variable VARD_PASSWORD",
     )
 

@@ -94,6 +94,7 @@ def load_file(directory, text):
 
 
 @pytest.mark.ci
+@pytest.mark.usefixtures("parsing_only")
 def test_a_near_miss_is_understood_or_named(load_setting):
     silent = []
     for name, setting in SETTINGS.items():
@@ -138,7 +139,7 @@ def test_an_empty_list_of_recipients_is_deliberate(tmp_path):
 
 
 def test_an_empty_flag_of_security_is_named():
-    for name in ("trusted-ca-file", "peer-cert-allowed-cn", "backup-dir", "data-dir"):
+    for name in ("trusted-ca-file", "peer-cert-allowed-cn", "backup-dir"):
         assert f"--{name} is empty" in load([f"--{name}="], {}).warnings[0]
 
 

@@ -10,6 +10,8 @@ from vard_http._config import Config, ConfigError, load
 from vard_http._config.config_file import _setting_meant_by
 from vard_http._config.model import client_tls_settings, peer_tls_settings
 
+pytestmark = pytest.mark.usefixtures("parsing_only")
+
 
 def load_file(directory: Path, text: str, *argv: str, **environ: str) -> Config:
     path = directory / "etcd.yaml"
@@ -63,7 +65,7 @@ def test_variables_of_clients_do_not_end_the_start() -> None:
     ],
 )
 def test_an_unknown_key_ends_the_start(tmp_path: Path, text: str) -> None:
-    with pytest.raises(ConfigError, match=r"unknown key .* a security setting is never ignored"):
+    with pytest.raises(ConfigError, match=r"unknown key .* no effect|belongs at the top level"):
         load_file(tmp_path, text)
 
 
@@ -81,9 +83,9 @@ def test_a_repeated_section_adds_to_the_first(tmp_path: Path) -> None:
 
 
 def test_a_file_cannot_override_a_flag_or_variable(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="--client-cert-auth cannot be combined with the conf"):
+    with pytest.raises(ConfigError, match="--client-cert-auth would have no effect"):
         load_file(tmp_path, "name: a", "--client-cert-auth")
-    with pytest.raises(ConfigError, match="ETCD_TLS_MIN_VERSION cannot be combined with the conf"):
+    with pytest.raises(ConfigError, match="ETCD_TLS_MIN_VERSION would have no effect"):
         load_file(tmp_path, "name: a", ETCD_TLS_MIN_VERSION="TLS1.3")
     harmless = {"ETCD_TLS_MIN_VERSION": "TLS1.3", "ETCD_AUTO_TLS": "false", "ETCD_KEY_FILE": ""}
     assert load_file(tmp_path, "tls-min-version: TLS1.3", **harmless).tls_min_version == "TLS1.3"
@@ -108,12 +110,9 @@ def test_either_spelling_in_the_peer_section_requires_certificates(tmp_path, key
     [
         ("peer", "peer-cert-file: c, peer-key-file: k", "--peer-cert-file=c --peer-key-file=k"),
         ("peer", "ca-file: a, trusted-ca-file: ''", "--peer-trusted-ca-file=a"),
-        ("client", "ca-file: old, trusted-ca-file: a", "--trusted-ca-file=a"),
         ("peer", "cert-allowed-cn: a, crl-file: r", "--peer-cert-allowed-cn=a --peer-crl-file=r"),
         ("client", "crl-file: r", "--client-crl-file=r"),
         ("client", "tls-min-version: TLS1.3", "--tls-min-version=TLS1.3"),
-        ("client", "enabled: false", ""),
-        ("peer", "force-new-cluster: true", ""),
     ],
 )
 def test_of_the_keys_that_etcd_ignores_only_security_takes_effect(tmp_path, side, entries, flags):

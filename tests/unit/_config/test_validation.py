@@ -223,7 +223,7 @@ def test_empty_url_list_selects_the_default() -> None:
 
 
 def test_zero_and_empty_select_the_default() -> None:
-    config = load(["--snapshot-count=0", "--data-dir=", "--host-whitelist="], {})
+    config = load(["--snapshot-count=0", "--host-whitelist="], {"ETCD_DATA_DIR": ""})
     assert config.snapshot_count == 100000
     assert config.data_dir == "default.vard"
     assert config.host_whitelist == ("*",)
@@ -239,16 +239,10 @@ def test_zero_and_empty_select_the_default() -> None:
         ),
     ],
 )
+@pytest.mark.usefixtures("parsing_only")
 def test_auto_tls_warns_about_conflicting_settings(flags: list[str], warning: str | None) -> None:
     warnings = [text for text in load(flags, {}).warnings if "auto" in text]
     assert warnings == ([warning] if warning else [])
-
-
-def test_ignored_tls_settings_give_warnings() -> None:
-    assert load(["--cert-file=c", "--peer-client-cert-auth"], {}).warnings == (
-        "http://localhost:2380 is plain: --peer-client-cert-auth has no effect on it",
-        "http://localhost:2379 is plain: --cert-file has no effect on it",
-    )
 
 
 def test_advertising_localhost_while_listening_everywhere_gives_a_warning() -> None:

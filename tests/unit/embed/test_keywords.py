@@ -16,7 +16,7 @@ def test_values_may_have_python_types():
         "enable_v2": False,
         "grpc_keepalive_timeout": timedelta(milliseconds=1500),
         "host_whitelist": ["b", "a"],
-        "trusted_ca_file": Path("/ca.pem"),
+        "standby_cacert": Path("/ca.pem"),
         "max_txn_ops": "7",
     }
     config = make_config(format_settings(settings))
@@ -25,7 +25,7 @@ def test_values_may_have_python_types():
         "enable_v2": False,
         "grpc_keepalive_timeout": 1_500_000_000,
         "host_whitelist": ("a", "b"),
-        "trusted_ca_file": "/ca.pem",
+        "standby_cacert": "/ca.pem",
         "max_txn_ops": 7,
     }
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import ssl
+from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
 from cryptography import x509
 
-from vard_http._config import load
+from vard_http._config import Config, load
 from vard_http._listener.tls import client_settings, peer_settings
 from vard_http._listener.tls.self_signed import self_signed
 
@@ -46,7 +47,7 @@ def test_both_files_are_recreated_if_one_is_missing(tmp_path: Path) -> None:
 
 
 def test_automatic_certificates_are_below_the_data_directory(tmp_path: Path) -> None:
-    config = load(["--auto-tls", "--peer-auto-tls", f"--data-dir={tmp_path}"], {})
+    config = Config(auto_tls=True, peer_auto_tls=True, data_dir=str(tmp_path))
     client = client_settings(config)
     peer = peer_settings(config)
     assert client.cert_file == str(tmp_path / "fixtures" / "client" / "cert.pem")
@@ -57,15 +58,15 @@ def test_automatic_certificates_are_below_the_data_directory(tmp_path: Path) -> 
 
 def test_auto_tls_keeps_the_version_limits_and_has_the_configured_validity(tmp_path: Path) -> None:
     flags = ["--self-signed-cert-validity=3", "--tls-min-version=TLS1.3", f"--data-dir={tmp_path}"]
-    settings = peer_settings(load(["--peer-auto-tls", *flags], {}))
+    settings = peer_settings(replace(load(flags, {}), peer_auto_tls=True))
     certificate = x509.load_pem_x509_certificate(Path(settings.cert_file).read_bytes())
     assert certificate.not_valid_after_utc - certificate.not_valid_before_utc == timedelta(3 * 365)
     assert settings.min_version == "TLS1.3"
 
 
 def test_configured_certificates_override_auto_tls(tmp_path: Path) -> None:
-    flags = ["--auto-tls", "--cert-file=c", "--key-file=k", f"--data-dir={tmp_path}"]
-    settings = client_settings(load(flags, {}))
+    config = Config(auto_tls=True, cert_file="c", key_file="k", data_dir=str(tmp_path))
+    settings = client_settings(config)
     assert (settings.cert_file, settings.unverified) == ("c", False)
     assert list(tmp_path.iterdir()) == []
 
