@@ -115,7 +115,8 @@ def test_a_stale_socket_is_replaced_and_one_in_use_is_not() -> None:
 @pytest.mark.parametrize("scheme", ["unix", "unixs"])
 def test_a_single_member_may_have_a_unix_peer_url(scheme, address, tmp_path_factory):
     url = f"{scheme}://{address.format(tmp_path_factory.mktemp('peer'))}"
-    flags = [f"--listen-peer-urls={url}", f"--initial-advertise-peer-urls={url}", "--peer-auto-tls"]
+    flags = [f"--listen-peer-urls={url}", f"--initial-advertise-peer-urls={url}"]
+    flags += ["--peer-auto-tls"] if url.startswith("unixs") else []
     with UnixSocketServer("vard", *flags, f"--initial-cluster=default={url}") as server:
         server.start()
         exchange(server.path, [PUT, CLOSING_GET])

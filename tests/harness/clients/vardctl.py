@@ -57,7 +57,7 @@ def gateway_settings(arguments):
     from vard_http._cli import gateway
 
     with (
-        mock.patch.object(gateway, "serve", lambda flags, run: (run(None), flags)),
+        mock.patch.object(gateway, "serve", lambda flags, run, **_: (run(None), flags)),
         mock.patch.object(gateway, "run_gateway", lambda _config, upstream: upstream),
     ):
         return gateway.gateway.main(list(arguments), standalone_mode=False)
