@@ -180,7 +180,9 @@ def _restore_singles(world, report, rng):
     """A scheduled backup is selected by its time, and may be refused only as ambiguous."""
     for listed in rng.sample(report.restorable, min(2, len(report.restorable))):
         try:
-            content = read_target(world, Target(time_ns=parse_time(listed.to_time)), report.history)
+            content = read_target(
+                world, Target(time_ns=parse_time(listed.to_time)), report.incarnation
+            )
         except TransferError as error:
             require("unless a clock has jumped" in str(error), "good_backups_restore", error)
             continue
