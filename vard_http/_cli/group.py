@@ -13,6 +13,7 @@ from vard_http._cli.deploy.plan import DeployError
 from vard_http._statemachine import UnknownCommand
 from vard_http._statemachine.v2 import CommandError, StoreSnapshotError
 from vard_http._storage import StorageError
+from vard_http._util.escapes import one_line
 from vard_http._util.output import is_closed_output
 from vard_http.client import ClientError
 
@@ -62,12 +63,15 @@ class LazyGroup(click.Group):
                 return self.invoke(context) or 0
         except click.exceptions.Exit as finished:
             return finished.exit_code
+        except click.UsageError as error:
+            click.UsageError(one_line(error.format_message()), error.ctx).show()
+            return error.exit_code
         except click.ClickException as error:
             error.show()
             return error.exit_code
         except _EXPECTED_ERRORS as error:
             if not is_closed_output(error):
-                print_status(f"{self.name} {name}: {error}")
+                print_status(one_line(f"{self.name} {name}: {error}"))
             return _EXIT_SEVERAL_STATES if isinstance(error, SeveralStates) else 1
         except KeyboardInterrupt:
             print_status(f"{self.name} {name}: interrupted")

@@ -33,6 +33,7 @@ from vard_http._config.table import ETCD_SETTINGS
 from vard_http._config.validation import collect_warnings, may_be_proxy, validate
 from vard_http._config.vard_flags import translate_vard_flags
 from vard_http._gocompat.govalues import parse_bool, quote
+from vard_http._util.escapes import one_line
 from vard_http._util.sizes import MAX_REQUEST_BYTES_CEILING
 
 _DEFAULTS = Config()
@@ -291,7 +292,7 @@ def parse_command_line(argv: Sequence[str]) -> Flags:
     except ConfigError as error:
         raise ConfigError(str(error), error.exit_code, usage=table.USAGE_LINE) from None
     if remaining:
-        raise verification_error(f"'{remaining[0]}' is not a valid flag")
+        raise verification_error(f"'{one_line(remaining[0])}' is not a valid flag")
     return flags
 
 

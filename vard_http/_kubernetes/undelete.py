@@ -27,6 +27,7 @@ from vard_http._kubernetes.objects import (
     by_key,
     is_regenerated,
 )
+from vard_http._util.shell import shell_word
 
 _WORKLOADS: Final = (
     *("deployments", "replicasets", "statefulsets", "daemonsets", "controllerrevisions"),
@@ -182,7 +183,8 @@ def _namespace_conditions(root: Object, present: Present) -> dict[str, int]:
     if namespace.is_terminating:
         raise NotPossible(
             f"the namespace {name} is still being deleted, with all that is put into it. Try again"
-            f" when it is gone; `kubectl describe namespace {name}` shows what it waits for"
+            f" when it is gone; `kubectl describe namespace {shell_word(name)}` shows what it waits"
+            " for"
         )
     return {namespace.key: namespace.revision}
 

@@ -1,6 +1,5 @@
 """Says why a member waits or exits, and what to do. Nothing decides by these texts."""
 
-import shlex
 from typing import Final
 
 from vard_http._peer.handshake import TOO_OLD
@@ -17,6 +16,7 @@ from vard_http._rejoin.start.outcomes import Cause, Exit, Proof, Reason
 from vard_http._replica.cluster.incarnation import describe_incarnation, describe_peers
 from vard_http._replica.errors import OtherIncarnation, StartError, add_command
 from vard_http._storage.notes import NOTES
+from vard_http._util.shell import shell_line, shell_word
 
 _FORCE_AGAIN: Final = "restart it once without that setting, and then with it"
 
@@ -131,12 +131,12 @@ def _explain_backups(local: NoData, flags: Flags) -> str:
             " --backup-dir if this cluster has never had data"
         )
     assert isinstance(local.backups, NewerBackup)
-    source = shlex.join(local.backups.restore_arguments)
+    source = shell_line(local.backups.restore_arguments)
     if flags.auto_resize:
         restore = f"give --initial-restore (startFromSnapshot in the chart) the source `{source}`"
     else:
         members = (f"{name}={url}" for name, urls in flags.initial_cluster.items() for url in urls)
-        target = shlex.join(
+        target = shell_line(
             [
                 "--data-dir",
                 flags.data_dir,
@@ -170,9 +170,9 @@ def exit_error(outcome: Exit, local: Local, flags: Flags, reports: Reports) -> S
                 " in the cluster. Move this directory away, and start this member on its own"
                 " directory, or if that is lost on an empty one: it then repairs itself, or logs"
                 f" how to replace it. Only if {owner.name} has moved here and no longer runs"
-                f" elsewhere, give it --name={owner.name} and that peer URL. To use another URL,"
-                " which needs a quorum, first remove the member that has it now, if any, and run"
-                f" `vardctl member update {owner.id} URL`"
+                f" elsewhere, give it --name={shell_word(owner.name)} and that peer URL. To use"
+                " another URL, which needs a quorum, first remove the member that has it now, if"
+                f" any, and run `vardctl member update {owner.id} URL`"
             )
         case Cause.OTHER_INCARNATION, _:
             return OtherIncarnation(flags.data_dir, ours, theirs)
@@ -229,7 +229,7 @@ def describe_loss(proof: Proof, local: Data, acknowledged: int) -> str:
 
 
 def _backup_command(flags: Flags) -> str:
-    return shlex.join(["vard-http", "backup", "--data-dir", flags.data_dir, "FILE"])
+    return shell_line(["vard-http", "backup", "--data-dir", flags.data_dir, "FILE"])
 
 
 def _ours(local: Local) -> str:

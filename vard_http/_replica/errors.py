@@ -1,7 +1,8 @@
 """The errors of a replica's startup, requests and membership changes."""
 
-import shlex
 from collections.abc import Sequence
+
+from vard_http._util.shell import shell_line
 
 
 class StartError(Exception):
@@ -9,7 +10,7 @@ class StartError(Exception):
 
 
 def add_command(name: str, peer_urls: Sequence[str]) -> str:
-    return shlex.join(["vardctl", "member", "add", name, ",".join(peer_urls)])
+    return shell_line(["vardctl", "member", "add", name, ",".join(peer_urls)])
 
 
 class DataLost(StartError):

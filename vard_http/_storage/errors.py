@@ -4,9 +4,10 @@ import contextlib
 import errno
 import os
 import pwd
-import shlex
 import sqlite3
 from pathlib import Path
+
+from vard_http._util.shell import shell_word
 
 SET_ASIDE = "set-aside"
 """A repair moves the old database to this subdirectory."""
@@ -87,7 +88,7 @@ def loss_advice(data_dir: Path) -> str:
         "if the other members have a quorum, remove this member from the cluster and add it again"
         " with an empty data directory; otherwise create a new cluster with `vard-http restore`,"
         " from a backup or from the result of `vard-http salvage --data-dir"
-        f" {shlex.quote(str(data_dir))} FILE`; never start a member from an old copy of its"
+        f" {shell_word(data_dir)} FILE`; never start a member from an old copy of its"
         " directory"
     )
 
@@ -141,7 +142,7 @@ def unusable(data_dir: Path, error: OSError) -> StorageError:
             owner = _user_name(data_dir.stat().st_uid)
             advice = (
                 f"the directory belongs to {owner}, but this process runs as {user}, which must own"
-                f" everything in it: `chown -R {user}: {data_dir}`, as root"
+                f" everything in it: `chown -R {shell_word(user)}: {shell_word(data_dir)}`, as root"
             )
     return StorageError(f"data directory {data_dir} cannot be used: {error}; {advice}")
 

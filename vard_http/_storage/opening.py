@@ -17,6 +17,7 @@ from vard_http._storage.notes import NOTES
 from vard_http._storage.sql import require_sqlite
 from vard_http._storage.storage import Storage
 from vard_http._util.files import create_directory, is_present
+from vard_http._util.shell import shell_word
 from vard_http.raft.messages import HardState
 
 if TYPE_CHECKING:
@@ -85,9 +86,9 @@ def reject_etcd_directory(data_dir: Path) -> None:
         )
         raise StorageError(
             f"{data_dir} is an etcd data directory (it has member/{subdirectory}), and was left"
-            f" unchanged; `vard-http import --data-dir {data_dir} --into DIR` converts it into"
-            " a data directory that you can use instead. If `etcdutl snapshot restore` or etcdctl"
-            " has made it, move it away and run `vard-http snapshot restore` with the same"
+            f" unchanged; `vard-http import --data-dir {shell_word(data_dir)} --into DIR` converts"
+            " it into a data directory that you can use instead. If `etcdutl snapshot restore` or"
+            " etcdctl has made it, move it away and run `vard-http snapshot restore` with the same"
             f" arguments{also_own}"
         )
 

@@ -4,7 +4,6 @@ Opening a database writes to it: SQLite merges the WAL, an earlier version's tab
 and a replay of the log stores rows. All of that happens to a copy.
 """
 
-import shlex
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -24,6 +23,7 @@ from vard_http._storage.opening import (
 from vard_http._storage.storage import Storage
 from vard_http._util import system
 from vard_http._util.files import is_present
+from vard_http._util.shell import shell_word
 
 
 @contextmanager
@@ -47,7 +47,7 @@ def open_copy(data_dir: Path, scratch_parent: Path | None) -> Iterator[Storage]:
         except StorageError as error:
             # The copy is about to be deleted, and its faults are those of the original.
             message = str(error).replace(f"{Path(scratch)}/", f"{data_dir}/")
-            message = message.replace(shlex.quote(str(Path(scratch))), shlex.quote(str(data_dir)))
+            message = message.replace(shell_word(Path(scratch)), shell_word(data_dir))
             raise type(error)(message) from error
 
 

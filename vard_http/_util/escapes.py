@@ -24,6 +24,11 @@ def escape_name(name: str) -> str:
     return re.sub(r"[\t\n\r]", _escape, escape_controls(name))
 
 
+def one_line(text: str) -> str:
+    """Escapes only line breaks, so that a pipe gets one line and every other byte unchanged."""
+    return re.sub(r"[\n\r]", _escape, text)
+
+
 def _escape(match: re.Match[str]) -> str:
     code = ord(match[0])
     if 0xDC80 <= code <= 0xDCFF:  # surrogateescape's encoding of the bytes 0x80 to 0xff

@@ -1,4 +1,4 @@
-"""Completes commands, flags and keys in a shell, using click's completion scripts."""
+"""Completes commands, flags and keys in a shell."""
 
 import contextlib
 from dataclasses import replace
@@ -13,6 +13,7 @@ from vard_http._vardctl.contexts import resolve_options
 from vard_http._vardctl.goflags import GoCommand
 from vard_http._vardctl.output.console import echo
 from vard_http._vardctl.session import Session
+from vard_http._vardctl.shells import install_completers
 
 COMPLETION_TIMEOUT_SECONDS: Final = 1.0
 """Keeps an unreachable cluster from blocking the user's prompt."""
@@ -29,6 +30,7 @@ def completion(ctx: click.Context, shell: str) -> None:
     zsh:   source <(vardctl completion zsh)       in ~/.zshrc, after compinit
     fish:  vardctl completion fish | source       in ~/.config/fish/config.fish
     """
+    install_completers()
     completion_class = get_completion_class(shell)
     assert completion_class is not None
     echo(

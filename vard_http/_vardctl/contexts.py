@@ -10,7 +10,9 @@ import click
 from click.core import ParameterSource
 
 from vard_http._command_line.json_output import is_only_json, write_json
+from vard_http._util.escapes import one_line
 from vard_http._util.files import atomic_write
+from vard_http._util.shell import shell_word
 from vard_http._vardctl.api import api_flags, flagged_api
 from vard_http._vardctl.goflags import GoGroup
 from vard_http._vardctl.output.console import ExitCode, command_error, echo, echo_error
@@ -82,9 +84,8 @@ class Contexts:
         """Returns the options of a context. Raises CommandError if there is no such context."""
         if name not in self.kept:
             known = ", ".join(sorted(self.kept)) or "none"
-            raise command_error(
-                ExitCode.BAD_ARGUMENTS, f"unknown context {name}; known contexts: {known}"
-            )
+            reason = one_line(f"unknown context {name}; known contexts: {known}")
+            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
         return self.kept[name]
 
 
@@ -128,8 +129,9 @@ def _warn_of_variables(in_use: str) -> None:
             variables = [option.envvar] if isinstance(option.envvar, str) else option.envvar
             for variable in filter(os.environ.get, variables):
                 echo_error(
-                    f"Warning: {variable} is set, and wins over the default context {in_use}:"
-                    f" run `unset {variable}`, or give --context {in_use}"
+                    f"Warning: {variable} is set, and wins over the default context"
+                    f" {one_line(in_use)}: run `unset {variable}`, or give"
+                    f" --context {shell_word(in_use)}"
                 )
 
 
@@ -149,6 +151,9 @@ def save(session: Session, name: str) -> None:
     The password is not saved; commands prompt for it.
     """
     options = session.options
+    if "@" in options.endpoints:  # The message must not repeat the password.
+        reason = "an endpoint cannot have a user or password; remove them, and give --user NAME"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     saved = {option: getattr(options, option) for option in _CLUSTER_OPTIONS}
     if not options.endpoints and not options.discovery_srv:
         saved["endpoints"] = options.default_endpoints
@@ -198,7 +203,7 @@ def list_contexts() -> None:
             marker = "*" if record["is_default"] else " "
             user = f"  as {record['user']}" if record["user"] else ""
             api = f"  {record['api']}" if record["api"] else ""
-            echo(f"{marker} {record['name']}  {record['endpoints']}{user}{api}")
+            echo(one_line(f"{marker} {record['name']}  {record['endpoints']}{user}{api}"))
     _warn_of_variables(contexts.in_use)
 
 

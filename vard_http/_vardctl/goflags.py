@@ -21,6 +21,7 @@ from vard_http._gocompat.govalues import (
     parse_signed,
     quote,
 )
+from vard_http._util.escapes import one_line
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 from vard_http._vardctl.etcdctl_forms import equivalent_of
 from vard_http._vardctl.output.console import CommandError, echo
@@ -85,7 +86,7 @@ def _help(ctx: click.Context, topic: tuple[str, ...]) -> None:
 def _no_help_topic(args: list[str], group: click.Command, ctx: click.Context) -> CommandError:
     """Returns the error for an unknown command, with what the user may have meant."""
     name = args[0]
-    message = f"No help topic for '{name}'"
+    message = f"No help topic for '{one_line(name)}'"
     if equivalent := equivalent_of([*ctx.command_path.split()[1:], *args]):
         message += f"\nDid you mean `{equivalent}`?"
     elif isinstance(group, click.Group):

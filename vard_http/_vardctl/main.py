@@ -21,6 +21,7 @@ import click
 from vard_http import __version__
 from vard_http._command_line.json_output import JSON_HELP, only_json, write_json
 from vard_http._command_line.spellings import kept_command, option_with_kept
+from vard_http._util.escapes import one_line
 from vard_http._util.invisible import clean_variables
 from vard_http._util.output import run_reporting_errors
 from vard_http._vardctl.api import api_flags
@@ -383,6 +384,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line, given without the program name, and returns the exit status."""
     os.environ.update(clean_variables(os.environ, ("VARDCTL_", "ETCDCTL_", "VARD_CLUSTER")))
     prepare_standard_streams()
+    if "_VARDCTL_COMPLETE" in os.environ:
+        from vard_http._vardctl.shells import install_completers  # Commands do not need this.
+
+        install_completers()
     argv = sys.argv[1:] if argv is None else argv
     try:
         return run_reporting_errors(partial(_run, argv), "Error:  ")
@@ -403,10 +408,11 @@ def _run(argv: Sequence[str]) -> int:
         is_json = any(re.fullmatch("--?json(=.*)?", word) for word in argv)
         if error.ctx is not None and isinstance(error.ctx.command, GoCommand) and not is_json:
             punctuation = "." if isinstance(error.ctx.command, GoGroup) else ":"
-            echo(f"Incorrect Usage{punctuation} {error.message}\n\n{error.ctx.get_help()}")
-            echo_error(error.message)
+            message = one_line(error.message)
+            echo(f"Incorrect Usage{punctuation} {message}\n\n{error.ctx.get_help()}")
+            echo_error(message)
         else:
-            error.show()
+            click.UsageError(one_line(error.format_message()), error.ctx).show()
         return ExitCode.BAD_ARGUMENTS
     except click.ClickException as error:
         echo_error(f"Error:  {error.format_message()}")

@@ -14,6 +14,7 @@ import click
 
 from vard_http._gocompat.govalues import quote
 from vard_http._util.invisible import describe_invisible
+from vard_http._util.shell import shell_word
 from vard_http._vardctl.output.console import (
     CommandError,
     ExitCode,
@@ -254,10 +255,11 @@ def locate(client: Client | v3.Client, members: Sequence[Member]) -> list[Member
 
 def print_request(endpoint: str, request: Request) -> None:
     """Prints a request as a cURL command, for `--debug`. A password is left out."""
-    line = f"cURL Command: curl -X {request.method} {quote(endpoint + request.target)}"
+    line = f"cURL Command: curl -X {request.method} {shell_word(endpoint + request.target)}"
     if request.body is not None:
-        body = _PASSWORD_FIELD.sub('"password": "***"', request.body.decode(errors="replace"))
-        line += f" -d {quote(body)}"
+        text = request.body.decode(errors="surrogateescape")
+        body = _PASSWORD_FIELD.sub('"password": "***"', text)
+        line += f" -d {shell_word(body)}"
     echo_error(line)
 
 

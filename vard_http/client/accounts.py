@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from urllib.parse import quote
 
 from vard_http.client.cluster import checked_list, json_reader
+from vard_http.client.errors import ClientError
 from vard_http.client.model import Role, User, raise_for_status
 from vard_http.client.requests import Call, Request, get_request, json_request
 
@@ -128,7 +129,11 @@ def _role(raw: Any) -> Role:
     return Role(raw["role"], tuple(kv.get("read") or ()), tuple(kv.get("write") or ()))
 
 
+class _InvalidName(ClientError, ValueError):
+    """v2 cannot have this name, because it is not one segment of a URL's path."""
+
+
 def _path(kind: str, name: str) -> str:
     if not name or "/" in name or name in (".", ".."):
-        raise ValueError(f"not a name for a user or role: {name!r}")
+        raise _InvalidName(f"not a name for a user or role: {name!r}")
     return f"/v2/auth/{kind}s/{quote(name, safe='')}"

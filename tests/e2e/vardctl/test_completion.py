@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
+import shlex
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -57,23 +60,63 @@ def test_commands_flags_and_keys_are_completed(
     assert [item.value for item in bash.get_completions(args, incomplete)] == expected
 
 
-def test_bash_completion_script_works(member: Server, tmp_path: Path) -> None:
-    program = tmp_path / "vardctl"
-    program.write_text(f'#!/bin/sh\nexec {sys.executable} -m vard_http._vardctl "$@"\n')
+KEYS = ("$(>ran)", "`>ran`", "a b", "a,b", "it's", 'say "x"', "a\\'; >ran #", "*", "a:b=c@d", "!!")
+SETUP = {
+    "bash": (["--norc"], "source <(vardctl completion bash)"),
+    "zsh": (["-f"], "autoload compinit; compinit -u -D; source <(vardctl completion zsh)"),
+    "fish": (["--no-config"], "vardctl completion fish | source"),
+}
+
+PROGRAM = f"""\
+#!{sys.executable}
+import json, sys
+from vard_http._vardctl import completion, main
+completion.COMPLETION_TIMEOUT_SECONDS = {TIMEOUT_SECONDS}
+if sys.argv[1:2] == ["get"]:
+    print(json.dumps(sys.argv[2:]), file=open("arguments", "a"))
+else:
+    sys.exit(main.main())
+"""
+"""Stands in for vardctl, and records the arguments of `get`."""
+
+
+def type_into(shell: str, lines: list[str], member: Server, directory: Path) -> None:
+    """Types the lines into an interactive shell, and waits until it has run them."""
+    program = directory / "vardctl"
+    program.write_text(PROGRAM)
     program.chmod(0o755)
-    result = subprocess.run(
-        [
-            *("bash", "-c"),
-            "source <(vardctl completion bash); COMP_WORDS=(vardctl get /di) COMP_CWORD=2;"
-            ' _vardctl_completion vardctl; echo "${COMPREPLY[@]}"',
-        ],
-        env={
-            "PATH": f"{tmp_path}:{os.environ['PATH']}",
-            "PYTHONPATH": str(ROOT),
-            "VARDCTL_ENDPOINTS": member.endpoint.client_url,
-        },
+    environment = {
+        "PATH": f"{directory}:{os.environ['PATH']}",
+        "PYTHONPATH": str(ROOT),
+        "HOME": str(directory),
+        "TERM": "vt100",
+        "VARDCTL_ENDPOINTS": member.endpoint.client_url,
+    }
+    flags, setup = SETUP[shell]
+    subprocess.run(
+        ["script", "--quiet", "--command", shlex.join([shell, *flags, "-i"]), "screen"],
+        input="\n".join([setup, *lines, "exit\n"]).encode(),
+        env=environment,
+        cwd=directory,
         capture_output=True,
         timeout=TIMEOUT_SECONDS,
-        check=True,
+        check=False,
     )
-    assert (result.stdout, result.stderr) == (b"/dir/one /dir/two\n", b"")
+
+
+@pytest.mark.parametrize("shell", SETUP)
+def test_tab_and_enter_give_the_key_as_one_argument(
+    shell: str, member: Server, tmp_path: Path
+) -> None:
+    if not shutil.which(shell):
+        pytest.skip(f"{shell} is not installed")
+    typed = {f"/_keys/{number}/": f"/_keys/{number}/{key}" for number, key in enumerate(KEYS)}
+    with Client(member.endpoint.client_url) as client:
+        for key in typed.values():
+            client.set(key, "value")
+    typed |= dict.fromkeys(("'/_keys/2/", '"/_keys/2/a ', "/_keys/2/a\\ "), "/_keys/2/a b")
+    typed |= {f"/_keys/8/{start}": "/_keys/8/a:b=c@d" for start in ("a:", "a:b=c@")}
+    type_into(shell, [f"vardctl get {start}\t" for start in typed], member, tmp_path)
+    assert not (tmp_path / "ran").exists()
+    arguments = map(json.loads, (tmp_path / "arguments").read_text().splitlines())
+    assert list(arguments) == [[key] for key in typed.values()]

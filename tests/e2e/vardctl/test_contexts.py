@@ -89,3 +89,11 @@ def test_an_invalid_context_is_reported(home: Path, saved: str, reason: str) -> 
     assert result.status == 1
     assert "contexts.json" in result.err
     assert reason in result.err
+
+
+def test_a_password_in_an_endpoint_is_neither_saved_nor_shown(tmp_path) -> None:
+    arguments = ["--endpoints", "http://root:secret@127.0.0.1:1", "context", "save", "a"]
+    result = run_with_environment(arguments, {"XDG_CONFIG_HOME": str(tmp_path)})
+    assert (result.status, list(tmp_path.rglob("*.json"))) == (1, [])
+    assert "--user" in result.err
+    assert "secret" not in result.err

@@ -1,7 +1,6 @@
 """Walks all commands of both programs, and checks the conventions in docs/tools.md."""
 
 import json
-import pkgutil
 import re
 import shlex
 from pathlib import Path
@@ -9,19 +8,17 @@ from pathlib import Path
 import click
 import pytest
 
+from tests.e2e.vardctl.commands import SERVER_PROGRAM, full_name, runnable_commands, walk
 from tests.harness.clients.vardctl import gateway_settings, run_vard_http, run_with_environment
 from tests.harness.paths import ROOT
 from tests.harness.servers.ports import lease_port
 from tests.harness.servers.standby import url_of
-from vard_http._cli import main as cli
 from vard_http._command_line.spellings import CONNECTION_OPTIONS
 from vard_http._config import load
 from vard_http._vardctl import main
-from vard_http._vardctl.json_commands import WITH_RESULT, WITHOUT_RESULT, find_command
+from vard_http._vardctl.json_commands import WITH_RESULT, WITHOUT_RESULT
 
 pytestmark = pytest.mark.smoke
-
-SERVER_PROGRAM = {name: pkgutil.resolve_name(path) for name, path in cli.SUBCOMMANDS.items()}
 
 WITHOUT_JSON = {
     *("exec-watch", "edit", "elect", "standby takeover", "standby hand-back"),
@@ -30,14 +27,6 @@ WITHOUT_JSON = {
 """These commands of vardctl run other programs or until they are stopped, or print a document."""
 
 SERVERS = {"gateway", "dev"}
-
-
-def walk(command, name):
-    yield name, command
-    if isinstance(command, click.Group):
-        context = click.Context(command)
-        for child in command.list_commands(context):
-            yield from walk(command.get_command(context, child), f"{name} {child}")
 
 
 ALL_COMMANDS = {
@@ -53,19 +42,6 @@ PARAMETERS = [(name, each) for name, command in ALL_COMMANDS.items() for each in
 
 def spellings(name):
     return {spelling for parameter in ALL_COMMANDS[name].params for spelling in parameter.opts}
-
-
-def full_name(words):
-    return find_command(click.Context(main.vardctl), words)
-
-
-def runnable_commands():
-    """Returns the names of vardctl's commands, without the groups that only print their help."""
-    return {
-        full_name(name.split()[1:])
-        for name, command in walk(main.vardctl, "vardctl")
-        if getattr(command, "invoke_without_command", True)
-    }
 
 
 def test_every_command_has_json_or_a_reason_against_it():

@@ -109,7 +109,7 @@ def test_get_does_not_import_slow_libraries() -> None:
 
 def test_debug_prints_the_member_list_request_too() -> None:
     result = run_with_environment(["--debug", "--endpoints", "http://127.0.0.1:1", "get", "x"], {})
-    assert result.err.startswith('cURL Command: curl -X GET "http://127.0.0.1:1/v2/members"\n')
+    assert result.err.startswith("cURL Command: curl -X GET http://127.0.0.1:1/v2/members\n")
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,8 @@ def comparable(outcome: Outcome) -> Outcome:
 
     vardctl has its own help pages, version, --debug output and messages for unreachable members. It
     also does not run stty to disable echo, so it never prints stty's errors. Only vardctl warns
-    of a voter that costs the quorum, and of access that remains, and suggests a missing unit.
+    of a voter that costs the quorum, and of access that remains, and suggests a missing unit. It
+    escapes the line breaks of a value in an error.
     """
     stdout = [_VERSION.sub("<version>", line) for line in outcome.stdout]
     help_start = next((at for at, line in enumerate(stdout) if _HELP.match(line)), None)
@@ -52,6 +53,7 @@ def comparable(outcome: Outcome) -> Outcome:
     stderr = [_UNIT_HINT.sub("", line) for line in outcome.stderr if not _DIAGNOSTICS.match(line)]
     stderr = [line for line in stderr if not _QUORUM_WARNING.match(line)]
     stderr = [line for line in stderr if not _OTHER_API_NOTE.match(line)]
+    stderr = "".join(stderr).replace("\\x0a", "\n").splitlines(keepends=True)
     if any(map(_NO_RESPONSE.search, stderr)):
         stderr = ["<no response>"]
     return replace(outcome, stdout=tuple(stdout), stderr=tuple(stderr))

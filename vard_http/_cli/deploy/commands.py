@@ -1,6 +1,5 @@
 """The command lines of `vard-http init`, `issue`, `add-member`, `renew` and `install`."""
 
-import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -14,6 +13,7 @@ from vard_http._cli.deploy.service import Installer
 from vard_http._cli.deploy.site import changing_site, create_site
 from vard_http._command_line.json_output import json_option
 from vard_http._util.formatting import pluralize
+from vard_http._util.shell import shell_word
 from vard_http._util.terminal import write
 
 _SHOW_DEFAULTS: Final = {"show_default": True}
@@ -81,7 +81,7 @@ def init(members: Sequence[str], out: Path, days: int) -> None:
     for member in parsed:
         write(f"    vard-http install {member.name}    # on {member.host}")
     write("When all members run, turn on users from here:")
-    write(f"    . {shlex.quote(str(out / 'admin' / 'env'))}\n    vardctl auth setup")
+    write(f"    . {shell_word(out / 'admin' / 'env')}\n    vardctl auth setup")
 
 
 @click.command(context_settings=_SHOW_DEFAULTS)
@@ -125,9 +125,7 @@ def add_member(text: str, path: Path, days: int) -> None:
         write(f"Note: the list of members in {file} was edited; add {member.name} yourself.")
     write(f"Wrote {path / member.name}. Copy it to {member.host}, and run there as root:")
     write(f"    vard-http install {member.name}\nThen admit it from here:")
-    write(
-        f"    vardctl member add --learner --promote {member.name} {shlex.quote(member.peer_url)}"
-    )
+    write(f"    vardctl member add --learner --promote {member.name} {shell_word(member.peer_url)}")
     write("Finally, copy its line initial-cluster to the other members' configuration files.")
     write("If you have changed their settings, such as for backups, change its settings too.")
 

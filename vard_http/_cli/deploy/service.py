@@ -25,6 +25,7 @@ from vard_http._cli.deploy.templates import CONFIG_FILE
 from vard_http._dial.validity import first_to_expire
 from vard_http._storage import exists
 from vard_http._util.files import atomic_write
+from vard_http._util.shell import shell_line
 
 _SERVICE: Final = "vard-http"
 _USUAL_PROGRAM: Final = "/opt/vard-http/bin/vard-http"
@@ -182,7 +183,7 @@ class Installer:
         command = [program, *root, *arguments]
         result = subprocess.run(command, capture_output=True, text=True, errors="replace")
         if result.returncode:
-            raise DeployError(f"`{shlex.join(command)}` failed: {result.stderr.strip()}")
+            raise DeployError(f"`{shell_line(command)}` failed: {result.stderr.strip()}")
 
     def _below_root(self, path: Path) -> Path:
         return self._root / path.relative_to("/")

@@ -5,9 +5,12 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from pathlib import Path
+from string import Formatter
 from typing import Any
 
 from vard_http._monitoring.diagnosis.runbooks import runbook
+from vard_http._util.escapes import one_line
+from vard_http._util.shell import shell_word
 
 
 class Level(IntEnum):
@@ -35,6 +38,15 @@ class Finding:
 _TEMPLATES = tomllib.loads(Path(__file__).with_name("findings.toml").read_text("utf-8"))
 
 
+class _Formatter(Formatter):
+    """Keeps each value on one line, and quotes it for a shell if its field ends with `:shell`."""
+
+    def format_field(self, value: object, format_spec: str) -> str:
+        if format_spec == "shell":
+            return shell_word(str(value))
+        return one_line(format(value, format_spec))
+
+
 def make_finding(
     check: str, outcome: str, member: str = "", /, level: Level | None = None, **values: object
 ) -> Finding:
@@ -42,8 +54,8 @@ def make_finding(
     template = _TEMPLATES[check][outcome]
     if level is None:
         level = Level[template["level"].upper()]
-    text = template["text"].format(**values)
-    advice = template.get("advice", "").format(**values)
+    text = _Formatter().format(template["text"], **values)
+    advice = _Formatter().format(template.get("advice", ""), **values)
     return Finding(level, check, text, advice, member)
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Self
 
 from vard_http._command_line.json_output import is_only_json
+from vard_http._util.escapes import one_line
 from vard_http._util.formatting import printable_path
 from vard_http._vardctl.output.console import echo, echo_error, echo_json
 from vard_http._vardctl.output.formatting import encode_field
@@ -68,7 +69,7 @@ def _print_simple(event: KeyEvent) -> None:
 
 def _print_extended(event: KeyEvent) -> None:
     node = event.node
-    echo(f"Key: {node.get('key', '')}")
+    echo(f"Key: {one_line(node.get('key', ''))}")
     echo(f"Created-Index: {node.get('createdIndex', 0)}")
     echo(f"Modified-Index: {node.get('modifiedIndex', 0)}")
     if event.prev_node is not None:

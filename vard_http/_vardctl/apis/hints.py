@@ -3,11 +3,10 @@
 A hint is optional, so any error while looking for the key just means that there is no hint.
 """
 
-import shlex
 from contextlib import suppress
 from typing import Literal
 
-from vard_http._util.formatting import printable_path
+from vard_http._util.shell import shell_word
 from vard_http._vardctl.apis.v3.ranges import KeyRange
 from vard_http._vardctl.output.console import echo_error
 from vard_http._vardctl.session import Session
@@ -27,10 +26,10 @@ def v3_key_hint(session: Session, key: str) -> str:
         return "\nv3 has keys: use --v3" if has_keys else ""
     for name in _spellings(key):
         if _v3_has_keys(session, name, b""):
-            return f"\nv3 has the key {_quoted(name)}: use --v3"
+            return f"\nv3 has the key {shell_word(name)}: use --v3"
         directory = name.rstrip(b"/") + b"/"
         if _v3_has_keys(session, *KeyRange.of_prefix(directory)):
-            return f"\nv3 has keys below {_quoted(directory)}: use --v3"
+            return f"\nv3 has keys below {shell_word(directory)}: use --v3"
     return ""
 
 
@@ -38,7 +37,7 @@ def v3_lock_hint(session: Session, name: str) -> str:
     """Returns a hint if the v3 lock `name` has a holder, or an empty string."""
     for spelling in _spellings(name):
         if _v3_has_keys(session, *KeyRange.of_prefix(spelling + b"/")):
-            return f"In v3, the lock {_quoted(spelling)} is held: use --v3"
+            return f"In v3, the lock {shell_word(spelling)} is held: use --v3"
     return ""
 
 
@@ -47,7 +46,7 @@ def v3_account_hint(session: Session, kind: Literal["user", "role"], name: str =
     with suppress(ClientError):
         names = session.v3.call(accounts.users() if kind == "user" else accounts.roles())
         if name in names:
-            return f"v3 has the {kind} {_quoted(raw(name))}: use --v3"
+            return f"v3 has the {kind} {shell_word(name)}: use --v3"
         if names and not name:
             return f"v3 has {kind}s: use --v3"
     return ""
@@ -57,7 +56,7 @@ def v2_user_hint(session: Session, name: str) -> str:
     """Returns a hint if v2 has this user, or an empty string."""
     with suppress(ClientError):
         session.client.call(v2_accounts.user(name))
-        return f"v2 has the user {_quoted(raw(name))}: use --v2"
+        return f"v2 has the user {shell_word(name)}: use --v2"
     return ""
 
 
@@ -89,7 +88,7 @@ def v2_key_hint(session: Session, key: str) -> str:
     if path != b"/":
         with suppress(ClientError):
             session.client.get(text_of(path))
-            return f"\nv2 has the key {_quoted(path)}: use --v2"
+            return f"\nv2 has the key {shell_word(path)}: use --v2"
     return ""
 
 
@@ -105,7 +104,3 @@ def _v3_has_keys(session: Session, first: bytes, end: bytes) -> bool:
         return bool(session.v3.call(call).keys)
     except ClientError:
         return False
-
-
-def _quoted(key: bytes) -> str:
-    return shlex.quote(printable_path(key))

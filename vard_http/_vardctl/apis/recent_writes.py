@@ -1,11 +1,10 @@
 """Reads the latest writes below a prefix from the key history of either API."""
 
-import shlex
 from base64 import b64decode
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from vard_http._util.formatting import printable_path
+from vard_http._util.shell import shell_word
 from vard_http._vardctl.apis.keyspace import Moment
 from vard_http._vardctl.apis.v3.ranges import directory_of
 from vard_http._vardctl.session import V3, Session
@@ -98,6 +97,6 @@ def v3_history_hint(session: Session, key: str, since: Moment) -> str:
         with suppress(ClientError):
             for write in recent_writes(session, V3, name, 1):
                 if write.revision > (since.revision or 0) and write.at >= since.at:
-                    where = f" of {shlex.quote(printable_path(name))}" if name else ""
+                    where = f" of {shell_word(name)}" if name else ""
                     return f"\nv3, which has etcdctl's keys, has changes{where}: use --v3"
     return ""

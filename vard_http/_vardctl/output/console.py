@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from vard_http._command_line.json_output import is_only_json, write_json
+from vard_http._util.escapes import one_line
 from vard_http._util.invisible import describe_invisible
 from vard_http._util.terminal import escape_controls, write
 from vard_http._util.user_text import NOT_UTF8, password_in
 from vard_http._vardctl.output.json_fields import with_uniform_fields
-from vard_http.client import ApiError, ClientError, ClusterUnavailable, RaftInternal, v3
+from vard_http.client import ApiError, ClientError, ClusterUnavailable, EtcdError, RaftInternal, v3
 from vard_http.client._error_texts import ErrorText
 
 if TYPE_CHECKING:
@@ -71,7 +72,7 @@ def is_v2_disabled(error: BaseException | None) -> bool:
 
 def explain(error: ClientError) -> str:
     """Returns an error's text, with advice where the server's message does not suffice."""
-    reason = str(error)
+    reason = one_line(str(error)) if isinstance(error, EtcdError) else str(error)
     if isinstance(error, RaftInternal) and ErrorText.NO_SPACE.matches(error.cause):
         # The server's message says neither what causes this nor what still works.
         reason += (

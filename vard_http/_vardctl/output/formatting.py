@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Any, Final
 
+from vard_http._util.escapes import one_line
 from vard_http._util.formatting import UNKNOWN, printable_path
 
 ELLIPSIS: Final = "..."
@@ -32,12 +33,13 @@ def shorten(value: bytes, width: int) -> str:
 
 def column_widths(rows: Sequence[Sequence[str]]) -> list[int]:
     """Returns the width of the widest cell in each column."""
-    return [max(map(_width, column)) for column in zip(*rows, strict=True)]
+    return [max(map(_width, map(one_line, column))) for column in zip(*rows, strict=True)]
 
 
 def format_row(row: Sequence[str], widths: Sequence[int]) -> str:
     """Returns the cells left-aligned in their columns, two spaces apart."""
-    padded = (cell + " " * (width - _width(cell)) for cell, width in zip(row, widths, strict=True))
+    cells = zip(map(one_line, row), widths, strict=True)
+    padded = (cell + " " * (width - _width(cell)) for cell, width in cells)
     return "  ".join(padded).rstrip()
 
 

@@ -4,6 +4,8 @@ from collections.abc import Callable, Container, Sequence
 from http import HTTPStatus
 from typing import Literal, TypeVar
 
+from vard_http._util.escapes import one_line
+from vard_http._util.shell import shell_word
 from vard_http._vardctl.apis.accounts import Accounts, Grant
 from vard_http._vardctl.apis.hints import v3_account_hint, v3_auth_hint
 from vard_http._vardctl.output.console import CommandError, ExitCode
@@ -75,7 +77,7 @@ class V2Accounts(Accounts):
 
     def add_role(self, name: str) -> None:
         if any(existing.name == name for existing in self._session.admin_call(accounts.roles())):
-            raise CommandError(ExitCode.BAD_ARGUMENTS, f"Role {name} already exists")
+            raise CommandError(ExitCode.BAD_ARGUMENTS, f"Role {one_line(name)} already exists")
         self._session.admin_call(accounts.add_role(name))
 
     def remove_role(self, name: str) -> None:
@@ -97,7 +99,10 @@ class V2Accounts(Accounts):
         if pattern.endswith("/") and canonical != "/":
             canonical += "/"
         if canonical != pattern:
-            reason = f"Not canonical path; please use `--path={canonical}`"
+            # etcdctl's text has no quotes around an ordinary pattern, such as /app/*.
+            stem = canonical.removesuffix("*")
+            word = canonical if shell_word(stem) == stem else shell_word(canonical)
+            reason = f"Not canonical path; please use `--path={word}`"
             raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
 
     def grant(self, role: str, pattern: str, *, read: bool, write: bool) -> bool:

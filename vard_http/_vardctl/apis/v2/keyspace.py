@@ -8,6 +8,7 @@ from functools import partial
 from http import HTTPStatus
 
 from vard_http._undo.plan import Past
+from vard_http._util.escapes import one_line
 from vard_http._vardctl.api import needs_api
 from vard_http._vardctl.apis.events import KeyEvent, Node
 from vard_http._vardctl.apis.hints import v3_key_hint
@@ -51,7 +52,7 @@ def hinting_at_v3(session: Session, key: str) -> Iterator[None]:
         if isinstance(error, ApiError) and error.status != HTTPStatus.NOT_FOUND:
             raise
         hint = v3_key_hint(session, key)
-        reason = f"{error}{hint}" if hint else explain(error)
+        reason = f"{one_line(str(error))}{hint}" if hint else explain(error)
         raise command_error(ExitCode.SERVER_ERROR, reason) from error
 
 
@@ -76,7 +77,7 @@ class V2Keyspace(Keyspace):
     def get(self, key: str, *, quorum: bool, sort: bool) -> KeyEvent:
         event = self.listing(key, recursive=False, sort=sort, quorum=quorum)
         if event.node.get("dir"):
-            reason = f"{event.node.get('key', '')}: is a directory"
+            reason = f"{one_line(event.node.get('key', ''))}: is a directory"
             raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
         return event
 

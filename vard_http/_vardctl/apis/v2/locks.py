@@ -1,5 +1,6 @@
 """`Locks` with the v2 API."""
 
+from vard_http._util.escapes import one_line
 from vard_http._vardctl.api import needs_api
 from vard_http._vardctl.apis.hints import print_hint, v3_lock_hint
 from vard_http._vardctl.apis.lock_api import Locks
@@ -33,7 +34,7 @@ class V2Locks(Locks):
             print_hint(v3_lock_hint(self._session, name))
         else:
             record = {**encode_field("value", raw(holder.value)), "revision": holder.fencing_index}
-            echo_result(holder.value, {"holder": record})
+            echo_result(one_line(holder.value), {"holder": record})
 
     def revoke(self, name: str, *, confirmed: bool) -> None:
         raise needs_api(V3, "--revoke")

@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple
 
 from vard_http._command_line.json_output import is_only_json
+from vard_http._util.escapes import one_line
 from vard_http._util.formatting import pluralize, printable_path
 from vard_http._vardctl.apis.lock_api import Locks
 from vard_http._vardctl.apis.v3.history import creation_of
@@ -61,7 +62,7 @@ class V3Locks(Locks):
         client = self._session.v3
         queue = self._read_queue(name)
         if not queue:
-            raise command_error(ExitCode.SERVER_ERROR, f"nobody holds the lock {name}")
+            raise command_error(ExitCode.SERVER_ERROR, f"nobody holds the lock {one_line(name)}")
         holder = queue[0].kv
         # A key without a lease, or with another one, was not written by a lock's client.
         if not holder.lease or not holder.key.endswith(b"/%x" % holder.lease):

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 import click
 
 from vard_http._command_line.json_output import is_only_json, write_json
+from vard_http._util.escapes import one_line
 from vard_http._util.terminal import escape_name
 from vard_http._vardctl.api import api_flags, pass_backend
 from vard_http._vardctl.apis.accounts import Accounts
@@ -141,7 +142,7 @@ def add_user(accounts: Accounts, credentials: str, no_password: bool = False) ->
             error.message = f"{error.message}\n{hint}"
             raise
         accounts.add_user(name, password)
-    echo(f"User {name} created")
+    echo(f"User {one_line(name)} created")
 
 
 @user.command("remove")
@@ -150,7 +151,7 @@ def add_user(accounts: Accounts, credentials: str, no_password: bool = False) ->
 def remove_user(accounts: Accounts, name: str) -> None:
     """Remove a user."""
     accounts.remove_user(name)
-    echo(f"User {name} removed")
+    echo(f"User {one_line(name)} removed")
     report_other_api(accounts, namesake=name)
 
 
@@ -191,7 +192,7 @@ def _change_roles(
         raise CommandError(ExitCode.BAD_ARGUMENTS, "No roles specified; please use `--roles`")
     name = _parse_user_name(arguments)
     change(name, roles)
-    echo(f"User {name} updated")
+    echo(f"User {one_line(name)} updated")
 
 
 @role.command("list")
@@ -226,7 +227,7 @@ def get_role(accounts: Accounts, name: str) -> None:
 def add_role(accounts: Accounts, name: str) -> None:
     """Add a role without permissions."""
     accounts.add_role(name)
-    echo(f"Role {name} created")
+    echo(f"Role {one_line(name)} created")
 
 
 @role.command("remove")
@@ -236,7 +237,7 @@ def remove_role(accounts: Accounts, name: str) -> None:
     """Remove a role."""
     holders = holders_of(accounts, name)
     accounts.remove_role(name)
-    echo(f"Role {name} removed")
+    echo(f"Role {one_line(name)} removed")
     report_other_api(accounts, role=name, users=holders)
 
 
@@ -315,4 +316,4 @@ def _parse_permission(
 def _report_permission_change(name: str, changed: bool, past_tense: str) -> None:
     if not changed:
         echo(f"Role unchanged; already {past_tense}", end="")  # etcdctl omits the newline too
-    echo(f"Role {name} updated")
+    echo(f"Role {one_line(name)} updated")

@@ -1,6 +1,5 @@
 """Implements etcdctl's `member` commands, which show and change the membership."""
 
-import shlex
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -11,7 +10,8 @@ from typing import Final
 import click
 
 from vard_http._command_line.json_output import is_only_json, write_json
-from vard_http._gocompat.govalues import quote
+from vard_http._util.escapes import one_line
+from vard_http._util.shell import shell_line, shell_word
 from vard_http._vardctl.api import api_flags, pass_backend
 from vard_http._vardctl.apis.membership import Membership
 from vard_http._vardctl.goflags import GoGroup
@@ -67,7 +67,7 @@ def list_members(membership: Membership) -> None:
         peer_urls = ",".join(listed.peer_urls)
         if listed.name:
             echo(
-                f"{listed.id}: name={listed.name} peerURLs={peer_urls}"
+                f"{listed.id}: name={one_line(listed.name)} peerURLs={peer_urls}"
                 f" clientURLs={','.join(listed.client_urls)}"
                 f" isLeader={str(listed.id == leader_id).lower()}"
             )
@@ -95,31 +95,38 @@ def add_member(
     name, urls = arguments
     if not (learner or promote) and _would_cost_quorum(membership):
         echo_error(
-            f"Warning: with this voter, the cluster has no quorum until {name} runs at {urls}."
+            f"Warning: with this voter, the cluster has no quorum until {one_line(name)} runs at"
+            f" {one_line(urls)}."
             " If that URL is wrong, not even `member remove` works. A learner is safe:\n"
-            f"\tvardctl member add --learner --promote {shlex.join(arguments)}"
+            f"\tvardctl member add --learner --promote {shell_line(arguments)}"
         )
         # Scripts cannot answer, and one that captures the output may hide the question.
         if not yes and all(stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr)):
             confirm("add it as a voter anyway")
     add = membership.add_learner if learner or promote else membership.add
     added = _add_once_healthy(partial(add, [url.strip() for url in urls.split(",")]))
-    echo(f"Added member named {name} with ID {added.id} to cluster")
+    echo(f"Added member named {one_line(name)} with ID {added.id} to cluster")
     initial_cluster = ",".join(
         f"{name if listed.id == added.id else listed.name}={peer_url}"
         for listed in membership.members()
         for peer_url in listed.peer_urls
     )
-    echo(f"\nETCD_NAME={quote(name)}")
-    echo(f"ETCD_INITIAL_CLUSTER={quote(initial_cluster)}")
+    echo(f"\nETCD_NAME={_variable_value(name)}")
+    echo(f"ETCD_INITIAL_CLUSTER={_variable_value(initial_cluster)}")
     echo('ETCD_INITIAL_CLUSTER_STATE="existing"')
     write_json({"id": added.id, "name": name, "initial_cluster": initial_cluster})
     if promote:
         echo_error(
-            f"Waiting until {name} has started and caught up. To continue later:\n"
+            f"Waiting until {one_line(name)} has started and caught up. To continue later:\n"
             f"\tvardctl member promote --wait {added.id}"
         )
         _promote(membership, added.id, wait=True)
+
+
+def _variable_value(text: str) -> str:
+    """Returns `text` in double quotes like etcdctl, unless a shell would interpret it there."""
+    is_literal = text.isprintable() and set(text).isdisjoint('"$`\\!')
+    return f'"{text}"' if is_literal else shell_word(text)
 
 
 def _would_cost_quorum(membership: Membership) -> bool:
@@ -186,11 +193,11 @@ def remove_member(membership: Membership, member_id: str) -> None:
     for listed in members:
         if listed.name == member_id:
             echo_error(
-                f"Found a member named {member_id}; if this is correct, please use its ID, eg:\n"
-                f"\tvardctl member remove {listed.id}"
+                f"Found a member named {one_line(member_id)}; if this is correct, please use its"
+                f" ID, eg:\n\tvardctl member remove {listed.id}"
             )
     if all(listed.id != member_id for listed in members):
-        reason = f"Couldn't find a member in the cluster with an ID of {member_id}."
+        reason = f"Couldn't find a member in the cluster with an ID of {one_line(member_id)}."
         raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
     membership.remove(member_id)
     echo(f"Removed member {member_id} from cluster")

@@ -12,6 +12,7 @@ import click
 
 from vard_http._command_line.json_output import is_only_json
 from vard_http._command_line.seconds import Seconds
+from vard_http._util.escapes import one_line
 from vard_http._vardctl.api import pass_backend
 from vard_http._vardctl.apis.lock_api import Locks
 from vard_http._vardctl.apis.v2.locks import V2Locks
@@ -124,10 +125,10 @@ def lock(
         raise command_error(LockExitCode.NOT_FOUND, f"{command[0]}: no such command")
     named_lock = locks.lock(name, ttl)
     if sys.stderr.isatty() and (holder := named_lock.holder()):
-        echo_error(f"waiting: {_describe(holder)} holds the lock {name}")
+        echo_error(f"waiting: {_describe(holder)} holds the lock {one_line(name)}")
     with _releasing(named_lock) as signals:
         if not named_lock.acquire(timeout):
-            reason = f"the lock {name} was not acquired within {timeout:g} s"
+            reason = f"the lock {one_line(name)} was not acquired within {timeout:g} s"
             with contextlib.suppress(ClientError):  # the cluster may be unreachable
                 if holder := named_lock.holder():
                     reason += f": {_describe(holder)} holds it"
@@ -160,7 +161,7 @@ def elect(
     election = locks.election(name, ttl)
     if value is None:
         for leader in election.observe():
-            echo("-" if leader is None else f"{leader.fencing_index} {leader.value}")
+            echo("-" if leader is None else f"{leader.fencing_index} {one_line(leader.value)}")
         return ExitCode.SUCCESS
     with _releasing(election) as signals:
         if not election.campaign(value, timeout):
@@ -169,7 +170,7 @@ def elect(
 
 
 def _describe(holder: Leader) -> str:
-    return holder.value or "another client"  # etcdctl's locks have no value
+    return one_line(holder.value) or "another client"  # etcdctl's locks have no value
 
 
 @contextlib.contextmanager
@@ -192,7 +193,7 @@ def _hold(held: Lock, label: str, description: str, signals: SignalForwarder) ->
     Raises CommandError if the lock is lost first.
     """
     try:
-        echo(f"{held.fencing_index} {label}")
+        echo(f"{held.fencing_index} {one_line(label)}")
         while held.held:
             held.lost.wait(_CHECK_INTERVAL_SECONDS)
         signals.stop_raising()

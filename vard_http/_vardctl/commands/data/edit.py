@@ -10,6 +10,8 @@ from typing import Final
 import click
 
 from vard_http._command_line.seconds import Seconds
+from vard_http._util.escapes import one_line
+from vard_http._util.shell import shell_word
 from vard_http._vardctl.apis.backends import pass_keyspace
 from vard_http._vardctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState
 from vard_http._vardctl.completion import complete_key
@@ -45,21 +47,22 @@ def edit(keyspace: Keyspace, key: str, ttl: int | None, force: bool, raw: bool) 
     """
     original = keyspace.read(key)
     if not original.index and (hint := keyspace.miss_hint(key)):
-        echo_error(f"{key} does not exist in {keyspace.name}{hint}")
+        echo_error(f"{one_line(key)} does not exist in {keyspace.name}{hint}")
     key = keyspace.normalize(key)
+    shown = one_line(key)
     if original.is_directory:
-        reason = f"{key} is a directory, which has no value to edit"
+        reason = f"{shown} is a directory, which has no value to edit"
         raise command_error(ExitCode.SERVER_ERROR, reason)
     if not (original.is_exact or force):
         raise command_error(
             ExitCode.SERVER_ERROR,
-            f"{key} has U+FFFD in its value, which the v2 API returns in place of bytes that are"
-            " not UTF-8; editing would lose them. Use --force to edit anyway",
+            f"{shown} has U+FFFD in its value, which the v2 API returns in place of bytes that"
+            " are not UTF-8; editing would lose them. Use --force to edit anyway",
         )
     if is_kubernetes_object(key, original.value) and not force:
         raise command_error(
             ExitCode.SERVER_ERROR,
-            f"{key} belongs to Kubernetes, which cannot list its kind if one value is invalid."
+            f"{shown} belongs to Kubernetes, which cannot list its kind if one value is invalid."
             " Use `kubectl edit`, or --force to edit anyway",
         )
     value = original.value or b""
@@ -70,13 +73,14 @@ def edit(keyspace: Keyspace, key: str, ttl: int | None, force: bool, raw: bool) 
         _run_editor(path)
         text = path.read_bytes()
         if text == original_text:
-            echo(f"{key}: not changed, nothing written")
+            echo(f"{shown}: not changed, nothing written")
         else:
-            echo(f"{key}: {_save(keyspace, key, ttl, original, _edited_value(text, is_escaped))}")
+            outcome = _save(keyspace, key, ttl, original, _edited_value(text, is_escaped))
+            echo(f"{shown}: {outcome}")
     except BaseException:
         # Whatever went wrong, the user's changes must not be lost.
         if path.read_bytes() != original_text:
-            echo_error(f"Your text is saved in {path}")
+            echo_error(f"Your text is saved in {shell_word(path)}")
         else:
             path.unlink()
         raise
@@ -121,6 +125,6 @@ def _save(keyspace: Keyspace, key: str, ttl: int | None, original: KeyState, val
     try:
         index = keyspace.compare_and_swap(key, original, value, ttl)
     except CONFLICT_ERRORS as conflict:
-        reason = f"{key}: changed by another client in the meantime ({conflict})"
+        reason = f"{one_line(key)}: changed by another client in the meantime ({conflict})"
         raise command_error(ExitCode.SERVER_ERROR, reason) from None
     return f"{'written' if original.index else 'created'}, index {index}"

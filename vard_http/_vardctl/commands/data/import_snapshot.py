@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from vard_http._util.escapes import one_line
 from vard_http._vardctl.goflags import GO_INT, GoCommand
 from vard_http._vardctl.options import no_arguments
 from vard_http._vardctl.output.console import (
@@ -95,7 +96,7 @@ def _copy_directory(client: Client, directory: "MigratedDirectory") -> None:
 
 
 def _copy_key(client: Client, key: "MigratedKey") -> None:
-    echo_error(f"copying key: {key.path}")
+    echo_error(f"copying key: {one_line(key.path)}")
     with _command_errors():
         client.set(key.path, key.value, ttl=_extended_ttl(key.path, key.ttl))
 
@@ -103,7 +104,7 @@ def _copy_key(client: Client, key: "MigratedKey") -> None:
 def _extended_ttl(path: str, ttl: int | None) -> int | None:
     if ttl is None or ttl >= _MIN_TTL_SECONDS:
         return ttl
-    echo_error(f"extending key {path}'s ttl to {_MIN_TTL_SECONDS} seconds")
+    echo_error(f"extending key {one_line(path)}'s ttl to {_MIN_TTL_SECONDS} seconds")
     return _MIN_TTL_SECONDS
 
 

@@ -9,6 +9,7 @@ from typing import Final
 
 import click
 
+from vard_http._util.escapes import one_line
 from vard_http._util.formatting import pluralize, printable_path
 from vard_http._vardctl.apis.backends import pass_keyspace
 from vard_http._vardctl.apis.events import print_event
@@ -71,7 +72,7 @@ def get(
         return
     for event in keyspace.get_prefix(key):
         if session.options.output == "simple":
-            echo(event.node["key"])
+            echo(one_line(event.node["key"]))
         print_event(session, event)
 
 
@@ -131,7 +132,7 @@ def ls(
     names = keyspace.list_names(key, recursive=recursive, sort=sort, quorum=quorum, slash=slash)
     for name, summary in keyspace.with_objects(names) if long else zip(names, repeat("")):
         is_empty = False
-        echo(f"{name}  {printable_path(raw(summary))}" if summary else name)
+        echo(one_line(f"{name}  {printable_path(raw(summary))}" if summary else name))
     if is_empty:
         keyspace.explain_empty_result(key)
 

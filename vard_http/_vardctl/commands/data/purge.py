@@ -11,6 +11,7 @@ import click
 
 from vard_http._command_line.json_output import write_json
 from vard_http._command_line.seconds import Seconds
+from vard_http._util.escapes import one_line
 from vard_http._util.formatting import printable_path
 from vard_http._vardctl.apis.membership import locate_members
 from vard_http._vardctl.output.console import ExitCode, ask, command_error, echo, echo_error
@@ -90,9 +91,9 @@ def _wait_for_erasure(client: Client, index: int, members: list[Member], deadlin
         for member in members:
             name = printable_path(member.name.encode())
             if reason := _pending_reason(client, index, member.client_urls):
-                pending.append((member, f"{name}: {printable_path(reason.encode())}"))
+                pending.append((member, f"{one_line(name)}: {printable_path(reason.encode())}"))
             else:
-                echo(f"{name}: erased")
+                echo(f"{one_line(name)}: erased")
         if not pending:
             return
         if time.monotonic() >= deadline:

@@ -1,6 +1,5 @@
 """`vardctl undo`, which resets keys to their values in the past."""
 
-import shlex
 import sys
 import time
 from collections.abc import Iterator
@@ -13,6 +12,7 @@ import click
 from vard_http._command_line.json_output import write_json
 from vard_http._undo.plan import CurrentKey, SkipReason, UndoPlan, Write, plan_undo
 from vard_http._util.formatting import pluralize, printable_path
+from vard_http._util.shell import shell_word
 from vard_http._vardctl.apis.backends import pass_keyspace
 from vard_http._vardctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState, Moment, Scope
 from vard_http._vardctl.apis.v3 import undo as v3_undo
@@ -153,7 +153,7 @@ def _fixed(moment: Moment) -> str:
 
 def _arguments(key: str, scope: Scope, when: object) -> str:
     """Returns the arguments that select the same keys at `when`, quoted for a shell."""
-    return _FLAGS[scope] + shlex.quote(f"{printable_path(raw(key))}@{when}")
+    return _FLAGS[scope] + shell_word(f"{key}@{when}")
 
 
 def _current_key(state: KeyState) -> CurrentKey:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 import click
 
 from vard_http._gocompat.govalues import quote
+from vard_http._util.escapes import one_line
 from vard_http._vardctl.apis.backends import pass_keyspace
 from vard_http._vardctl.apis.events import KeyEvent, print_event
 from vard_http._vardctl.apis.keyspace import Keyspace
@@ -76,7 +77,7 @@ def watch(
                 continue  # etcdctl neither prints a change of a directory nor exits after one
             if not interactive:
                 if (recursive or prefix) and not session.options.json:
-                    echo(f"[{event.action}] {event.node['key']}")
+                    echo(f"[{event.action}] {one_line(event.node['key'])}")
                 print_event(session, event)
             if not forever:
                 return
@@ -87,7 +88,7 @@ def _format_change(event: KeyEvent, start_index: int) -> str:
     node = event.node
     when = time.strftime("%H:%M:%S") if node["modifiedIndex"] > start_index else "earlier "
     value_width = shutil.get_terminal_size().columns // 3
-    line = f"{when}  {event.action:<6}  {node['key']}"
+    line = f"{when}  {event.action:<6}  {one_line(node['key'])}"
     if node.get("dir"):
         line += "/"
     if node.get("value") is not None:
@@ -126,11 +127,12 @@ def exec_watch(
     with interruptible():
         for event in keyspace.watch(key, scope, after_index):
             node = event.node
+            name = one_line(node.get("key", ""))
             if node.get("dir"):
-                echo_error(f"Ignored dir {node.get('key', '')} change")
+                echo_error(f"Ignored dir {name} change")
                 continue
             if "\0" in node.get("key", "") + (node.get("value") or ""):
-                echo_error(f"Ignored change of {node['key']}: a variable cannot hold a zero byte")
+                echo_error(f"Ignored change of {name}: a variable cannot hold a zero byte")
                 continue
             environment = {
                 **os.environ,

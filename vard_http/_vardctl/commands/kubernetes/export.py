@@ -7,6 +7,7 @@ import click
 from vard_http._kubernetes.display import to_yaml
 from vard_http._kubernetes.export import manifest, top_level
 from vard_http._kubernetes.objects import CLAIMS, NAMESPACES, SECRETS, Object
+from vard_http._util.escapes import one_line
 from vard_http._vardctl.commands.data.diff import parse_when, report_unknown
 from vard_http._vardctl.commands.kubernetes.options import (
     find_object,
@@ -71,7 +72,7 @@ def export(
     unknown = () if name and objects else state.unknown
     report_unknown(history.prefix + raw(prefix) for prefix in unknown)
     if not objects:
-        wanted = f"{kind} {name}" if name else f"namespace {namespace}"
+        wanted = one_line(f"{kind} {name}" if name else f"namespace {namespace}")
         raise command_error(
             ExitCode.SERVER_ERROR, f"found no {wanted} at revision {state.revision}"
         )

@@ -27,7 +27,9 @@ from vard_http._kubernetes.undelete import (
     Plan,
     plan_undelete,
 )
+from vard_http._util.escapes import one_line
 from vard_http._util.formatting import pluralize, summarize_paths
+from vard_http._util.shell import shell_line, shell_word
 from vard_http._vardctl.apis.keyspace import Moment
 from vard_http._vardctl.commands.data.diff import parse_when
 from vard_http._vardctl.commands.kubernetes.deletions import before_deletion, before_uninstall
@@ -131,12 +133,13 @@ def undelete(
     root = find_object(state.objects.values(), kind, name, namespace)
     if root is None:
         hint = f"; {', '.join(state.unknown)} needs --backup" if state.unknown else ""
-        reason = f"found no {kind} {name} at revision {state.revision}{hint}"
+        reason = f"found no {one_line(f'{kind} {name}')} at revision {state.revision}{hint}"
         raise command_error(ExitCode.SERVER_ERROR, reason)
     objects = list(state.objects.values()) if is_namespace else with_dependents(root, state.objects)
     unknown = state.unknown
     left_out = _other_dependents(root, state, objects, stored)
-    export = f"`vardctl kubernetes export {f'-n {scope}' if scope else root} --at {state.revision}`"
+    selected = shell_line(["-n", scope] if scope else [str(root)])
+    export = f"`vardctl kubernetes export {selected} --at {state.revision}`"
 
     def make_plan() -> Plan:
         present = StoredPresent(session.v3, history.prefix)
@@ -200,7 +203,7 @@ def _other_dependents(
             note = "it is encrypted or unreadable, and may be a dependent: if so, undelete it"
         else:
             continue
-        where = f" with --namespace {each.namespace}" if each.namespace else ""
+        where = f" with --namespace {shell_word(each.namespace)}" if each.namespace else ""
         decisions.append(Decision(each, Action.CANNOT, f"{note} by its name{where}"))
     return decisions
 
@@ -217,7 +220,7 @@ def _read_state(
 
 
 def _saving_secrets(namespace: str, revision: int) -> str:
-    options = f"-n {namespace} --at {revision}"
+    options = f"-n {shell_word(namespace)} --at {revision}"
     return (
         "The old Secrets leave the history within minutes, so save them at once: `vardctl"
         f" kubernetes export {options} --show-secrets > FILE`. For an encrypted one, do step 1,"

@@ -1,6 +1,5 @@
 """Saves the volumes that a deletion in progress is about to destroy."""
 
-import shlex
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -8,6 +7,7 @@ from vard_http._kubernetes.editing import with_field
 from vard_http._kubernetes.objects import CLAIMS, NAMESPACES, VOLUMES, Object
 from vard_http._kubernetes.undelete import Put
 from vard_http._util.formatting import pluralize
+from vard_http._util.shell import shell_line, shell_word
 from vard_http._vardctl.commands.kubernetes.options import printable
 from vard_http._vardctl.commands.kubernetes.present import StoredPresent, write
 from vard_http._vardctl.output.console import (
@@ -72,14 +72,14 @@ def steps_after_recreation(present: StoredPresent, namespace: str, revision: int
         "If it is no new installation, undelete one PVC or ConfigMap by its name, and then the"
         f" namespace, both with --at {revision}."
         " To replace it by the old one: 1. Suspend whatever has created it, such as GitOps."
-        f" 2. {save}. 3. Run `kubectl delete namespace {namespace}`. 4. When it is gone, run this"
-        f" again with --at {revision}"
+        f" 2. {save}. 3. Run `kubectl delete namespace {shell_word(namespace)}`. 4. When it is"
+        f" gone, run this again with --at {revision}"
     )
 
 
 def _patch_command(volumes: Iterable[Object]) -> str:
-    names = (printable(volume.name) for volume in volumes)
-    return shlex.join(["kubectl", "patch", "pv", *names, "-p", _PATCH])
+    names = (volume.name for volume in volumes)
+    return shell_line(["kubectl", "patch", "pv", *names, "-p", _PATCH])
 
 
 def _endangered_volumes(present: StoredPresent, namespace: str, only: str) -> Iterator[Object]:

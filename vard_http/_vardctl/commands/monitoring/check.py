@@ -19,6 +19,7 @@ from vard_http._monitoring.diagnosis.metrics import CertificateStatus
 from vard_http._monitoring.diagnosis.poll import observe_cluster
 from vard_http._monitoring.diagnosis.rules import expiry_problems, run_checks
 from vard_http._monitoring.diagnosis.runbooks import runbook
+from vard_http._util.escapes import one_line
 from vard_http._vardctl.apis.probe import run_with_prober
 from vard_http._vardctl.goflags import GoCommand
 from vard_http._vardctl.options import output_option
@@ -65,7 +66,7 @@ def format_findings(findings: Sequence[Finding]) -> Iterator[Text]:
     check_width = max((len(finding.check) for finding in findings), default=0)
     for finding in findings:
         level = "ok" if finding.level is Level.OK else finding.level.name
-        member = f"{finding.member}: " if finding.member else ""
+        member = f"{one_line(finding.member)}: " if finding.member else ""
         margin = f"{level:<4}  {finding.check:<{check_width}}  "
         yield Text.assemble((margin, _LEVEL_STYLES[finding.level]), member, finding.text)
         if finding.advice:

@@ -1,6 +1,5 @@
 """`vardctl du`, which shows what fills the v3 store."""
 
-import shlex
 import sys
 from collections.abc import Iterator
 from typing import Final
@@ -18,6 +17,7 @@ from vard_http._monitoring.reports.messages import (
     UsageReport,
 )
 from vard_http._util.formatting import UNKNOWN, format_size
+from vard_http._util.shell import shell_word
 from vard_http._vardctl.api import v3_only
 from vard_http._vardctl.apis.reports import KEY_COLUMNS, fetch_report, format_name, to_json
 from vard_http._vardctl.options import output_option
@@ -153,4 +153,4 @@ def _deleted_lines(deleted: DeletedKeys) -> Iterator[str]:
     value = b",".join(prefixes).decode(errors="surrogateescape")
     if value.isprintable() and b"," not in deleted.prefix:
         yield "If that is a queue whose keys you will never restore, start the members with"
-        yield f"  --history-exclude={shlex.quote(value)}"
+        yield f"  --history-exclude={shell_word(value)}"

@@ -12,6 +12,7 @@ from rich.text import Text
 from vard_http._monitoring.diagnosis.metrics import ApiMetrics
 from vard_http._monitoring.diagnosis.poll import Observer, Prober
 from vard_http._monitoring.diagnosis.snapshot import ClusterSnapshot, PollFailure, Sample
+from vard_http._util.escapes import one_line
 from vard_http._util.formatting import UNKNOWN, format_rate, format_seconds, format_size
 from vard_http._vardctl.apis.probe import poll_once, run_with_prober
 from vard_http._vardctl.goflags import GO_DURATION
@@ -146,7 +147,7 @@ def format_table(snapshot: ClusterSnapshot) -> Text:
         line.stylize(_ROLE_STYLES.get(role, ""), role_start, role_start + len(role))
         lines.append(line)
     lines += (
-        Text(f"{snapshot.name(member.id)} is {transfer}", style="yellow")
+        Text(f"{one_line(snapshot.name(member.id))} is {transfer}", style="yellow")
         for member in snapshot.members
         if (transfer := snapshot.transfer_to(member.id))
     )
