@@ -14,7 +14,7 @@ from tests.harness.clients.curl import curl, needs_curl
 from tests.harness.clients.v2 import get, value_of, wait_converged, watcher_count, write
 from tests.harness.clients.wire import FORM, Connection, Incoming, request_bytes
 from tests.harness.servers.discovery import new_discovery_url, spawn_discovering
-from tests.harness.servers.processes import Kind, Server, start_server
+from tests.harness.servers.processes import Kind, Server, StartFailed, start_server
 from tests.harness.servers.stable_clusters import stable_cluster
 from tests.harness.servers.v2_proxy import (
     ENDPOINT_FAILED,
@@ -232,3 +232,11 @@ def test_the_proxy_serves_http_2(forwarding: Proxy) -> None:
     assert curl(*request)[:2] == ("2", 404)
     assert curl(*request, "-XPUT", "-dvalue=1")[:2] == ("2", 201)
     assert json.loads(curl(*request)[2])["node"]["value"] == "1"
+
+
+def test_a_member_does_not_start_as_a_readonly_proxy() -> None:
+    with start_server("vard") as server:
+        server.terminate()
+        server.extra_flags += ("--proxy=readonly",)
+        with pytest.raises(StartFailed, match="--proxy would have no effect"):
+            server.start()
