@@ -238,8 +238,12 @@ class LossDetector:
                 return self._decide(reports, (term, index))
 
     def _exclude_too_old(self, reports: Reports) -> None:
-        """Ends the connections with peers that are too old, and admits the others again."""
-        urls = self._too_old - reports.keys() | set(too_old_peers(reports))
+        """Ends the connections with peers that are too old, and admits the others again.
+
+        A URL that is no longer the first of a peer is forgotten, because no report would clear it.
+        """
+        known = {urls[0] for urls in self._replica.known_peer_urls() or self._initial_peers}
+        urls = (self._too_old & known) - reports.keys() | set(too_old_peers(reports))
         if urls == self._too_old:
             return
         self._too_old = urls

@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from tests.harness.clients import v3
 from tests.harness.clients.v2 import value_of, wait_converged, write_with_retry
 from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.membership import members
@@ -117,6 +118,25 @@ def test_a_peer_of_0_12_is_rejected_until_its_upgrade(cluster):
     old.start()
     assert_healthy(cluster.servers)
     assert members(first) == before
+
+
+def test_an_upgraded_peer_is_admitted_although_it_has_got_another_url_meanwhile(cluster):
+    first, second, old = cluster.servers
+    # A member is known by its first URL, and "localhost" sorts after the address.
+    urls = [old.endpoint.peer_url, old.endpoint.peer_url.replace("127.0.0.1", "localhost")]
+    member = int(old.endpoint.member_id, 16)
+    v3.post_v3(first, "cluster/member/update", ID=member, peerURLs=urls[1:])
+    wait_converged(cluster.servers)
+    with imitating_0_12(old):
+        for server in first, second:
+            server.kill()
+            server.spawn()
+            wait_for_log(server, ADVICE)
+        second.wait_ready()
+        first.wait_ready()
+        v3.post_v3(first, "cluster/member/update", ID=member, peerURLs=urls)
+    old.start()
+    assert_healthy(cluster.servers)
 
 
 def test_a_peer_of_0_7_is_rejected_in_both_directions(cluster):
