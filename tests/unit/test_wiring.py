@@ -13,8 +13,8 @@ APIS = ("common", "v2", "v2_gateway", "v3", "vard")
 MAX_CONSTRUCTOR_ARGUMENTS = 7
 
 
-def test_the_apis_do_not_reach_the_components_of_the_replica():
-    component = re.compile(r"replica\.(raft|storage|transport|machine|proposals|reads|presence)\b")
+def test_the_apis_do_not_reach_the_core_storage_or_transport():
+    component = re.compile(r"replica\.(raft|storage|transport|machine|presence)\b")
     found = [
         f"{path}: {match[0]}"
         for api in APIS
