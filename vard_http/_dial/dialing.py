@@ -107,7 +107,10 @@ async def _resolve(host: str, port: int) -> Iterable[_AddressInfo]:
             host = without_zone(host)
     with contextlib.suppress(socket.gaierror):  # An IP address needs no resolver thread.
         return resolve_blocking(host, port, socket.AI_NUMERICHOST)
-    return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    try:
+        return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except RuntimeError:  # Python starts no resolver thread once the main thread has ended.
+        return resolve_blocking(host, port)
 
 
 async def _connect_to_any(addresses: Iterable[_AddressInfo]) -> socket.socket:

@@ -5,9 +5,9 @@
 
 import contextlib
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, ClassVar
 
 from vard_http._util.randomness import secure_rng
 from vard_http.client import errors, keys
@@ -15,6 +15,7 @@ from vard_http.client.model import Node, Result
 from vard_http.client.requests import Call, clean_key
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import Operation, exchange
+from vard_http.client.transport.scheduling import Scheduler
 from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS, BaseWatcher, Resync, Watcher
 
 _INDEX_MISMATCH = re.compile(r"\[\d+ != (?P<current>\d+)\]")
@@ -42,9 +43,14 @@ class KeyApi:
     no response can still be applied after later ones. Only `replace` prevents that.
     """
 
+    _REFRESHES_PER_REQUEST: ClassVar[int] = 1
+
     endpoints: Endpoints
     watched_locks: int = field(default=0, init=False)
     """Counts the client's locks that watch their keys."""
+
+    def __post_init__(self) -> None:
+        self.scheduler = Scheduler(self.endpoints, self._REFRESHES_PER_REQUEST)
 
     def prefix(self, name: str, kind: str = "") -> str:
         """Returns the key prefix of directory `name` below `kind`, such as "/_locks"."""
@@ -57,16 +63,16 @@ class KeyApi:
     def read(self, prefix: str, *, deep: bool = False) -> Operation[tuple[list[Node], int]]:
         """Returns the keys in `prefix` and the current index. `deep` includes subdirectories."""
         try:
-            call = keys.get(prefix, recursive=deep, quorum=True)
+            call = keys.get(prefix, recursive=deep)
             result = yield from exchange(call, self.endpoints)
         except (errors.KeyNotFound, errors.NotDirectory) as missing:
             return [], missing.index
         return [leaf for node in result.node.nodes for leaf in node.leaves()], result.etcd_index
 
-    def get(self, key: str, timeout: float | None = None) -> Operation[Node | None]:
+    def get(self, key: str) -> Operation[Node | None]:
         """Returns a key by a linearizable read, or None if it does not exist."""
         try:
-            return (yield from exchange(keys.get(key, quorum=True), self.endpoints, timeout)).node
+            return (yield from exchange(keys.get(key), self.endpoints)).node
         except (errors.KeyNotFound, errors.NotDirectory):
             return None
 
@@ -103,25 +109,29 @@ class KeyApi:
         """Returns the text that `post` stored in an entry's value."""
         return value.partition(" ")[2]
 
-    def refresh(self, key: str, lease: Lease, timeout: float) -> Operation[int]:
-        """Resets a key's TTL, and returns the index at which it was created. Raises KeyNotFound.
+    def refresh(
+        self, leased: Sequence[tuple[str, Lease]]
+    ) -> Operation[Sequence[int | errors.ClientError]]:
+        """Resets the TTLs of keys, and returns the index at which each was created.
+
+        An error that concerns one key, such as KeyNotFound, is returned in its place, or raised if
+        there is no other key.
 
         A v2 member fixes the time of expiry when it receives a request. So the refresh is
         conditional: one that is applied after a later one would shorten the key's life.
         """
+        ((key, lease),) = leased
         while True:
             call = keys.set(key, None, ttl=lease.ttl, prev_index=lease.key_index, refresh=True)
             try:
-                return (yield from self._set(call.repeatable(), lease, timeout)).created_index
+                return [(yield from self._set(call.repeatable(), lease)).created_index]
             except errors.CompareFailed as error:
                 if not (mismatch := _INDEX_MISMATCH.fullmatch(error.cause)):
                     raise
                 lease.key_index = int(mismatch["current"])
 
-    def _set(
-        self, call: Call[Result], lease: Lease, timeout: float | None = None
-    ) -> Operation[Node]:
-        node = (yield from exchange(call, self.endpoints, timeout)).node
+    def _set(self, call: Call[Result], lease: Lease) -> Operation[Node]:
+        node = (yield from exchange(call, self.endpoints)).node
         lease.key_index = node.modified_index
         return node
 

@@ -13,12 +13,12 @@ Value = str | int | float
 
 
 def get(
-    key: str, *, recursive: bool = False, sorted: bool = False, quorum: bool = False
+    key: str, *, recursive: bool = False, sorted: bool = False, quorum: bool = True
 ) -> Call[Result]:
     """Returns a file's value or a directory's children; `recursive` returns the whole subtree.
 
-    With `quorum` the read is linearizable. Without it, one member serves it locally, and the result
-    may be older than what another member has returned. `sorted` sorts every level by key. Raises
+    The read is linearizable. With `quorum=False`, one member serves it locally, even one that is
+    cut off from the others, and the result may be old. `sorted` sorts every level by key. Raises
     KeyNotFound, NotDirectory, Unauthorized and ClusterUnavailable.
     """
     flags = {"recursive": recursive, "sorted": sorted, "quorum": quorum}

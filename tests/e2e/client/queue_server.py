@@ -50,9 +50,9 @@ class QueueServer:
     scheduled: list[tuple[float, Callable[[], object]]] = field(default_factory=list)
     _polled: str | None = None
 
-    def run(self, operation: Operation[Any]) -> Any:
+    def run(self, operation: Operation[Any], step=None) -> Any:
         """Drives an operation to its end."""
-        return drive(operation, self.respond, self.sleep)
+        return drive(operation, self.respond, self.sleep, step)
 
     def at(self, time: float, callback: Callable[[], object]) -> None:
         self.scheduled.append((time, callback))

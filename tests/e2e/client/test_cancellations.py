@@ -1,4 +1,4 @@
-"""Cancels a lock and an election at each of their requests, and looks for leftover keys.
+"""Cancels a lock, an election and `keep` at each of their requests, and looks for leftover keys.
 
 A cancelled request has its connection to itself, so the cleanup that follows can reach the server
 before it. A proxy makes that happen every time.
@@ -14,7 +14,7 @@ import pytest
 from tests.harness.proxy import Proxy
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http.client import AsyncClient, Client, v3
-from vard_http.client.recipes import queueing
+from vard_http.client.recipes import own_key
 
 pytestmark = pytest.mark.ci
 
@@ -70,6 +70,11 @@ async def use_election(client, name):
         await election.campaign("me")
 
 
+async def use_keep(client, name):
+    async with client.keep(f"/cancelled/{name}/key", "1", ttl=600) as kept:
+        await kept.set("2")
+
+
 async def cancel_at_delay(proxy, coroutine):
     loop = asyncio.get_running_loop()
     task = asyncio.create_task(coroutine)
@@ -91,11 +96,11 @@ async def return_at_delay(proxy, coroutine):
 
 
 @pytest.mark.parametrize("api", CLIENTS)
-@pytest.mark.parametrize("use", [use_lock, use_election])
+@pytest.mark.parametrize("use", [use_lock, use_election, use_keep])
 @pytest.mark.parametrize("interrupt", [cancel_at_delay, return_at_delay])
 def test_no_cancellation_leaves_a_key(server, monkeypatch, api, use, interrupt):
     # On a busy machine, the proxy could otherwise look like a member that hangs.
-    monkeypatch.setattr(queueing, "_IN_FLIGHT_SECONDS", TIMEOUT_SECONDS)
+    monkeypatch.setattr(own_key, "_IN_FLIGHT_SECONDS", TIMEOUT_SECONDS)
     blocking_class, async_class = CLIENTS[api]
     name = f"{use.__name__}-{interrupt.__name__}"
 

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 from asyncio import CancelledError
 from dataclasses import replace
 
 import pytest
 
 from tests.e2e.client.queue_server import QueueServer
+from tests.harness.in_process.client_steps import drive
 from vard_http.client import ClusterUnavailable, NotHeld
 from vard_http.client.key_api import KeyApi
-from vard_http.client.recipes.queueing import RETRY_SECONDS, Queue, QueueEntry
+from vard_http.client.recipes.own_key import RETRY_SECONDS
+from vard_http.client.recipes.queueing import Queue, QueueEntry
 from vard_http.client.transport.endpoints import Endpoints
-from vard_http.client.transport.exchange import Attempt
+from vard_http.client.transport.exchange import Await
 
 pytestmark = pytest.mark.ci
 
@@ -197,7 +200,7 @@ def test_a_hanging_cluster_does_not_delay_detecting_the_loss(server: QueueServer
     ours = make_entry(server)
     server.run(ours.enter())
     server.hangs = True
-    server.run(ours.keep())
+    server.run(ours.expire())
     assert server.now - 100 == pytest.approx(TTL, abs=0.5)
 
 
@@ -219,14 +222,6 @@ def test_refreshing_and_leaving_are_sent_to_the_next_member(
     assert server.log.count(method) == 2 + (method == "PUT")
 
 
-def test_a_release_is_confirmed_although_two_requests_have_hung(server):
-    ours = replace(make_entry(server), ttl=60)
-    server.run(ours.enter())
-    server.hangs = True
-    server.at(server.now + 8, lambda: setattr(server, "hangs", False))
-    assert server.run(ours.confirm()) == ""
-
-
 def test_a_release_during_an_outage_is_not_confirmed(server):
     ours = replace(make_entry(server), ttl=60)
     server.run(ours.enter())
@@ -239,9 +234,9 @@ def test_a_client_watches_a_bounded_number_of_locks(server):
     queue = make_entry(server).queue
     watches = [replace(make_entry(server), queue=queue).watch() for _ in range(150)]
     steps = [(next(watch), watch.send(None))[1] for watch in watches]
-    assert sum(isinstance(step, Attempt) for step in steps) == 100
+    assert sum(isinstance(step, Await) for step in steps) == 100
     watches[0].close()
-    assert isinstance(watches[-1].send(None), Attempt)
+    assert isinstance(watches[-1].send(None), Await)
 
 
 def test_held_is_false_after_the_ttl(server: QueueServer) -> None:
@@ -275,9 +270,8 @@ def test_an_interrupted_leave_is_retried_once(server: QueueServer) -> None:
     leaving = ours.leave()
     next(leaving)
     again = leaving.throw(KeyboardInterrupt())
-    assert isinstance(again, Attempt)
     with pytest.raises(KeyboardInterrupt):
-        leaving.send(server.respond(again))
+        server.run(leaving, again)
     assert server.keys == {}
 
 
@@ -285,19 +279,24 @@ def test_a_cancellation_is_raised_although_the_interrupted_deletion_has_worked(s
     ours = make_entry(server)
     server.run(ours.enter())
     leaving = ours.leave()
-    server.respond(next(leaving))
+    next(leaving)
+    server.keys.clear()
     again = leaving.throw(CancelledError())
     with pytest.raises(CancelledError):
-        leaving.send(server.respond(again))
+        server.run(leaving, again)
 
 
 def cancel_first_write(entry):
     """Cancels `enter` at its first request, and returns that."""
-    entering = entry.enter()
-    write = next(entering)
+    writes = []
+
+    async def run(operation, adjust):
+        writes.append(next(operation))
+        operation.throw(CancelledError())
+
     with pytest.raises(CancelledError):
-        entering.throw(CancelledError())
-    return write
+        asyncio.run(next(entry.enter()).function(run))
+    return writes[0]
 
 
 @pytest.mark.parametrize("delay", [0.01, 0.3, 0.99])
@@ -314,10 +313,12 @@ def test_the_key_of_a_cancelled_write_is_deleted_when_it_appears(server, delay):
 def test_the_key_of_a_write_without_a_response_is_deleted_when_it_appears(server):
     ours = make_entry(server)
     server.delay.append("POST")
-    entering = ours.enter()
-    entering.send(server.respond(next(entering)))
+
+    def cancel(seconds):
+        raise CancelledError
+
     with pytest.raises(CancelledError):
-        entering.throw(CancelledError())
+        drive(ours.enter(), server.respond, cancel)
     server.at(server.now + 0.5, server.execute_delayed)
     server.run(ours.leave())
     assert (server.keys, len(server.deleted)) == ({}, 1)

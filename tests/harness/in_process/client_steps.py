@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 from urllib.parse import parse_qsl
 
 from vard_http.client.model import Response
 from vard_http.client.transport.exchange import (
     Attempt,
+    Await,
     Failure,
     Listen,
     Open,
@@ -69,14 +72,30 @@ def drive(
     operation: Operation[T],
     respond: Callable[[Attempt | Listen], Outcome],
     pause: Callable[[float], None] = lambda seconds: None,
+    step: Step | None = None,
 ) -> T:
-    """Runs an operation, taking each step's outcome from `respond`, and returns its result."""
+    """Runs an operation, taking each step's outcome from `respond`, and returns its result.
+
+    `step` resumes an operation that has started. Concurrent operations run one after the other.
+    """
+
+    async def run(inner, adjust=None):
+        def respond_adjusted(step):
+            return respond(adjust(step) if adjust and isinstance(step, Attempt) else step)
+
+        return drive(inner, respond_adjusted, pause)
+
     try:
-        step = next(operation)
+        step = step or next(operation)
         while True:
             if isinstance(step, Pause):
                 pause(step.seconds)
                 step = operation.send(None)
+            elif isinstance(step, Await):
+                with ThreadPoolExecutor() as thread:  # This thread may run a loop already.
+                    done = thread.submit(asyncio.run, step.function(run))
+                error = done.exception()
+                step = operation.throw(error) if error else operation.send(done.result())
             else:
                 step = operation.send(respond(step))
     except StopIteration as end:

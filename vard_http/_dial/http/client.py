@@ -75,10 +75,13 @@ class HttpClient:
         self.closed_by_server = 0
         """Counts the kept connections that a server has closed, as it does when it restarts."""
 
-    async def send(self, request: Request, timeout: float | None = None) -> Response:
+    async def send(
+        self, request: Request, timeout: float | None = None, connect_timeout: float | None = None
+    ) -> Response:
         """Returns the response as soon as its head has arrived, for which `timeout` is the limit.
 
-        Raises RequestFailed, or ValueError for a request that cannot be encoded.
+        `connect_timeout` replaces the client's. Raises RequestFailed, or ValueError for a request
+        that cannot be encoded.
         """
         self._closed = False
         connection = None
@@ -90,7 +93,7 @@ class HttpClient:
                 while True:
                     if not request.repeatable:
                         await _notice_closed_connections()
-                    connection = await self._acquire(request.origin, server)
+                    connection = await self._acquire(request.origin, server, connect_timeout)
                     try:
                         return await self._exchange(connection, request, head)
                     except OSError as error:
@@ -155,7 +158,7 @@ class HttpClient:
             self._loop = loop
             self._idle = {}
 
-    async def _acquire(self, origin: str, server: SplitResult) -> Connection:
+    async def _acquire(self, origin: str, server: SplitResult, timeout: float | None) -> Connection:
         self._adopt_running_loop()
         pool = self._idle.get(origin, {})
         while pool:
@@ -165,7 +168,7 @@ class HttpClient:
                 return connection
             self.closed_by_server += 1
             connection.abort()
-        async with asyncio.timeout(self._timeouts.connect):
+        async with asyncio.timeout(timeout or self._timeouts.connect):
             connection = await self._connect(origin, self._proxy or server)
             if self._proxy is not None and server.scheme == "https":
                 return await self._tunnel(connection, self._proxy, server)

@@ -8,17 +8,18 @@ from dataclasses import replace
 from typing import Any
 
 from vard_http._util import threads
+from vard_http.client.recipes.own_key import now
 from vard_http.client.recipes.queueing import (
     ELECTIONS,
     LOCKS,
+    PROGRAM_HAS_ENDED,
     Leader,
     LeaderObserver,
     Queue,
     QueueEntry,
-    now,
     owner,
 )
-from vard_http.client.runtime._tasks import BackgroundTasks
+from vard_http.client.runtime._tasks import BackgroundTasks, ExitCleanup
 from vard_http.client.runtime.methods import acquiring_method, operation_method
 from vard_http.client.runtime.streams import stream_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
@@ -64,6 +65,7 @@ class BaseLock(ClientResource):
         self._tasks: BackgroundTasks | None = None
         """They exist from when the lock is acquired until it is released."""
         self._busy = False
+        self._exit_cleanup: ExitCleanup
         self.lost = self._new_event()
         self.reason = ""
 
@@ -128,6 +130,7 @@ class BaseLock(ClientResource):
         self.reason = ""
         entry = replace(self._entry, text=text)  # a new entry, with a new key
         self._entry = entry
+        self._exit_cleanup = ExitCleanup(self._abandon)
         deadline = None if timeout is None else now() + timeout
         try:
             if (yield from entry.enter(deadline)):
@@ -135,25 +138,37 @@ class BaseLock(ClientResource):
                 self._tasks = BackgroundTasks(*map(self._report_loss, guards))
         finally:
             if self._tasks is None:  # it timed out, failed or was interrupted
-                self._busy = False
-                yield from entry.leave()
+                yield from self._leave()
         return self._tasks is not None
 
     def _release(self) -> Operation[None]:
         tasks, self._tasks = self._tasks, None
         if tasks is None:
             return
-        tasks.cancel()
-        entry = self._entry
         if tasks.are_inherited:
             self._busy = False
             return
         try:
-            if not self.lost.is_set() and (reason := (yield from entry.confirm())):
+            if not self.lost.is_set() and (reason := (yield from self._entry.confirm())):
                 self._set_lost(reason)
         finally:
-            self._busy = False
+            tasks.cancel()  # The key is refreshed until now, because the confirmation may be slow.
+            yield from self._leave()
+
+    def _leave(self) -> Operation[None]:
+        entry, exit_cleanup = self._entry, self._exit_cleanup
+        self._busy = False
+        try:
             yield from entry.leave()
+        finally:
+            exit_cleanup.cancel()
+
+    async def _abandon(self) -> None:
+        """Leaves the queue at the program's exit. A daemon thread may still use the lock."""
+        if self._tasks is not None:
+            self._tasks.cancel()
+            self._set_lost(PROGRAM_HAS_ENDED)
+        await self._execute(self._entry.leave())
 
     async def _report_loss(self, guard: Operation[str]) -> None:
         """Runs an operation that returns when the lock is lost, and then ends the others."""

@@ -8,21 +8,26 @@ A key is named after a random token and is created only if it does not exist. A 
 was lost can therefore be repeated without creating a second entry.
 """
 
-import contextlib
 import math
 import os
 import socket
-from asyncio import CancelledError
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import TypeVar
 
-from vard_http._util import system
 from vard_http.client import errors
-from vard_http.client._error_texts import ErrorText
 from vard_http.client.key_api import KeyApi, Lease
 from vard_http.client.model import Node
-from vard_http.client.transport.exchange import Operation, Pause
+from vard_http.client.recipes.own_key import (
+    REFRESHES_PER_TTL,
+    RETRY_SECONDS,
+    OwnKey,
+    is_temporary,
+    now,
+)
+from vard_http.client.transport.exchange import Operation, Pause, awaiting
+from vard_http.client.transport.scheduling import with_timeout
 from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS
 
 T = TypeVar("T")
@@ -31,33 +36,19 @@ LOCKS = "/_locks"
 ELECTIONS = "/_elections"
 """In v2, these hidden directories hold the queues by default."""
 
-RETRY_SECONDS = 0.2
-REFRESHES_PER_TTL = 3
-"""A key is refreshed after a third of its TTL, which leaves two thirds for retries."""
-
-_MIN_REFRESH_TIMEOUT_SECONDS = 0.05
-
 _WATCH_DELAY_SECONDS = 0.1
 """A holder watches its key only after this long, so that a brief hold needs no new connection."""
 
 _MAX_WATCHED_LOCKS = 100
 """Each watch takes a connection. A client's further locks are checked only by their refreshes."""
 
-_MIN_CONFIRM_ATTEMPTS = 3
-"""Behind a load balancer, an attempt can spend the whole timeout on a member that hangs."""
-
-_IN_FLIGHT_SECONDS = 1.0
-"""A member that works has put a write into its log this long after it was sent."""
-
 _CLOCK_CHECK_INTERVAL_SECONDS = 1.0
-"""Timers stand still during a suspend, so a holder reads the clock at least this often."""
+"""Timers stand still during a suspend, so a holder reads the clock at least this often.
+
+For a client with many locks that would cost too much, and their refreshes notice the suspend."""
 
 KEY_IS_GONE = "its key was deleted, or has expired"
-
-
-def now() -> float:
-    """Returns the seconds on a clock that, like the server's TTLs, runs during a suspend."""
-    return system.seconds_since_boot()
+PROGRAM_HAS_ENDED = "the program has ended"
 
 
 def owner() -> str:
@@ -105,15 +96,11 @@ def retry_while_unavailable(
         except errors.OutcomeUnknown:  # a ClusterUnavailable, but not safe to repeat
             raise
         except errors.ClientError as error:
-            if not _is_temporary(error):
+            if not is_temporary(error):
                 raise
             if deadline is not None and clock() >= deadline:
                 return None
             yield Pause(RETRY_SECONDS)
-
-
-def _is_temporary(error: errors.ClientError) -> bool:
-    return isinstance(error, errors.ClusterUnavailable) or ErrorText.OVERLOADED.matches(error)
 
 
 @dataclass
@@ -134,13 +121,10 @@ class QueueEntry:
     clock: Callable[[], float] = now
 
     def __post_init__(self) -> None:
-        self._lease = Lease(self.ttl)
-        self._key = f"{self.queue.entry_prefix or self.queue.prefix}{self._lease.id:x}"
-        self._posted = False
-        self._in_flight_until = -math.inf
-        """Until then, a write that got no response may still create the key."""
+        lease = Lease(self.ttl)
+        name = f"{self.queue.entry_prefix or self.queue.prefix}{lease.id:x}"
+        self._key = OwnKey(self.queue.space, name, lease, self.timeout, self.clock)
         self._lost = False
-        self._refreshed_at = 0.0
         self._created_index = 0
         self._listed_index = 0
         self._first: Node | None = None
@@ -148,7 +132,7 @@ class QueueEntry:
     @property
     def held(self) -> bool:
         """Returns whether this entry is first in the queue, judged without sending a request."""
-        return self._first is not None and not self._lost and self.clock() < self._valid_until
+        return self._first is not None and not self._lost and self.clock() < self._key.valid_until
 
     @property
     def first(self) -> Node:
@@ -162,12 +146,13 @@ class QueueEntry:
 
         Raises EtcdError, and ClusterUnavailable if no member responds to the first request.
         """
-        suffix = f"/{self._lease.id:x}"
-        # Only a refresh moves this on. Posting again may find a key or a lease that is older.
-        self._refreshed_at = self.clock()
+        suffix = f"/{self._key.lease.id:x}"
+        read = partial(self._key.ask, self.queue.read)
         yield from self._post()
         while True:
-            listing = yield from retry_while_unavailable(self.queue.read, deadline, self.clock)
+            listing = yield from retry_while_unavailable(read, deadline, self.clock)
+            if self._key.is_removed:
+                raise errors.NotHeld(PROGRAM_HAS_ENDED)
             if listing is None:
                 return False
             entries, self._listed_index = listing
@@ -184,16 +169,16 @@ class QueueEntry:
     def keep(self) -> Operation[str]:
         """Refreshes the key until it is lost, and returns the reason."""
         while True:
-            yield Pause(max(self._refresh_due - self.clock(), 0.0))
+            yield Pause(max(self._key.refresh_due - self.clock(), 0.0))
             try:
-                refreshed = yield from self._refresh(self._valid_until - self.clock())
+                refreshed = yield from self._refresh(None)
             except errors.ClientError as error:
                 self._lost = True
                 return str(error)
             if self._lost:
                 return KEY_IS_GONE
             if not refreshed:
-                if self.clock() >= self._valid_until:
+                if self.clock() >= self._key.valid_until:
                     return self._expiry_reason
                 yield Pause(RETRY_SECONDS)
 
@@ -202,10 +187,12 @@ class QueueEntry:
         key_api = self.queue.space
         yield Pause(_WATCH_DELAY_SECONDS)
         while key_api.watched_locks >= _MAX_WATCHED_LOCKS:
-            yield Pause(self.ttl / REFRESHES_PER_TTL)
+            yield Pause(self.ttl)
         key_api.watched_locks += 1
         try:
-            return (yield from self._watch_key())
+            # A member that is only slow keeps the watch. `keep` notices one that hangs.
+            adjust = partial(with_timeout, max(self.ttl, self.timeout))
+            return (yield from awaiting(lambda run: run(self._watch_key(), adjust)))
         finally:
             key_api.watched_locks -= 1
 
@@ -214,7 +201,7 @@ class QueueEntry:
         index = self._listed_index
         while True:
             try:
-                changed = yield from key_api.change(key_api.watch(self._key, index))
+                changed = yield from key_api.change(key_api.watch(self._key.name, index))
                 if changed is not None and changed.value is None:
                     return KEY_IS_GONE
                 entries, index = yield from self.queue.read()
@@ -228,68 +215,38 @@ class QueueEntry:
 
         `keep` can notice that too late, while it waits for a response.
         """
-        while (seconds := self._valid_until - self.clock()) > 0:
-            yield Pause(min(seconds, _CLOCK_CHECK_INTERVAL_SECONDS))
+        while (seconds := self._key.valid_until - self.clock()) > 0:
+            has_many_locks = self.queue.space.watched_locks >= _MAX_WATCHED_LOCKS
+            yield Pause(seconds if has_many_locks else min(seconds, _CLOCK_CHECK_INTERVAL_SECONDS))
         return self._expiry_reason
 
     def confirm(self) -> Operation[str]:
         """Returns "" if the key has been first until now, and otherwise why that is not certain."""
         deadline = self.clock() + self.timeout
-        attempts = 0
         while True:
-            attempts += 1
             try:
-                node = yield from self.queue.space.get(self._key, self._request_timeout())
+                node = yield from self._get(self._key.name)
             except errors.ClientError as error:
-                is_overdue = attempts >= _MIN_CONFIRM_ATTEMPTS and self.clock() >= deadline
-                if is_overdue or self.clock() >= self._valid_until or not _is_temporary(error):
+                if self.clock() >= min(deadline, self._key.valid_until) or not is_temporary(error):
                     return f"no member could confirm that it was held to the end: {error}"
                 yield Pause(RETRY_SECONDS)
             else:
                 return "" if node is not None and self._is_ours(node) else KEY_IS_GONE
 
     def leave(self) -> Operation[None]:
-        """Deletes the key. If that fails, the key expires with its TTL.
-
-        Other contenders are waiting for the deletion, so it is repeated once if it is interrupted.
-        """
+        """Deletes the key. If that fails, the key expires with its TTL."""
         self._first = None
-        if not self._posted:
-            return
-        with contextlib.suppress(errors.ClientError):
-            try:
-                yield from self._remove()
-            except (GeneratorExit, errors.ClientError):
-                raise
-            except BaseException:  # Ctrl-C or a cancellation
-                with contextlib.suppress(errors.ClientError):
-                    yield from self._remove()
-                raise
+        yield from self._key.remove()
 
-    def _remove(self) -> Operation[None]:
-        """Deletes the key, and tries again while a write that is in flight may yet create it.
-
-        The deletion takes another connection, so it can arrive before that write. This concerns
-        only v2: in v3, a write fails once its lease is revoked.
-        """
-        while True:
-            is_last_attempt = self.clock() >= self._in_flight_until
-            try:
-                return (yield from self.queue.space.remove(self._key, self._lease))
-            except errors.KeyNotFound:
-                if is_last_attempt:
-                    return
-            yield Pause(RETRY_SECONDS)
+    def _get(self, key: str) -> Operation[Node | None]:
+        return self._key.ask(partial(self.queue.space.get, key))
 
     def _post(self) -> Operation[None]:
         """Creates the key. If the response is lost, the next listing shows whether it exists."""
-        self._posted = True
+        key = self._key
         try:
-            yield from self.queue.space.post(self._key, self.text, self._lease)
-        except (errors.OutcomeUnknown, CancelledError) as error:
-            self._in_flight_until = self.clock() + _IN_FLIGHT_SECONDS
-            if isinstance(error, CancelledError):
-                raise
+            yield from key.write(partial(self.queue.space.post, key.name, self.text, key.lease))
+        except errors.OutcomeUnknown:
             yield Pause(RETRY_SECONDS)
 
     def _take_turn(
@@ -300,13 +257,15 @@ class QueueEntry:
         self._lost = False
         if position > 0:
             yield from self._wait_for(entries[position - 1], deadline)
-        elif self.clock() < self._refresh_due or (yield from self._refresh()):
+        elif self.clock() < self._key.refresh_due or (
+            yield from self._refresh(self._key.timing.limit)
+        ):
             # An overdue key is refreshed first, so that the lock does not start out expiring.
             self._first = entries[0]
         return self._first is not None
 
     def _is_ours(self, node: Node) -> bool:
-        return node.key == self._key and node.created_index == self._created_index
+        return node.key == self._key.name and node.created_index == self._created_index
 
     def _wait_for(self, predecessor: Node, deadline: float | None) -> Operation[None]:
         """Waits until the preceding entry changes or ours is lost, and keeps refreshing ours.
@@ -318,60 +277,41 @@ class QueueEntry:
         end = math.inf if deadline is None else deadline
         read_due = self.clock() + LEADER_CHECK_INTERVAL_SECONDS
         while not self._lost and (current := self.clock()) < end:
-            if current >= self._refresh_due:
-                if not (yield from self._refresh()):
+            if current >= self._key.refresh_due:
+                if not (yield from self._refresh(self._key.timing.limit)):
                     yield Pause(RETRY_SECONDS)
             elif current >= read_due:
                 read_due = current + LEADER_CHECK_INTERVAL_SECONDS
                 if (yield from self._is_gone(predecessor)):
                     return
             else:
-                seconds = min(self._refresh_due, end, read_due) - current
+                seconds = min(self._key.refresh_due, end, read_due) - current
                 if (yield from self.queue.space.has_changed(watch, seconds)):
                     return
 
     def _is_gone(self, entry: Node) -> Operation[bool]:
         """Returns whether a read shows that the entry has left its place in the queue."""
         try:
-            node = yield from self.queue.space.get(entry.key, self._request_timeout())
+            node = yield from self._get(entry.key)
         except errors.ClientError:
             return False
         return node is None or node.created_index != entry.created_index
 
     @property
-    def _valid_until(self) -> float:
-        """Returns the time until which the key exists, unless another client deletes it.
-
-        We count the TTL from sending a request and the server from receiving it, so this is safe.
-        """
-        return self._refreshed_at + self.ttl
-
-    @property
-    def _refresh_due(self) -> float:
-        return self._refreshed_at + self.ttl / REFRESHES_PER_TTL
-
-    @property
     def _expiry_reason(self) -> str:
         return f"no refresh succeeded for {self.ttl} s"
 
-    def _request_timeout(self, within: float = math.inf) -> float:
-        """Returns a timeout that gives every endpoint its try within half the TTL, and `within`."""
-        count = len(self.queue.space.endpoints.urls)
-        timeout = min(self.timeout, self.ttl / 2 / count, within / count)
-        return max(timeout, _MIN_REFRESH_TIMEOUT_SECONDS)
-
-    def _refresh(self, within: float = math.inf) -> Operation[bool]:
+    def _refresh(self, within: float | None) -> Operation[bool]:
         """Resets the key's TTL. Returns False if no member could do so, or if the key is gone."""
-        timeout = self._request_timeout(within)
-        sent_at = self.clock()
         try:
-            created_index = yield from self.queue.space.refresh(self._key, self._lease, timeout)
+            created_index = yield from self._key.refresh(within)
         except errors.KeyNotFound:
             self._lost = True
             return False
-        except (errors.ClusterUnavailable, errors.RaftInternal):
-            return False
-        self._refreshed_at = sent_at
+        except errors.ClientError as error:
+            if is_temporary(error) or isinstance(error, errors.RaftInternal):
+                return False
+            raise
         self._lost = created_index != self._created_index
         return not self._lost
 

@@ -2,8 +2,9 @@
 
 import asyncio
 import os
-from collections.abc import Coroutine
-from typing import Any
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
+from contextlib import suppress
+from typing import Any, ClassVar
 
 
 class BackgroundTasks:
@@ -26,3 +27,37 @@ class BackgroundTasks:
         if not self.are_inherited:
             for task in self.tasks:
                 task.cancel()
+
+
+class ExitCleanup:
+    """Awaits `cleanup` when the running loop ends, unless it is cancelled before.
+
+    It is a suspended async generator. `asyncio.run` closes those after all tasks have ended, so a
+    lock is not released while a task that holds it still runs its own cleanup.
+    """
+
+    _pending: ClassVar[set["ExitCleanup"]] = set()
+    """The loop refers to its generators only weakly."""
+
+    def __init__(self, cleanup: Callable[[], Awaitable[None]]) -> None:
+        self._generator = self._wait_for_exit(cleanup)
+        self._pending.add(self)
+        self._advance()
+
+    def cancel(self) -> None:
+        if self in self._pending:
+            self._pending.remove(self)
+            self._advance()
+
+    def _advance(self) -> None:
+        with suppress(StopIteration, StopAsyncIteration):
+            self._generator.asend(None).send(None)
+
+    async def _wait_for_exit(
+        self, cleanup: Callable[[], Awaitable[None]]
+    ) -> AsyncGenerator[None, None]:
+        try:
+            yield
+        except GeneratorExit:
+            self._pending.remove(self)
+            await cleanup()

@@ -8,6 +8,7 @@ event loop in a background thread, which the whole process shares, and waits for
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import os
 import queue
@@ -17,7 +18,7 @@ from typing import Any, Self, TypeVar
 
 from vard_http._util import threads
 from vard_http.client.key_api import KeyApi
-from vard_http.client.transport.connections import Connections, Executor, run_operation
+from vard_http.client.transport.connections import Connections, Executor
 from vard_http.client.transport.exchange import Operation
 
 T = TypeVar("T")
@@ -51,6 +52,13 @@ def _background_loop() -> asyncio.AbstractEventLoop:
 def _run_and_close(loop: asyncio.AbstractEventLoop) -> None:
     loop.run_forever()
     loop.close()
+
+
+@atexit.register
+def _clean_up_at_exit() -> None:
+    """Runs each `ExitCleanup` of the background loop, as `asyncio.run` does for its loop."""
+    if (loop := _loops.get(os.getpid())) is not None:
+        wait_for(loop.shutdown_asyncgens())
 
 
 def wait_for(
@@ -107,8 +115,7 @@ class ClientResource:
         self._key_api: KeyApi = client._key_api
 
     async def _execute(self, operation: Operation[T]) -> T:
-        with contextlib.closing(Executor(self._connections)) as executor:
-            return await run_operation(operation, executor)
+        return await Executor(self._connections).run(operation)
 
     async def _begin(self) -> None:
         """Runs when the `with` block is entered."""

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import ssl
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass, replace
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar, cast
 from urllib.parse import urlsplit
 
 from vard_http._dial import http
@@ -20,6 +22,7 @@ from vard_http.client.transport._cluster_guard import ClusterGuard
 from vard_http.client.transport.exchange import (
     Abandon,
     Attempt,
+    Await,
     Failure,
     Listen,
     Open,
@@ -111,11 +114,7 @@ class Connections:
         """The endpoints at which the last request that has ended got a response."""
         self._grpc_endpoints: set[str] = set()
         self._transcoder: Transcoder | None = None
-        self._http = http.HttpClient(
-            self._tls_context,
-            http.Timeouts(connect=self.connect_timeout),
-            unix_socket=self.unix_socket,
-        )
+        self._http = http.HttpClient(self._tls_context, unix_socket=self.unix_socket)
 
     @property
     def closed_by_server(self) -> int:
@@ -178,14 +177,16 @@ class Connections:
         """Uses gRPC for v3 once the endpoint's JSON gateway has rejected the certificate."""
         request = _http_request(attempt, self.authorization)
         timeout = self.timeout_for(attempt)
+        connect_timeout = attempt.connect_timeout or self.connect_timeout
         # gRPC has no path prefixes, so the target of a mounted API does not match.
         can_use_grpc = request.target.startswith("/v3/") and not attempt.request.json_only
         if not (can_use_grpc and attempt.endpoint in self._grpc_endpoints):
-            response = IncomingResponse(await self._http.send(request, timeout))
+            response = IncomingResponse(await self._http.send(request, timeout, connect_timeout))
             if not (can_use_grpc and await response.rejects_common_name(timeout)):
                 return response
             self._grpc_endpoints.add(attempt.endpoint)
-        return IncomingResponse(await self._current_transcoder().send(request, timeout))
+        transcoder = self._current_transcoder()
+        return IncomingResponse(await transcoder.send(request, timeout, connect_timeout))
 
     def _current_transcoder(self) -> Transcoder:
         """Replaces that of another event loop, which may be that of a fork's parent."""
@@ -193,7 +194,7 @@ class Connections:
         from vard_http.client.transport.transcoding import Transcoder
 
         if self._transcoder is None or self._transcoder.loop is not asyncio.get_running_loop():
-            self._transcoder = Transcoder(self._tls_context(), self.connect_timeout)
+            self._transcoder = Transcoder(self._tls_context())
         return self._transcoder
 
     def _tls_context(self) -> ssl.SSLContext:
@@ -210,8 +211,11 @@ class Connections:
 class Executor:
     """Performs the I/O for the steps of one operation at a time (see exchange.py)."""
 
-    def __init__(self, connections: Connections) -> None:
+    def __init__(
+        self, connections: Connections, adjust: Callable[[Attempt], Attempt] | None = None
+    ) -> None:
         self._connections = connections
+        self._adjust = adjust
         self._long_poll: IncomingResponse | None = None
         self._streamed = False
         self._secondary: Executor | None = None
@@ -219,17 +223,26 @@ class Executor:
     async def perform(self, step: Step) -> Outcome:
         """Sends a request, waits on the open long poll, or sleeps, and returns the outcome."""
         if isinstance(step, Attempt):
-            return await self._attempt(step)
+            return await self._attempt(self._adjust(step) if self._adjust else step)
+        if isinstance(step, Await):
+            return cast(Outcome, await step.function(self.run))
         if isinstance(step, Listen):
             return await self._listen(step.seconds)
         if isinstance(step, Secondary):
-            self._secondary = self._secondary or Executor(self._connections)
+            self._secondary = self._secondary or Executor(self._connections, self._adjust)
             return await self._secondary.perform(step.step)
         if isinstance(step, Abandon):
             self._abandon_long_poll()
         else:
             await asyncio.sleep(step.seconds)
         return None
+
+    async def run(
+        self, operation: Operation[T], adjust: Callable[[Attempt], Attempt] | None = None
+    ) -> T:
+        """Runs another operation, with an executor of its own, and returns its result."""
+        with closing(Executor(self._connections, adjust or self._adjust)) as executor:
+            return await run_operation(operation, executor)
 
     def close(self) -> None:
         """Abandons the open long polls, if there are any."""
@@ -284,12 +297,26 @@ async def run_operation(operation: Operation[T], executor: Executor, step: Step 
             try:
                 outcome = await executor.perform(step)
             except BaseException as error:
-                cleanup_step = operation.throw(error)
-                return await asyncio.shield(run_operation(operation, executor, cleanup_step))
-            step = operation.send(outcome)
+                step = operation.throw(error)
+                if not isinstance(error, Exception):
+                    return await _clean_up(operation, executor, step)
+            else:
+                step = operation.send(outcome)
     except StopIteration as end:
         result: T = end.value
         return result
+
+
+async def _clean_up(operation: Operation[T], executor: Executor, step: Step) -> T:
+    """Resumes an interrupted operation in a task, which a cancellation of the caller leaves."""
+    task = asyncio.create_task(run_operation(operation, executor, step))
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        # At its end, asyncio.run cancels all tasks, even one that has yet to start.
+        if task.cancelled() and inspect.getgeneratorstate(operation) == inspect.GEN_SUSPENDED:
+            return await run_operation(operation, executor, step)
+        raise
 
 
 def _http_request(attempt: Attempt, authorization: str | None) -> http.Request:

@@ -7,11 +7,11 @@ steps for both the blocking and the async client, and tests supply outcomes dire
 
 import math
 from asyncio import CancelledError
-from collections.abc import Generator
+from collections.abc import Awaitable, Callable, Coroutine, Generator
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from http import HTTPStatus
-from typing import TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeVar, cast
 from urllib.parse import urljoin, urlsplit
 
 from vard_http.client._error_texts import REJECTED_BEFORE_PROPOSAL, ErrorText
@@ -28,9 +28,10 @@ class Attempt:
     """The step that sends `request` to `endpoint`.
 
     `timeout` limits the wait for the response headers, in seconds; None means the client's timeout.
-    Credentials are sent only if the endpoint is `trusted`. With `probe_first`, the request is sent
-    only after the endpoint has responded to another one, because a process that hangs still accepts
-    connections, and a write that was sent to it could not fail over.
+    `connect_timeout` does the same for the connection. Credentials are sent only if the endpoint is
+    `trusted`. With `probe_first`, the request is sent only after the endpoint has responded to
+    another one, because a process that hangs still accepts connections, and a write that was sent
+    to it could not fail over.
     """
 
     endpoint: str
@@ -38,6 +39,7 @@ class Attempt:
     timeout: float | None = None
     trusted: bool = True
     probe_first: bool = False
+    connect_timeout: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +93,22 @@ class Secondary:
     step: "Step"
 
 
-Step: TypeAlias = Attempt | Listen | Pause | Abandon | Secondary
+class Runner(Protocol):
+    """Runs an operation beside others. `adjust` may change each of its attempts."""
+
+    def __call__(
+        self, operation: "Operation[T]", adjust: Callable[[Attempt], Attempt] | None = None
+    ) -> Coroutine[Any, Any, T]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Await:
+    """The step that awaits `function`, which runs operations concurrently. See `awaiting`."""
+
+    function: Callable[[Runner], Awaitable[Any]]
+
+
+Step: TypeAlias = Attempt | Listen | Pause | Abandon | Secondary | Await
 Outcome: TypeAlias = Response | Failure | Open | None
 """An Outcome is the result of a step. That of a Pause or an Abandon is None."""
 
@@ -119,6 +136,11 @@ _MAX_REDIRECTS = 5
 """Allows one redirect to a cleaned path, one to another member, and a margin."""
 
 _REDIRECT_STATUSES = (301, 302, 307, 308)
+
+
+def awaiting(function: Callable[[Runner], Awaitable[T]]) -> Operation[T]:
+    """Returns the result of `function`, or raises its error."""
+    return cast(T, (yield Await(function)))
 
 
 def is_member_failure(response: Response) -> bool:

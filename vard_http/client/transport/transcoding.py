@@ -102,22 +102,25 @@ class Transcoder:
     It has a pool of channels, which belong to the event loop in which it was created.
     """
 
-    def __init__(self, tls: ssl.SSLContext, connect_timeout: float) -> None:
+    def __init__(self, tls: ssl.SSLContext) -> None:
         self.loop = asyncio.get_running_loop()
-        self._settings = ChannelSettings(
-            tls=tls, dial_seconds=connect_timeout, keepalive_seconds=None
-        )
+        self._tls = tls
         self._idle: dict[str, dict[Channel, asyncio.TimerHandle]] = {}
         self._closed = False
 
-    async def send(self, request: http.Request, timeout: float) -> TranscodedResponse:
+    async def send(
+        self, request: http.Request, timeout: float, connect_timeout: float
+    ) -> TranscodedResponse:
         """Returns the response once its first message has arrived. Raises RequestFailed."""
         method, messages = _parse(request)
+        settings = ChannelSettings(
+            tls=self._tls, dial_seconds=connect_timeout, keepalive_seconds=None
+        )
         sent_before = False
         while True:
             pooled = await self._take_idle(request.origin)
             try:
-                channel = pooled or await Channel.open(request.origin, self._settings)
+                channel = pooled or await Channel.open(request.origin, settings)
                 return await self._call(channel, request, method, messages, timeout)
             except TimeoutError as error:
                 raise http.RequestFailed(describe_error(error), sent=True) from error

@@ -3,11 +3,20 @@
 from __future__ import annotations
 
 from base64 import b64decode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
-from vard_http.client.requests import Call
-from vard_http.client.v3.messages import NOT_FOUND, Refused, rpc_call
+from vard_http.client.errors import InvalidAnswer
+from vard_http.client.model import Response
+from vard_http.client.requests import JSON, Call, Request
+from vard_http.client.v3.messages import (
+    NOT_FOUND,
+    Refused,
+    read_response,
+    read_stream_message,
+    rpc_call,
+)
 
 
 class LeaseStatus(NamedTuple):
@@ -32,6 +41,27 @@ def keep_alive(lease: int) -> Call[int]:
         return ttl
 
     return rpc_call("lease/keepalive", {"ID": lease}).returning(read)
+
+
+def keep_all_alive(leases: Sequence[int]) -> Call[dict[int, int]]:
+    """Renews leases on one stream, and returns their TTLs, with 0 for a lease that has ended.
+
+    Some may be missing, because etcd stops reading an HTTP/1 request when its response begins.
+    """
+
+    def read(response: Response) -> dict[int, int]:
+        read_response(response)  # raises the error of a stream that has failed from its start
+        ttls = {}
+        for line in response.body.splitlines():
+            with suppress(Refused, InvalidAnswer):  # The next stream begins with that lease.
+                result = read_stream_message(line)
+                ttls[int(result.get("ID", 0))] = max(int(result.get("TTL", 0)), 0)
+        if ttls.keys().isdisjoint(leases):
+            raise InvalidAnswer("the response is not about the leases that were renewed")
+        return ttls
+
+    body = "".join(f'{{"ID":{lease}}}\n' for lease in leases).encode()
+    return Call(Request("POST", "/v3/lease/keepalive", body, JSON, repeatable=True), read)
 
 
 def time_to_live(lease: int, *, keys: bool = False) -> Call[LeaseStatus | None]:

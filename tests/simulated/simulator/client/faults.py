@@ -33,6 +33,15 @@ async def delay_requests(scene, host, rng):
     network.set_lag(links, 0)
 
 
+async def slow_responses(scene, host, rng):
+    """Every request succeeds, but all members' responses take a part of the TTL."""
+    network = scene.world.system.network
+    links = [(each.address, side.address) for each in scene.hosts for side in scene.client_side]
+    network.set_lag(links, scene.plan.ttl * scene.plan.slow_percent * SECOND // 100)
+    await asyncio.sleep(rng.uniform(1, 2) * scene.plan.ttl)
+    network.set_lag(links, 0)
+
+
 async def hang_member(scene, host, rng):
     """It lasts longer than the client's timeout."""
     if host.process:
@@ -105,6 +114,7 @@ BRIEF = (
     pause_application,
     replace_cluster,
     *map(_of_members, _OF_MEMBERS),
+    slow_responses,
 )
 
 

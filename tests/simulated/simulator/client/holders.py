@@ -1,10 +1,12 @@
 """Applications that contend for a lock, and compare `held` and `lost` with the history."""
 
 import asyncio
+import contextlib
 
 from tests.simulated.simulator.client.application import Application
 
 LOCK = "/locks/job/"
+CROWD = "/crowd"
 
 NOTICE_SECONDS = 0.5
 """Without faults, a holder learns within this time that the operator has deleted its key."""
@@ -88,10 +90,51 @@ class Contender(Application):
         def check_release():
             if lock.lost.is_set():
                 self.count("lock lost")
-                has_cause = not self.scene.plan.is_calm or key in self.scene.taken_until
+                has_cause = not self.scene.plan.spares_locks or key in self.scene.taken_until
                 self.require(has_cause, "losses_are_reported", f"needless: {lock.reason}")
             else:
                 details = f"{key} was lost at {lost_at}, and released without `lost`"
                 self.require(lost_at is None, "losses_are_reported", details)
 
         return check_release
+
+
+class Crowd(Application):
+    """Holds many locks, elections and kept keys with one client, for the whole run."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self._held = set()
+        self._losses = []
+
+    async def work(self):
+        async with asyncio.TaskGroup() as group:
+            for number in range(self.scene.plan.crowd_size):
+                group.create_task(self._hold(number))
+
+    async def _hold(self, number):
+        ttl = self.scene.plan.ttl
+        while True:
+            with contextlib.suppress(*self.failures):
+                if number % 10 == 0:
+                    async with self.client.keep(f"{CROWD}/kept{number}", "", ttl=ttl):
+                        await asyncio.Event().wait()
+                make = self.client.election if number % 10 == 1 else self.client.lock
+                async with make(str(number), ttl=ttl, prefix=CROWD) as lock:
+                    if not lock.held:
+                        await lock.campaign(self.name)
+                    self._held.add(number)
+                    await lock.lost.wait()
+                    self._held.remove(number)
+                    self._losses.append(f"{number}: {lock.reason}")
+            await asyncio.sleep(1)
+
+    def has_recovered(self, since):
+        return len(self._held) == self.scene.plan.crowd_size * 9 // 10
+
+    def sample(self):
+        if not self.scene.plan.spares_locks:
+            return
+        self.require(not self._losses, "holders_outlast_slowness", self._losses[:3])
+        kept = [key for key, _ in self.scene.history.deletions if key.startswith(f"{CROWD}/kept")]
+        self.require(not kept, "holders_outlast_slowness", f"{kept} have expired")

@@ -17,9 +17,13 @@ NUMBERS = {
     "lasting": tuple(range(len(faults.LASTING))),
     "conflicts": (1,),  # If set, v3's writers draw numbers in transactions.
     "last_release": (0,),  # If set, the client is that of the last release.
+    "slow_percent": (10, 20, 40),  # A slow response takes this share of the TTL.
+    "crowd_size": (120,),
 }
 
 APPLICATIONS = ("writer", "watcher", "quiet_watcher", "mirror", "contender", "keeper")
+COSTLY_APPLICATIONS = ("crowd",)
+"""A run has these only if its profile names them."""
 
 
 class Plan:
@@ -33,7 +37,8 @@ class Plan:
         named = {name for name, _, value in words if not value}
         fixed = {name: int(value) for name, _, value in words if value}
         by_name = {fault.__name__: fault for fault in faults.BRIEF}
-        if unknown := (named - {*by_name, *APPLICATIONS, "calm"}) | (fixed.keys() - NUMBERS.keys()):
+        known = (*APPLICATIONS, *COSTLY_APPLICATIONS)
+        if unknown := (named - {*by_name, *known, "calm"}) | (fixed.keys() - NUMBERS.keys()):
             raise ValueError(f"the profile has unknown choices: {', '.join(sorted(unknown))}")
         rng = Random(f"{seed} client plan")
         for name, values in NUMBERS.items():
@@ -47,8 +52,13 @@ class Plan:
         if self.is_calm:
             self.faults = []
             self.lasting_fault = faults.none
-        chosen = [name for name in APPLICATIONS if name in named] or rng.sample(APPLICATIONS, 3)
+        chosen = [name for name in known if name in named] or rng.sample(APPLICATIONS, 3)
         self.applications = list(dict.fromkeys(["writer", *chosen]))
+
+    @property
+    def spares_locks(self):
+        """Returns whether no fault is a reason to lose a lock or a kept key."""
+        return set(self.faults) <= {faults.slow_responses} and self.lasting_fault is faults.none
 
     def __str__(self):
         numbers = [f"{name}={getattr(self, name)}" for name in NUMBERS]

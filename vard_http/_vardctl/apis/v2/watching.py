@@ -17,7 +17,8 @@ from vard_http.client import (
     Unauthorized,
 )
 from vard_http.client.model import error_from_response
-from vard_http.client.recipes.queueing import now, retry_while_unavailable
+from vard_http.client.recipes.own_key import now
+from vard_http.client.recipes.queueing import retry_while_unavailable
 from vard_http.client.requests import Call, Request, get_request
 from vard_http.client.runtime.streams import Watch
 from vard_http.client.transport.exchange import Open, Operation, exchange

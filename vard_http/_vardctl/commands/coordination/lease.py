@@ -23,7 +23,7 @@ from vard_http._vardctl.output.console import (
 from vard_http._vardctl.output.formatting import encode_field, format_table
 from vard_http._vardctl.session import Session, pass_session
 from vard_http.client import ClusterUnavailable, v3
-from vard_http.client.recipes.queueing import REFRESHES_PER_TTL, RETRY_SECONDS
+from vard_http.client.recipes.own_key import REFRESHES_PER_TTL, RETRY_SECONDS
 from vard_http.client.v3.messages import PERMISSION_DENIED
 
 _HEADER: Final = ("LEASE", "TIME LEFT", "GRANTED", "KEYS")
