@@ -66,6 +66,7 @@ nav:
       - Going back to etcd: guides/hand-back.md
       - Kubernetes: guides/kubernetes.md
       - Undo in Kubernetes: guides/kubernetes-undo.md
+      - curl and shell scripts: guides/shell.md
       - Python client: guides/python-client.md
       - Embedding and pytest: guides/embedding.md
   - Reference:
