@@ -5,6 +5,7 @@ pytest loads it in every run, so the server is imported only when a test uses a 
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Iterator, Sequence
 from importlib.machinery import ModuleSpec, PathFinder
@@ -13,15 +14,21 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
+    from vard_http.client import Client, v3
     from vard_http.embed import Cluster, Server
 
 __all__ = [
     "etcd",
+    "etcd_client",
     "etcd_cluster",
+    "etcd_environment",
     "etcd_server",
+    "etcd_v3_client",
     "pytest_configure",
     "pytest_load_initial_conftests",
 ]
+
+_SERVER_FIXTURES = ("etcd_cluster", "etcd", "etcd_server")
 
 
 class _PlainImporter:
@@ -81,6 +88,44 @@ def etcd_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
     with Cluster(**_marked_settings(request)) as cluster:
         yield cluster
+
+
+@pytest.fixture
+def etcd_client(request: pytest.FixtureRequest) -> Iterator[Client]:
+    """Returns a v2 client of the test's server or cluster."""
+    from vard_http.client import Client
+
+    with Client(_endpoints(request)) as client:
+        yield client
+
+
+@pytest.fixture
+def etcd_v3_client(request: pytest.FixtureRequest) -> Iterator[v3.Client]:
+    """Returns a v3 client of the test's server or cluster."""
+    from vard_http.client import v3
+
+    with v3.Client(_endpoints(request)) as client:
+        yield client
+
+
+@pytest.fixture
+def etcd_environment(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Sets ETCDCTL_ENDPOINTS to the test's server or cluster, also for child processes.
+
+    It unsets the other variables of etcdctl and vardctl, which could name the developer's own
+    cluster. Only the choice of the API stays.
+    """
+    for name in list(os.environ):
+        if name.startswith(("ETCDCTL_", "VARDCTL_", "VARD_CLUSTER")) and not name.endswith("_API"):
+            monkeypatch.delenv(name)
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", ",".join(_endpoints(request)))
+
+
+def _endpoints(request: pytest.FixtureRequest) -> list[str]:
+    """Returns the endpoints of the server fixture that the test uses, by default `etcd`."""
+    used = (name for name in _SERVER_FIXTURES if name in request.fixturenames)
+    endpoints: list[str] = request.getfixturevalue(next(used, "etcd")).endpoints
+    return endpoints
 
 
 def _marked_settings(request: pytest.FixtureRequest) -> dict[str, Any]:

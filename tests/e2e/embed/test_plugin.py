@@ -122,3 +122,15 @@ def test_ctrl_c_leaves_nothing_behind(start_pytest, temporary):
 def test_an_unused_plugin_does_not_import_the_server(start_pytest):
     output, _ = start_pytest(IMPORTS_NOTHING).communicate(timeout=TIMEOUT_SECONDS)
     assert " 1 passed in " in output, output
+
+
+def test_the_clients_and_the_environment_lead_to_the_tests_server(
+    etcd_server, etcd_client, etcd_v3_client, monkeypatch, request
+):
+    monkeypatch.setenv("VARDCTL_CONTEXT", "production")
+    request.getfixturevalue("etcd_environment")
+    for api in ("v2", "v3"):
+        command = [sys.executable, "-m", "vard_http._vardctl", "set", f"--{api}", "/api", api]
+        subprocess.run(command, check=True, timeout=TIMEOUT_SECONDS)
+    assert (etcd_client.get("/api").node.value, etcd_v3_client.get("/api").text) == ("v2", "v3")
+    assert os.environ["ETCDCTL_ENDPOINTS"] == etcd_server.endpoint

@@ -78,7 +78,7 @@ def test_the_installed_server_and_client_store_a_key(commands: Path) -> None:
 
 
 def test_the_embedding_examples_pass_with_the_installed_plugin(commands, tmp_path):
-    assert "\n3 passed in " in run_embedding_examples(commands, tmp_path)
+    assert "\n4 passed in " in run_embedding_examples(commands, tmp_path)
 
 
 TYPED_PROGRAM = """
