@@ -892,6 +892,15 @@ def test_a_member_starts_without_a_quorum():
         wait_until(lambda: "all 2 members are healthy" in check())
 
 
+def test_a_deployment_has_no_backups(tmp_path):
+    deployed = {"initial_advertise_peer_urls": "http://node1.test:2380"}
+    with Server(**deployed) as server:
+        Drill([server], tmp_path).finds("backup.none")
+    for settings in ({}, {**deployed, "backup_dir": tmp_path / "backups"}):
+        with Server(**settings) as server:
+            assert "backup.none" not in Drill([server], tmp_path).findings()
+
+
 @pytest.mark.ci
 def test_each_alert_and_each_finding_has_a_test():
     templates = tomllib.loads(Path(rules.__file__).with_name("findings.toml").read_text())

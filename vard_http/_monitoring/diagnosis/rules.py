@@ -4,6 +4,7 @@ The rules cover consensus, membership, requests and hosts. findings.toml has the
 """
 
 import math
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
@@ -95,6 +96,8 @@ _DISK_WARN_FACTOR: Final = 4
 BACKUP_OVERDUE_INTERVALS: Final = 2
 BACKUP_OVERDUE_MARGIN_SECONDS: Final = 10
 """A scheduled backup is overdue after this many intervals, plus the margin for very short ones."""
+
+_LOCAL_PLAIN_URL: Final = re.compile(r"unix:|http://(localhost|127\.[\d.]+|\[::1\])(:|$)")
 
 BACKUP_BEHIND_SECONDS: Final = 10
 """A continuous backup promises to lose no more than this."""
@@ -650,6 +653,8 @@ def expiry_problems(certificates: Iterable[CertificateStatus], holder: str) -> I
 
 def check_backups(observation: Observation) -> Iterator[Finding]:
     """Checks that each member with --backup-dir has a recent backup, and that none is failing."""
+    if _is_deployment_without_backups(observation.after):
+        yield make_finding("backup", "none")
     for name, metrics in observation.after.named_metrics():
         if metrics.backup is not None:
             yield _backup_finding(metrics.backup, name)
@@ -657,6 +662,20 @@ def check_backups(observation: Observation) -> Iterator[Finding]:
                 yield make_finding("backup", "limited", name, count=metrics.backup.limited_to)
             if metrics.backup.foreign_files:
                 yield make_finding("backup", "foreign", name, count=metrics.backup.foreign_files)
+
+
+def _is_deployment_without_backups(cluster: ClusterSnapshot) -> bool:
+    """Returns whether no member writes backups, although the cluster is not just a local trial.
+
+    A member that does not respond may write them. etcd cannot, and a standby is itself a copy.
+    """
+    members = [metrics for _, metrics in cluster.named_metrics()]
+    if len(members) < len(cluster.members):
+        return False
+    if any(each.backup or each.standby or not each.apis for each in members):
+        return False
+    urls = [url for member in cluster.members for url in (*member.client_urls, *member.peer_urls)]
+    return not all(map(_LOCAL_PLAIN_URL.match, urls))
 
 
 def _backup_finding(status: BackupStatus, name: str) -> Finding:
