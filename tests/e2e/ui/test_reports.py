@@ -26,6 +26,7 @@ from tests.harness.servers.processes import Server, start_server
 from vard_http import embed
 from vard_http._listener.fairness.queues import ClientId
 from vard_http._listener.fairness.scheduler import FairScheduler
+from vard_http.client import Client
 
 MARKUP = "<img src=x onerror=window.hacked=1>"
 FLOODED = "/registry/events/noisy/"
@@ -88,6 +89,22 @@ def test_slow_requests_and_watchers_are_listed(server: Server, page: Page) -> No
         page.get_by_role("link", name="Watchers").click()
         watcher = records(page, "Watchers").filter(has_text="observer")
         expect(watcher).to_contain_text(re.compile(r"/w/\*.*up to date"))
+
+
+def test_storage_shows_what_fills_v2(server: Server, page: Page) -> None:
+    with Client(server.endpoint.client_url) as client:
+        client.set("/shop/cache/big", "x" * (100 << 10))
+        client.set("/shop/colour", "red")
+        client.set("/other/big", "x" * (50 << 10))
+    page.get_by_role("tab", name="Storage").click()
+    page.locator("#view-storage").get_by_role("button", name="v2", exact=True).click()
+    expect(tile(page, "Keys")).to_have_text("3")
+    cells = records(page, "Usage by prefix").first.get_by_role("cell")
+    expect(cells).to_have_text(["shop/", "2", "100 KiB"])
+    page.get_by_role("group", name="Bytes by prefix").get_by_role("link", name="shop/").click()
+    expect(tile(page, "Keys")).to_have_text("2")
+    records(page, "Largest keys").first.get_by_role("link").click()
+    expect(page).to_have_url(re.compile("#keys/shop/cache/big$"))
 
 
 def test_the_treemap_and_the_tree_lead_to_the_largest_key(page: Page) -> None:

@@ -60,7 +60,7 @@ new Overview($("view-cluster"), cluster, topClients.element);
 // These views load their data only between `open(path)` and `close()`.
 const reports = {
   traffic: new Traffic($("view-traffic"), apis),
-  storage: new Storage($("view-storage"), apis.v3),
+  storage: new Storage($("view-storage"), apis),
   locks: new Locks($("view-locks"), apis.v3),
 };
 const allKeysWatch = new Watch(apis.v3);

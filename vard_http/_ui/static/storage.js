@@ -1,4 +1,4 @@
-// The Storage view, which shows what fills the v3 database: the keys as a
+// The Storage view, which shows what fills either API's store: the keys as a
 // tree split at "/", the same as a treemap, and the largest keys.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
@@ -8,6 +8,7 @@ import { Table, panel, withBar } from "./table.js";
 import { escapeBytes, toFragment } from "./text.js";
 import { Tiles } from "./tiles.js";
 import { Treemap } from "./treemap.js";
+import { v2Usage } from "./usage.js";
 
 // Three levels reach from the top to Kubernetes' resource types, such as /registry/pods/.
 const DEPTH = 3;
@@ -17,7 +18,8 @@ const MAX_LARGEST_KEYS = 10;
 const DOMINANT_SHARE = 0.9;
 
 const weightOf = (usage) => usage.bytes + usage.old_bytes;
-const storageLink = (prefix) => (prefix ? `#storage/${toFragment(prefix)}` : "#storage");
+// A v3 prefix is escaped as one segment, so it cannot be taken for this.
+const V2_PATH = "/v2/";
 
 // Converts a node of the server's report. The children that it omitted become one last child.
 function toNode(usage, isRest = false) {
@@ -44,11 +46,11 @@ const rowsBelow = (parent, level = 0) =>
     ...(node.expanded ? rowsBelow(node, level + 1) : []),
   ]);
 
-// Storage is the view that shows the usage below one prefix. A report reads every key with the
+// ApiStorage shows one API's usage below a prefix. A report reads every key with the
 // prefix, so it is loaded only on demand.
-export class Storage {
-  constructor(root, v3) {
-    Object.assign(this, { v3, prefix: "", root: null, active: false });
+class ApiStorage {
+  constructor(api, v3) {
+    Object.assign(this, { api, v3, prefix: "", root: null, active: false });
     this.crumbs = h("nav", { class: "crumbs", "aria-label": "Prefix", tabindex: "-1" });
     this.status = h("span", { class: "dim", role: "status" });
     this.browse = h("a", {}, "Browse these keys");
@@ -58,7 +60,8 @@ export class Storage {
     this.tree = this.#createTree();
     this.largest = this.#createLargest();
     const legend = h("span", { class: "dim" }, "hatched: old revisions, which compaction frees");
-    this.picture = panel("What fills the v3 database", legend, this.treemap.element);
+    const title = `What fills the ${api.name} database`;
+    this.picture = panel(title, api.isV2 ? null : legend, this.treemap.element);
     this.body = h(
       "div",
       { class: "stack", hidden: true },
@@ -68,14 +71,35 @@ export class Storage {
       panel("Largest keys", null, this.largest.element),
     );
     const refresh = h("button", { onclick: () => this.#load() }, "Refresh");
-    root.append(
-      h("div", { class: "toolbar" }, this.crumbs, this.status, refresh),
+    const button = (name, hash) =>
+      h(
+        "button",
+        { "aria-pressed": String(name === api.name), onclick: () => (location.hash = hash) },
+        name,
+      );
+    const apis = h(
+      "div",
+      { class: "group apis", role: "group", "aria-label": "API" },
+      button("v2", `#storage${V2_PATH}`),
+      button("v3", "#storage/"),
+    );
+    this.elements = [
+      h("div", { class: "toolbar" }, apis, this.crumbs, this.status, refresh),
       this.problem,
       this.body,
-    );
+    ];
     v3.cluster.addEventListener("credentials", () => {
       if (this.active) this.#load();
     });
+  }
+
+  #ifV3(...columns) {
+    return this.api.isV2 ? [] : columns;
+  }
+
+  #storageLink(prefix) {
+    if (this.api.isV2) return `#storage${V2_PATH}${toFragment(prefix.slice(1))}`;
+    return prefix ? `#storage/${toFragment(prefix)}` : "#storage";
   }
 
   #createTree() {
@@ -85,8 +109,10 @@ export class Storage {
       [
         { name: "Prefix", kind: "wide", cell: (row) => this.#describeRow(row) },
         number("Keys", (node) => integer(node.keys)),
-        number("Live", (node) => bytes(node.bytes)),
-        number("Old revisions", (node) => bytes(node.old_bytes)),
+        ...this.#ifV3(
+          number("Live", (node) => bytes(node.bytes)),
+          number("Old revisions", (node) => bytes(node.old_bytes)),
+        ),
         number("Total", (node) =>
           withBar(bytes(weightOf(node)), weightOf(node) / (weightOf(this.root) || 1)),
         ),
@@ -96,25 +122,26 @@ export class Storage {
   }
 
   #createLargest() {
-    const link = (key) => h("a", { class: "key", href: this.v3.link(key) }, escapeBytes(key));
+    const link = (key) => h("a", { class: "key", href: this.api.link(key) }, escapeBytes(key));
     return new Table(
       "Largest keys",
       [
         { name: "Key", kind: "wide", cell: ({ key }) => link(atob(key)) },
-        { name: "Object", kind: "wide", cell: ({ object }) => object?.summary ?? "" },
+        ...this.#ifV3({ name: "Object", kind: "wide", cell: ({ object }) => object?.summary ?? "" }),
         { name: "Live", kind: "number", cell: (usage) => bytes(usage.bytes) },
-        { name: "Old revisions", kind: "number", cell: (usage) => bytes(usage.old_bytes) },
+        ...this.#ifV3({
+          name: "Old revisions",
+          kind: "number",
+          cell: (usage) => bytes(usage.old_bytes),
+        }),
       ],
       ({ key }) => key,
     );
   }
 
-  // Shows the prefix that `path`, the rest of the URL fragment, names.
-  open(path) {
+  open(prefix) {
     this.active = true;
-    this.prefix = this.v3.linked(path);
-    // The link that led here is about to be replaced, which would lose the keyboard focus.
-    if (document.activeElement.closest("#view-storage a")) this.crumbs.focus();
+    this.prefix = prefix;
     this.#drawCrumbs();
     this.#load();
   }
@@ -125,8 +152,9 @@ export class Storage {
   }
 
   #read(prefix, depth, largest) {
-    const query = { prefix: btoa(prefix), depth, limit: MAX_CHILDREN, largest };
-    return this.v3.report("usage", query, this.loading.signal);
+    const query = { depth, limit: MAX_CHILDREN, largest };
+    if (this.api.isV2) return v2Usage(this.api, prefix, query);
+    return this.v3.report("usage", { prefix: btoa(prefix), ...query }, this.loading.signal);
   }
 
   async #load() {
@@ -135,7 +163,9 @@ export class Storage {
     setText(this.status, "counting…");
     try {
       await this.v3.cluster.ready;
-      if (!signal.aborted) this.#show(await this.#read(this.prefix, DEPTH, MAX_LARGEST_KEYS));
+      if (signal.aborted) return;
+      const report = await this.#read(this.prefix, DEPTH, MAX_LARGEST_KEYS);
+      if (!signal.aborted) this.#show(report);
     } catch (error) {
       if (signal.aborted) return;
       this.body.hidden = true;
@@ -144,31 +174,33 @@ export class Storage {
     }
   }
 
-  #show({ root, largest, size, quota, partial, history_since: since }) {
+  #show({ root, largest, size, quota, partial, omission, history_since: since }) {
     this.root = toNode(root);
     expandDominant(this.root);
     this.body.hidden = false;
     this.picture.hidden = !weightOf(root);
-    this.browse.href = this.v3.prefixLink(this.prefix);
+    this.browse.href = this.api.prefixLink(this.api.isV2 ? this.prefix.slice(0, -1) || "/" : this.prefix);
     setText(this.status, `as of ${clock(Date.now())}`);
-    setProblem(this.problem, partial ? "Only the keys that you may read are counted." : "");
+    setProblem(this.problem, partial ? "Only the keys that you may read are counted." : omission ?? "");
     this.tiles.set("Keys", integer(root.keys));
     this.tiles.set("Live", bytes(root.bytes));
+    this.largest.update(largest, "There are no keys.");
+    this.#drawTree();
+    if (this.api.isV2) return;
     this.tiles.set("Old revisions", bytes(root.old_bytes), plural(root.old_revisions, "revision"));
     const reach = since ? `since ${new Date(1000 * since).toLocaleString("sv-SE")}; ` : "";
     this.tiles.set("Key history", bytes(root.history_bytes), `${reach}not in the quota`);
     this.tiles.set("Whole database", bytes(size), quota ? `of ${bytes(quota)}` : "");
-    this.largest.update(largest, "There are no keys.");
-    this.#drawTree();
   }
 
   #drawCrumbs() {
-    const names = this.prefix.match(/[^/]*\/|[^/]+/g) ?? [];
-    const links = ["All v3 keys", ...names.map((name) => escapeBytes(name))].map((text, at) =>
+    const top = this.api.isV2 ? "/" : "";
+    const names = this.prefix.slice(top.length).match(/[^/]*\/|[^/]+/g) ?? [];
+    const links = [`All ${this.api.name} keys`, ...names.map((name) => escapeBytes(name))].map((text, at) =>
       h(
         "a",
         {
-          href: storageLink(names.slice(0, at).join("")),
+          href: this.#storageLink(top + names.slice(0, at).join("")),
           "aria-current": at === names.length ? "page" : null,
         },
         text,
@@ -202,7 +234,7 @@ export class Storage {
 
   #linkTo({ prefix, is_key: isKey, isRest }) {
     if (isRest) return null;
-    return isKey ? this.v3.link(prefix) : storageLink(prefix);
+    return isKey ? this.api.link(prefix) : this.#storageLink(prefix);
   }
 
   #describeRow({ node, parent, level }) {
@@ -241,5 +273,32 @@ export class Storage {
     node.expanded = !node.expanded;
     this.#drawTree();
     row.querySelector("button").focus();
+  }
+}
+
+// Storage is the view that shows the usage of the API which the URL fragment names.
+export class Storage {
+  constructor(root, { v2, v3 }) {
+    Object.assign(this, { root, v2: new ApiStorage(v2, v3), v3: new ApiStorage(v3, v3) });
+  }
+
+  // Shows the prefix that `path`, the rest of the URL fragment, names.
+  open(path) {
+    const isV2 = path.startsWith(V2_PATH);
+    const prefix = this.v3.api.linked(isV2 ? path.slice(V2_PATH.length - 1) : path);
+    const view = isV2 ? this.v2 : this.v3;
+    // The link that led here is about to be replaced, which would lose the keyboard focus.
+    const hadFocus = document.activeElement.closest("#view-storage a, #view-storage .apis");
+    if (view !== this.shown) {
+      this.close();
+      this.shown = view;
+      this.root.replaceChildren(...view.elements);
+    }
+    if (hadFocus) view.crumbs.focus();
+    view.open(isV2 ? `/${prefix}` : prefix);
+  }
+
+  close() {
+    this.shown?.close();
   }
 }

@@ -9,7 +9,7 @@ import { forEachNode, line, listed, requirePermission } from "./transfer.js";
 const USE_UNDELETE =
   "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners, addresses and volumes.";
 const TOO_SHORT = "the history does not go back that far";
-const EMPTY = "only `vardctl undo` brings back a directory without keys";
+const EMPTY = "only `vardctl undo --v2` brings back a directory without keys";
 
 // Returns a sentence for each way in which the history may be incomplete.
 function gapsOf(api, { expired, deletions_start: deletionsStart }) {
