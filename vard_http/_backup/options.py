@@ -2,8 +2,10 @@
 
 import functools
 import getpass
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -82,8 +84,15 @@ def ignored_option(*names: str, **settings: Any) -> Callable[[CommandFunction], 
 
 
 def check_arguments(arguments: Sequence[str]) -> None:
-    """Raises UsageError for an invisible character. It quotes nothing, because of passwords."""
-    for number, argument in enumerate(arguments, 1):
+    """Raises UsageError for an empty value or an invisible character.
+
+    An empty value usually comes from an unset variable. Only names of options are quoted, because
+    of passwords.
+    """
+    for number, (previous, argument) in enumerate(pairwise(("", *arguments)), 1):
+        if not argument or re.fullmatch("--[^=]+=", argument):
+            option = argument[:-1] or (previous if re.fullmatch("--[^=]+", previous) else "")
+            raise click.UsageError(f"{option or f'argument {number}'} is empty")
         if character := describe_invisible(argument):
             raise click.UsageError(f"argument {number} has {character}")
 

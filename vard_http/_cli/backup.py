@@ -5,7 +5,6 @@ import sys
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final
 
 import click
 import msgspec
@@ -43,9 +42,9 @@ from vard_http._command_line.spellings import connection_option
 from vard_http._config.identity import format_id
 from vard_http._migration.online import import_online
 from vard_http._util import terminal
+from vard_http._vardctl.main import session_for
+from vard_http._vardctl.output.console import CommandError
 from vard_http.client import Client
-
-_DEFAULT_ENDPOINT: Final = "http://127.0.0.1:2379"
 
 
 @click.command("backup")
@@ -54,8 +53,9 @@ _DEFAULT_ENDPOINT: Final = "http://127.0.0.1:2379"
     "endpoints",
     "endpoint",
     metavar="URL,...",
-    help=f"Client URLs. The first that works sends the backup (default: {_DEFAULT_ENDPOINT}).",
+    help="Client URLs. The first that works sends the backup (default: those of vardctl).",
 )
+@click.option("--context", metavar="NAME", help="Use this context of vardctl.")
 @click.option(
     "--data-dir",
     type=options.parse_path,
@@ -81,6 +81,7 @@ def backup(
     file: str,
     recipient_keys: Sequence[str],
     endpoint: str | None,
+    context: str | None,
     data_dir: Path | None,
     reset_root: bool,
     connection: ConnectionOptions,
@@ -88,11 +89,11 @@ def backup(
     """Write a consistent backup of all of a member's data to FILE.
 
     FILE may be s3://BUCKET/KEY. In a directory, or below s3://BUCKET/PREFIX/, it gets a new name.
+    The cluster is the one that vardctl would use, with its variables and contexts.
     """
-    if endpoint == "" and data_dir is None:  # The default may be a member of another cluster.
-        raise click.UsageError("--endpoints is empty")
-    if endpoint and data_dir:
-        raise click.UsageError("--endpoints is not allowed with --data-dir")
+    if (endpoint or context) and data_dir:
+        flag = "--endpoints" if endpoint else "--context"
+        raise click.UsageError(f"{flag} is not allowed with --data-dir")
     recipients = Recipients(recipient_keys)
     address = file_address(file, recipients)
     save = partial(save_backup, address, recipients)
@@ -110,11 +111,30 @@ def backup(
         parts = archive.write_archive(content.header, content.chunks())
         saved = save(parts)
     else:
-        urls = (endpoint or _DEFAULT_ENDPOINT).split(",")
-        client = connection.make_client(Client, urls, connection.read_login())
-        saved = download_backup(client, save)
+        saved = download_backup(_connect(endpoint, context, connection), save)
     print_status(str(saved))
     return saved.to_json()
+
+
+def _connect(endpoints: str | None, context: str | None, connection: ConnectionOptions) -> Client:
+    """Returns the client that vardctl would have with these options. Raises TransferError."""
+    login = connection.read_login()
+    values = {
+        "endpoints": endpoints,
+        "context": context,
+        "user": login and f"{login.name}:{login.password}",
+        "password": connection.password,
+        "cacert": connection.ca_file,
+        "cert": connection.cert_file,
+        "key": connection.key_file or connection.cert_file,
+        "insecure-skip-tls-verify": not connection.verifies_server,
+        "timeout": f"{options.REQUEST_TIMEOUT_SECONDS}s",
+        "total-timeout": "1h",
+    }
+    try:
+        return session_for([f"--{name}={value}" for name, value in values.items() if value]).client
+    except CommandError as error:
+        raise TransferError(str(error).removeprefix("Error:  ")) from error
 
 
 @click.command("salvage")

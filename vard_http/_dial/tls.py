@@ -17,13 +17,15 @@ class Tls:
     """Names the PEM files of a client.
 
     `ca` verifies the servers; with None the system's authorities do. `cert` and `key` identify the
-    client. `verify=False` accepts any server, and therefore also a man in the middle.
+    client. `verify=False` accepts any server, and therefore also a man in the middle. With
+    `server_name`, a server's certificate must be valid for that name instead of the URL's host.
     """
 
     ca: Path | None = None
     cert: Path | None = None
     key: Path | None = None
     verify: bool = True
+    server_name: str | None = None
 
     def context(self) -> ssl.SSLContext:
         """Loads the files into an SSLContext.
@@ -34,6 +36,7 @@ class Tls:
         if self.key is not None and self.cert is None:
             raise ValueError("a private key requires its certificate")
         context = ClientContext()
+        context.server_name = self.server_name
         certificate = b"" if self.cert is None else load_key_pair(context, self.cert, self.key)
         context.files = OwnFiles(os.fspath(self.cert or ""), os.fspath(self.ca or ""), certificate)
         bundle = None if self.ca is None else pathlib.Path(self.ca).read_bytes()

@@ -68,6 +68,8 @@ class ClientContext(ssl.SSLContext):
     sslobject_class: type[ssl.SSLObject] = _VerifiedObject
     sslsocket_class = _VerifiedSocket
     files = UNKNOWN_FILES
+    server_name: str | None = None
+    """If it is set, a certificate must be valid for this name instead of the host's."""
 
     check_hostname = True
     """Hides the inherited property, and controls `verify_peer` instead of OpenSSL's check."""
@@ -80,7 +82,7 @@ class ClientContext(ssl.SSLContext):
 
     def verify_peer(self, session: Session) -> None:
         """Raises SSLCertVerificationError unless the certificate is valid for the server's name."""
-        host = session.server_hostname or ""
+        host = self.server_name or session.server_hostname or ""
         certificate = session.getpeercert() or {}
         by_common_name = self.hostname_checks_common_name
         if not self.check_hostname or is_valid_for(

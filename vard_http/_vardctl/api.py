@@ -57,13 +57,18 @@ v3_only = api_flag(V3, "Has no effect: this command always uses the v3 API.")
 
 def pass_backend(v2: Callable[[Session], object], v3: Callable[[Session], object]) -> Decorator:
     """Declares `--v2` and `--v3`, and passes the chosen backend as the first argument."""
+    return pass_from_session(lambda session: session.select(v2, v3)(session))
+
+
+def pass_from_session(build: Callable[[Session], object]) -> Decorator:
+    """Declares `--v2` and `--v3`, and passes what `build` returns as the first argument."""
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(function)
         def call(*arguments: Any, **options: Any) -> Any:
             session = click.get_current_context().find_object(Session)
             assert session is not None
-            return function(session.select(v2, v3)(session), *arguments, **options)
+            return function(build(session), *arguments, **options)
 
         return api_flags(call)
 

@@ -2,6 +2,7 @@
 
 import json  # orjson rejects the surrogates in file names that are not UTF-8
 import os
+from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Final
@@ -97,9 +98,6 @@ def resolve_options(ctx: click.Context) -> Options:
     """
     sources = {option: ctx.get_parameter_source(option) for option in ctx.params}
     name = ctx.params["context"]
-    if not name and sources["context"] is ParameterSource.COMMANDLINE:  # as from an unset variable
-        reason = "--context is empty; give a name, or leave it out for the default context"
-        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     contexts = Contexts.read()
     if not name and {sources["endpoints"], sources["discovery_srv"]} == {ParameterSource.DEFAULT}:
         name = contexts.in_use
@@ -110,11 +108,25 @@ def resolve_options(ctx: click.Context) -> Options:
         for option, value in saved.items()
         if sources[option] is not ParameterSource.COMMANDLINE
     }
+    if _names_endpoints_first(sources, has_context=bool(name)):
+        overrides["discovery_srv"] = ""
     if api := flagged_api(ctx):
         overrides["api"] = api
     if ctx.params["json"]:
         overrides["output"] = "json"
     return Options(**{**ctx.params, **overrides})
+
+
+def _names_endpoints_first(
+    sources: Mapping[str, ParameterSource | None], *, has_context: bool
+) -> bool:
+    """Returns whether the endpoints come from a source that wins over that of the SRV domain."""
+    if sources["discovery_srv"] is ParameterSource.COMMANDLINE:
+        return False
+    if sources["endpoints"] is ParameterSource.COMMANDLINE:
+        return True
+    has_own_variable = any(map(os.environ.get, ("VARDCTL_ENDPOINTS", "VARD_CLUSTER")))
+    return has_own_variable and not (has_context or os.environ.get("VARDCTL_DISCOVERY_SRV"))
 
 
 def _warn_of_variables(in_use: str) -> None:
@@ -150,6 +162,8 @@ def save(session: Session, name: str) -> None:
 
     The password is not saved; commands prompt for it.
     """
+    if not name:
+        raise command_error(ExitCode.BAD_ARGUMENTS, "NAME is empty")
     options = session.options
     if "@" in options.endpoints:  # The message must not repeat the password.
         reason = "an endpoint cannot have a user or password; remove them, and give --user NAME"
@@ -171,15 +185,15 @@ def save(session: Session, name: str) -> None:
 
 
 @context.command("use")
-@click.argument("name", default="")
-def use(name: str) -> None:
+@click.argument("name", required=False)
+def use(name: str | None) -> None:
     """Make NAME the default context. Without NAME, clear the default."""
     contexts = Contexts.read()
-    if name:
+    if name is not None:
         contexts.find(name)
-    contexts.in_use = name
+    contexts.in_use = name or ""
     contexts.write()
-    _warn_of_variables(name)
+    _warn_of_variables(contexts.in_use)
 
 
 @context.command("list")

@@ -6,6 +6,7 @@ from typing import Final
 import click
 
 from vard_http._vardctl.goflags import GoCommand
+from vard_http._vardctl.output.console import ExitCode, command_error
 
 _FORMATS: Final = ("simple", "extended", "json", "table")
 
@@ -13,7 +14,8 @@ _FORMATS: Final = ("simple", "extended", "json", "table")
 def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[str], list[str]]:
     """Returns the global options, and the command with everything else.
 
-    A command's own option of the same name wins, and nothing after `--` is moved.
+    A command's own option of the same name wins, and nothing after `--` is moved. Raises
+    CommandError for an option whose value is empty.
     """
     command = ctx.command
     global_options = _options_of(command, ctx)
@@ -34,7 +36,7 @@ def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[
             else:
                 break
             continue
-        name, equals, _ = word.lstrip("-").partition("=")
+        name, equals, attached = word.lstrip("-").partition("=")
         following = remaining[0] if remaining else None
         own = _options_of(command, ctx).get(name)
         if name == "w" and (equals or following in _FORMATS):  # `status` has a -w without a value
@@ -44,6 +46,9 @@ def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[
         if option and not equals and following is not None and _takes(command, option, following):
             words.append(remaining.pop(0))
         is_value = after_key == [word, *remaining] and _is_value(command, ctx, following)
+        is_empty = words[1:] == [""] or (equals and not attached)
+        if option and is_empty and (own or not is_value):
+            _reject_empty(option, word.removesuffix("="))
         if command is ctx.command:
             moved += words
         elif own or is_value or option is None or not option.expose_value:
@@ -53,6 +58,17 @@ def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[
         else:
             moved += words
     return moved, kept + remaining
+
+
+def _reject_empty(option: click.Option, spelling: str) -> None:
+    """Raises CommandError, unless an empty string is a value of the option like any other.
+
+    It usually comes from an unset variable, and must not act as if the option were left out.
+    """
+    if option.metavar != "VALUE" and not option.is_flag:
+        raise command_error(
+            ExitCode.BAD_ARGUMENTS, f"{spelling} is empty; give a value, or leave it out"
+        )
 
 
 def _options_of(command: click.Command, ctx: click.Context) -> dict[str, click.Option]:

@@ -133,7 +133,11 @@ GO_DURATION = GoValue("duration", parse_seconds)
 def _translate_args(command: GoCommand, ctx: click.Context, remaining: list[str]) -> list[str]:
     """Rewrites Go-style arguments for click. Raises ValueError with Go's message."""
     options = [param for param in command.get_params(ctx) if isinstance(param, click.Option)]
-    known = {name.lstrip("-"): (name, option) for option in options for name in option.opts}
+    known = {
+        name.lstrip("-"): (name, option)
+        for option in options
+        for name in (*option.opts, *option.secondary_opts)
+    }
     value_flags: list[str] = []
     boolean_flags: dict[str, bool] = {}
     used_names: dict[click.Option, str] = {}
@@ -160,12 +164,16 @@ def _translate_args(command: GoCommand, ctx: click.Context, remaining: list[str]
         if name not in known:
             raise ValueError(f"flag provided but not defined: -{name}")
         spelling, option = known[name]
-        if used_names.setdefault(option, name) != name:
+        if used_names.setdefault(option, name) != name and not option.secondary_opts:
             long_name = option.opts[0].lstrip("-")
             alias = option.opts[1].lstrip("-")
             raise ValueError(f"Cannot use two forms of the same flag: {alias} {long_name}")
         if option.is_flag:
-            boolean_flags[spelling] = not equals or _parse_boolean_flag(name, value)
+            is_set = not equals or _parse_boolean_flag(name, value)
+            if option.secondary_opts and not is_set:  # `--quorum=false` is `--no-quorum`.
+                opposite = option.secondary_opts if spelling in option.opts else option.opts
+                spelling, is_set = opposite[0], True
+            boolean_flags[spelling] = is_set
             continue
         if not equals:
             if not remaining:

@@ -299,7 +299,7 @@ def _print_version(ctx: click.Context, _parameter: click.Parameter, given: bool)
     type=click.Path(),
     metavar="FILE",
     default=Options.cert_file,
-    envvar=["VARDCTL_CERT_FILE", "ETCDCTL_CERT_FILE", "ETCDCTL_CERT"],
+    envvar=["VARDCTL_CERT_FILE", "ETCDCTL_CERT", "ETCDCTL_CERT_FILE"],
     help="TLS client certificate.",
 )
 @option_with_kept(
@@ -309,7 +309,7 @@ def _print_version(ctx: click.Context, _parameter: click.Parameter, given: bool)
     type=click.Path(),
     metavar="FILE",
     default=Options.key_file,
-    envvar=["VARDCTL_KEY_FILE", "ETCDCTL_KEY_FILE", "ETCDCTL_KEY"],
+    envvar=["VARDCTL_KEY_FILE", "ETCDCTL_KEY", "ETCDCTL_KEY_FILE"],
     help="Private key of the client certificate.",
 )
 @option_with_kept(
@@ -319,7 +319,7 @@ def _print_version(ctx: click.Context, _parameter: click.Parameter, given: bool)
     type=click.Path(),
     metavar="FILE",
     default=Options.ca_file,
-    envvar=["VARDCTL_CA_FILE", "ETCDCTL_CA_FILE", "ETCDCTL_CACERT"],
+    envvar=["VARDCTL_CA_FILE", "ETCDCTL_CACERT", "ETCDCTL_CA_FILE"],
     help="CA certificates to trust.",
 )
 @click.option(
@@ -380,9 +380,19 @@ def vardctl(ctx: click.Context, /, **_: Any) -> None:
     ctx.obj = Session(resolve_options(ctx))
 
 
+def session_for(flags: Sequence[str]) -> Session:
+    """Returns the session that vardctl would have with these global flags. Raises CommandError."""
+    _clean_environment()
+    return Session(resolve_options(vardctl.make_context("vardctl", list(flags))))
+
+
+def _clean_environment() -> None:
+    os.environ.update(clean_variables(os.environ, ("VARDCTL_", "ETCDCTL_", "VARD_CLUSTER")))
+
+
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs one command line, given without the program name, and returns the exit status."""
-    os.environ.update(clean_variables(os.environ, ("VARDCTL_", "ETCDCTL_", "VARD_CLUSTER")))
+    _clean_environment()
     prepare_standard_streams()
     if "_VARDCTL_COMPLETE" in os.environ:
         from vard_http._vardctl.shells import install_completers  # Commands do not need this.

@@ -1,5 +1,6 @@
 """The options and positional arguments that several commands share."""
 
+import functools
 import sys
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
@@ -11,7 +12,14 @@ from vard_http._vardctl.apis.keyspace import Scope
 from vard_http._vardctl.apis.v3.leases import parse_lease
 from vard_http._vardctl.completion import complete_key
 from vard_http._vardctl.goflags import GO_INT, GoValue
-from vard_http._vardctl.output.console import CommandError, ExitCode, command_error
+from vard_http._vardctl.output.console import (
+    CommandError,
+    ExitCode,
+    command_error,
+    from_client_error,
+    is_refused,
+)
+from vard_http.client.errors import ClientError, ClusterUnavailable, QuorumReadFailed
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -50,6 +58,41 @@ subtree_option = click.option(
 
 LEASE_ID = GoValue("lease", parse_lease)
 """Accepts a lease ID in hexadecimal."""
+
+
+def quorum_option(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Declares `--no-quorum`, and names it in the error if no member serves the command's read."""
+
+    @functools.wraps(function)
+    def read(*arguments: Any, quorum: bool, **options: Any) -> Any:
+        try:
+            return function(*arguments, quorum=quorum, **options)
+        except (ClientError, CommandError) as error:
+            cause = error if isinstance(error, ClientError) else error.__cause__
+            if not (quorum and isinstance(cause, ClusterUnavailable)) or is_refused(cause):
+                raise
+            failure = error if isinstance(error, CommandError) else from_client_error(error)
+            advice = QuorumReadFailed.advice("--no-quorum")
+            raise CommandError(failure.status, f"{failure.message}\n{advice}") from error
+
+    return click.option(
+        "--quorum/--no-quorum",
+        "-q",
+        default=True,
+        help="Read through a quorum, which is the default, or read one member's possibly old copy.",
+    )(read)
+
+
+def optional_argument(name: str, **settings: Any) -> Callable[[F], F]:
+    """Declares an argument that is an empty string if it is left out, and must not be given so."""
+
+    def check(_ctx: click.Context, _parameter: click.Parameter, value: str | None) -> str:
+        if value == "":
+            reason = f"{name.upper()} is empty; give one, or leave it out"
+            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+        return value or ""
+
+    return click.argument(name, required=False, callback=check, **settings)
 
 
 def scope_of(*, recursive: bool, prefix: bool) -> Scope:

@@ -1,10 +1,9 @@
 """Holds the global options of a vardctl run and builds API clients from them."""
 
-import errno
 import math
 import os
 import re
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final, TypeVar
@@ -12,7 +11,6 @@ from urllib.parse import urlsplit
 
 import click
 
-from vard_http._gocompat.govalues import quote
 from vard_http._util.invisible import describe_invisible
 from vard_http._util.shell import shell_word
 from vard_http._vardctl.output.console import (
@@ -22,12 +20,14 @@ from vard_http._vardctl.output.console import (
     echo,
     echo_error,
     explain,
+    is_refused,
     is_v2_disabled,
     prompt_password,
 )
 from vard_http.client import ApiError, Client, ClientError, ClusterUnavailable, Member, Tls, v3
 from vard_http.client.base import BaseClient
 from vard_http.client.requests import Call, Request
+from vard_http.client.transport.discovery import DiscoveryFailed, discover_endpoints
 from vard_http.client.transport.endpoints import DEFAULT_TLS_ENDPOINT
 from vard_http.client.transport.exchange import Operation
 
@@ -38,12 +38,6 @@ V3: Final = "3"
 """The values of `--api`."""
 
 _ALL_HTTP_STATUSES: Final = range(600)
-
-_OS_ERROR_MESSAGES: Final = frozenset(map(os.strerror, errno.errorcode))
-"""Holds the message of every errno, such as `Connection refused`."""
-
-_SRV_SERVICES: Final = (("etcd-client-ssl", "https"), ("etcd-client", "http"))
-"""Pairs each DNS SRV service with the URL scheme of its endpoints."""
 
 _PASSWORD_FIELD: Final = re.compile(r'"password": ?"(?:[^"\\]|\\.)*"')
 """Matches the password in the JSON of a login, or of a change to a user, in either API."""
@@ -103,12 +97,17 @@ class Session:
     @cached_property
     def endpoints(self) -> tuple[str, ...]:
         """Returns the client URLs from DNS, or else from the options. Raises CommandError."""
-        if self.options.discovery_srv:
-            discovered = tuple(_discover_endpoints(self.options))
-            if discovered:
-                return discovered
-        stripped = [endpoint.strip() for endpoint in self.options.endpoints.split(",")]
-        endpoints = list(filter(None, stripped)) or self.options.default_endpoints.split(",")
+        options = self.options
+        if options.discovery_srv:
+            domain, name = options.discovery_srv, options.discovery_srv_name
+            try:
+                return tuple(discover_endpoints(domain, name, insecure=options.insecure_discovery))
+            except DiscoveryFailed as error:
+                raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error
+        listed = (options.endpoints or options.default_endpoints).split(",")
+        endpoints = [endpoint.strip() for endpoint in listed if endpoint.strip()]
+        if not endpoints:
+            raise command_error(ExitCode.BAD_ARGUMENTS, "the list of endpoints is empty")
         scheme = "https" if self.options.uses_tls else "http"
         return tuple(_normalize_endpoint(endpoint, scheme) for endpoint in endpoints)
 
@@ -123,7 +122,7 @@ class Session:
             echo(f"Warning: the password of {name} has {character}", err=True)
         return (name, password) if name else None
 
-    @property
+    @cached_property
     def tls(self) -> Tls | None:
         """Returns the TLS settings of the options, if any. Raises CommandError."""
         return _tls_settings(self.options)
@@ -153,7 +152,7 @@ class Session:
             except ClusterUnavailable as error:
                 # etcdctl exits here only if it cannot connect. Other failures are left to the
                 # command's own request.
-                if _OS_ERROR_MESSAGES.issuperset(error.errors.values()):
+                if is_refused(error):
                     raise command_error(ExitCode.BAD_CONNECTION, error) from error
             except ValueError as error:  # a member advertises a URL that the client cannot use
                 raise command_error(ExitCode.SERVER_ERROR, f"{error}; try --no-sync") from error
@@ -165,6 +164,7 @@ class Session:
         """Returns a session for `url` alone, which this session's client must have reached."""
         session = Session(replace(self.options, endpoints=url, discovery_srv="", no_sync=True))
         session.credentials = self.credentials
+        session.tls = self.tls
         return session
 
     def close(self) -> None:
@@ -174,7 +174,17 @@ class Session:
                 getattr(self, name).close()
 
     def select(self, for_v2: T, for_v3: T) -> T:
-        """Returns the argument for the chosen API. Without a choice, that is v2."""
+        """Returns the argument for the chosen API. Without a choice, that is v2.
+
+        Raises CommandError if only etcdctl's variable asks for v3. Either guess could put a script
+        on other keys and locks than the scripts beside it.
+        """
+        if not self.options.api and os.environ.get("ETCDCTL_API", "").strip() == V3:
+            reason = (
+                "ETCDCTL_API=3 is set, but vardctl uses v2 by default, and the APIs have separate"
+                " keys, locks and users: give --v2 or --v3, or set VARDCTL_API to 2 or 3"
+            )
+            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
         return for_v3 if self.options.api == V3 else for_v2
 
     def select_all(self, for_v2: T, for_v3: T) -> list[T]:
@@ -294,38 +304,13 @@ def _tls_settings(options: Options) -> Tls | None:
     if bool(cert) != bool(key):
         reason = f"KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
         raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
-    if not options.uses_tls:
+    server_name = None if options.insecure_discovery else options.discovery_srv or None
+    if not (options.uses_tls or server_name):
         return None  # loading the system's certificates takes longer than most commands
     return Tls(
         options.ca_file or None,
         cert or None,
         key or None,
         verify=not options.insecure_skip_tls_verify,
+        server_name=server_name,
     )
-
-
-def _discover_endpoints(options: Options) -> Iterator[str]:
-    """Yields the client URLs in the SRV records `_etcd-client-ssl._tcp` and `_etcd-client._tcp`.
-
-    URLs without TLS need `--insecure-discovery`. Raises CommandError if both lookups fail.
-    """
-    import dns.exception  # dnspython is slow to import and rarely needed
-    import dns.resolver
-
-    suffix = f"-{options.discovery_srv_name}" if options.discovery_srv_name else ""
-    failures: list[str] = []
-    for service, scheme in _SRV_SERVICES:
-        name = f"_{service}{suffix}._tcp.{options.discovery_srv}"
-        try:
-            records = list(dns.resolver.resolve(name, "SRV"))
-        except dns.exception.DNSException as error:
-            failures.append(str(error))
-            continue
-        for record in sorted(records, key=lambda record: (record.priority, -record.weight)):
-            url = f"{scheme}://{str(record.target).removesuffix('.')}:{record.port}"
-            if scheme == "https" or options.insecure_discovery:
-                yield url
-            else:
-                echo_error(f"ignoring discovered insecure endpoint {quote(url)}")
-    if len(failures) == len(_SRV_SERVICES):
-        raise CommandError(ExitCode.BAD_ARGUMENTS, f"dns lookup errors: {' and '.join(failures)}")

@@ -28,6 +28,7 @@ from vard_http.client.runtime.streams import EventSource, stream_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.transport._cluster_guard import ClusterGuard, OtherCluster, cluster_id_of
 from vard_http.client.transport.connections import Connections
+from vard_http.client.transport.discovery import discover_endpoints
 from vard_http.client.transport.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
 from vard_http.client.transport.exchange import BodyReader, Operation, exchange
 
@@ -97,19 +98,28 @@ class BaseClient(ClientResource):
     def from_env(cls, **options: Unpack[ClientOptions]) -> Self:
         """Returns a client configured by etcdctl's environment variables; `options` override them.
 
-        It reads ETCDCTL_ENDPOINTS, _USER (`name:password`), _PASSWORD, _CACERT, _CERT, _KEY and
-        _INSECURE_SKIP_TLS_VERIFY, as well as the names that etcdctl uses for v2.
+        It reads ETCDCTL_ENDPOINTS, _USER (`name:password`), _PASSWORD, _CACERT, _CERT, _KEY,
+        _INSECURE_SKIP_TLS_VERIFY, _DISCOVERY_SRV, _DISCOVERY_SRV_NAME and _INSECURE_DISCOVERY, as
+        well as the names that etcdctl uses for v2. A lookup in DNS blocks, and can raise
+        ClientError.
         """
         name, _, password = (_etcdctl_variable("USER", "USERNAME") or "").partition(":")
         ca = _etcdctl_variable("CACERT", "CA_FILE")
         cert = _etcdctl_variable("CERT", "CERT_FILE")
         key = _etcdctl_variable("KEY", "KEY_FILE")
-        skip_verify = _etcdctl_variable("INSECURE_SKIP_TLS_VERIFY") or ""
-        verify = skip_verify.lower() not in ("1", "t", "true")
-        tls = Tls(ca, cert, key, verify) if ca or cert or key or not verify else None
+        verify = not _is_etcdctl_flag_set("INSECURE_SKIP_TLS_VERIFY")
+        endpoints: str | Sequence[str] | None = _etcdctl_variable("ENDPOINTS", "ENDPOINT", "PEERS")
+        server_name = None
+        if (domain := _etcdctl_variable("DISCOVERY_SRV")) and "endpoints" not in options:
+            insecure = _is_etcdctl_flag_set("INSECURE_DISCOVERY")
+            service = _etcdctl_variable("DISCOVERY_SRV_NAME") or ""
+            endpoints = discover_endpoints(domain, service, insecure=insecure)
+            server_name = None if insecure else domain
+        uses_tls = ca or cert or key or server_name or not verify
+        tls = Tls(ca, cert, key, verify, server_name) if uses_tls else None
         local = (DEFAULT_TLS_ENDPOINT, *DEFAULT_ENDPOINTS) if tls else DEFAULT_ENDPOINTS
         settings: dict[str, Any] = {
-            "endpoints": _etcdctl_variable("ENDPOINTS", "ENDPOINT") or local,
+            "endpoints": endpoints or local,
             "username": name,
             "password": password or _etcdctl_variable("PASSWORD"),
             "tls": tls,
@@ -238,6 +248,10 @@ def _etcdctl_variable(*names: str) -> str | None:
     variables = clean_variables(os.environ, ("ETCDCTL_",))
     values = (variables.get(f"ETCDCTL_{name}") for name in names)
     return next(filter(None, values), None)
+
+
+def _is_etcdctl_flag_set(name: str) -> bool:
+    return (_etcdctl_variable(name) or "").lower() in ("1", "t", "true")
 
 
 def _with_timeout(call: Call[T], timeout: float | None) -> Call[T]:

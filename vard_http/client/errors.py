@@ -131,6 +131,18 @@ class OutcomeUnknown(ClusterUnavailable):
     _summary = "the write may or may not have happened"
 
 
+class QuorumReadFailed(ClusterUnavailable):
+    """A member has got a linearizable read and has not served it, as happens without a quorum."""
+
+    @staticmethod
+    def advice(option: str) -> str:
+        """Returns the sentence that names the way to read anyway."""
+        return f"If the cluster has no quorum, {option} reads one member's possibly old copy"
+
+    def __str__(self) -> str:
+        return f"{super().__str__()}. {self.advice('quorum=False')}"
+
+
 class InvalidAnswer(ClientError):
     """The response does not have the form of etcd's v2 API. The message quotes its beginning."""
 

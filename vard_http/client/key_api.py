@@ -6,7 +6,7 @@
 import contextlib
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
 from vard_http._util.randomness import secure_rng
@@ -63,8 +63,7 @@ class KeyApi:
     def read(self, prefix: str, *, deep: bool = False) -> Operation[tuple[list[Node], int]]:
         """Returns the keys in `prefix` and the current index. `deep` includes subdirectories."""
         try:
-            call = keys.get(prefix, recursive=deep)
-            result = yield from exchange(call, self.endpoints)
+            result = yield from self._read(keys.get(prefix, recursive=deep))
         except (errors.KeyNotFound, errors.NotDirectory) as missing:
             return [], missing.index
         return [leaf for node in result.node.nodes for leaf in node.leaves()], result.etcd_index
@@ -72,9 +71,12 @@ class KeyApi:
     def get(self, key: str) -> Operation[Node | None]:
         """Returns a key by a linearizable read, or None if it does not exist."""
         try:
-            return (yield from exchange(keys.get(key), self.endpoints)).node
+            return (yield from self._read(keys.get(key))).node
         except (errors.KeyNotFound, errors.NotDirectory):
             return None
+
+    def _read(self, call: Call[Result]) -> Operation[Result]:
+        return exchange(replace(call, optional_quorum=False), self.endpoints)
 
     def is_denied(self, error: errors.ClientError) -> bool:
         """Returns whether the error says that the user lacks a permission."""

@@ -23,7 +23,7 @@ def get(
     """
     flags = {"recursive": recursive, "sorted": sorted, "quorum": quorum}
     query = {name: True for name, given in flags.items() if given}
-    return Call(get_request(key_path(key), query), read_result)
+    return Call(get_request(key_path(key), query), read_result, optional_quorum=quorum)
 
 
 def set(

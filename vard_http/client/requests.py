@@ -38,7 +38,8 @@ class Request:
     headers have arrived, the executor waits that many seconds for the body to end, and otherwise
     leaves the response open. `streamed` delivers each piece of the body as it arrives. A v3 `token`
     replaces the client's name and password, and an empty one sends no credentials. A v3 request is
-    repeated over gRPC if the JSON gateway rejects the certificate, unless it is `json_only`.
+    repeated over gRPC if the JSON gateway rejects the certificate, unless it is `json_only`. A
+    `verbatim` request is not repeated under another path if it is denied.
     """
 
     method: str
@@ -50,6 +51,7 @@ class Request:
     streamed: bool = False
     token: str | None = None
     json_only: bool = False
+    verbatim: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +60,8 @@ class Call(Generic[T]):
 
     `endpoint` restricts the call to one endpoint; None allows any. With `final`, a 5xx response is
     passed to `read` instead of causing a failover. `timeout` is in seconds for each endpoint; None
-    means the client's timeout.
+    means the client's timeout. A read with `optional_quorum` could do without one, and says so if
+    it fails.
     """
 
     request: Request
@@ -66,6 +69,7 @@ class Call(Generic[T]):
     endpoint: str | None = None
     final: bool = False
     timeout: float | None = None
+    optional_quorum: bool = False
 
     def repeatable(self) -> Call[T]:
         """Returns a copy that may be sent again even if it has already been applied."""
@@ -80,6 +84,7 @@ class Call(Generic[T]):
             self.endpoint,
             self.final,
             self.timeout,
+            self.optional_quorum,
         )
 
 
@@ -112,9 +117,23 @@ def key_path(key: str) -> str:
     """Returns a key's percent-encoded path: `a b` becomes `/v2/keys/a%20b`. Raises ValueError.
 
     Bytes that are not UTF-8 are given as surrogates, as in Python's file names (`surrogateescape`).
+    A slash at the end stays, because the permission `/shop/*` covers `/shop/` but not `/shop`.
     """
-    # The root keeps its slash: guest's `/*` lets it read `/v2/keys/`, but not `/v2/keys`.
-    return "/v2/keys" + quote(clean_key(key), safe=_PATH_SAFE, errors="surrogateescape")
+    path = clean_key(key)
+    if key.endswith("/") and path != "/":
+        path += "/"
+    return "/v2/keys" + quote(path, safe=_PATH_SAFE, errors="surrogateescape")
+
+
+def without_trailing_slash(request: Request) -> Request | None:
+    """Returns the request for `/v2/keys/shop` if this is for `/v2/keys/shop/`, and else None.
+
+    Both name the same directory, but a permission may allow only one of them.
+    """
+    path, mark, query = request.target.partition("?")
+    if request.verbatim or not re.fullmatch("/v2/keys/.+/", path):
+        return None
+    return replace(request, target=path[:-1] + mark + query)
 
 
 def encode(parameters: Parameters) -> str:
@@ -174,7 +193,7 @@ def request(
         built = form_request(method, target, form)
     elif json is not None:
         built = json_request(method, target, json)
-    built = replace(built, repeatable=method in ("GET", "HEAD", "OPTIONS"))
+    built = replace(built, repeatable=method in ("GET", "HEAD", "OPTIONS"), verbatim=True)
     return Call(built, lambda response: response, endpoint, final=True, timeout=timeout)
 
 

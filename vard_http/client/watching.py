@@ -224,6 +224,7 @@ class Watcher(BaseWatcher[Item]):
         if after_index is not None and after_index < 0:
             raise ValueError(f"after_index is an etcd index, 0 or more: {after_index!r}")
         super().__init__(endpoints, -1 if after_index is None else after_index)
+        self._given_key = key
         self._key = clean_key(key)
         self._path = key_path(key)
         self._recursive = recursive
@@ -322,7 +323,7 @@ class Watcher(BaseWatcher[Item]):
     def _copy(self, after: int) -> "Watcher":
         endpoints = Endpoints([self._current_endpoint()])
         return Watcher(
-            endpoints, self._key, recursive=self._recursive, after_index=after, on_gap="raise"
+            endpoints, self._given_key, recursive=self._recursive, after_index=after, on_gap="raise"
         )
 
     def _read_index(self) -> Operation[int]:

@@ -11,7 +11,7 @@ from tests.harness.in_process.client_steps import REFUSED, RESET, drive, error, 
 from vard_http.client.model import Response
 from vard_http.client.transport.exchange import Attempt, Failure, Listen, Open, Operation, Outcome
 
-DIRECTORY = "/v2/keys/_locks/l"
+DIRECTORY = "/v2/keys/_locks/l/"
 
 
 @dataclass

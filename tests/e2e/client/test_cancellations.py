@@ -115,6 +115,8 @@ def test_no_cancellation_leaves_a_key(server, monkeypatch, api, use, interrupt):
                 if not proxy.has_delayed:
                     break
                 assert task.cancelled(), number
+                with Client(proxy.url, timeout=TIMEOUT_SECONDS) as overtaking:
+                    overtaking.version()  # After a cancelled read, there is nothing to clean up.
                 assert proxy.responded.wait(TIMEOUT_SECONDS), number
             assert observer.lock(name, ttl=600, prefix="/cancelled").holder() is None, number
     task.result()

@@ -186,14 +186,14 @@ def test_replacing_the_endpoints_keeps_the_preferred_one() -> None:
         ("", "/v2/keys/"),
         ("/", "/v2/keys/"),
         ("a", "/v2/keys/a"),
-        ("//a//b/", "/v2/keys/a/b"),
+        ("//a//b/", "/v2/keys/a/b/"),
         ("a b", "/v2/keys/a%20b"),
         ("a+b?c#d%", "/v2/keys/a%2Bb%3Fc%23d%25"),
         ("é", "/v2/keys/%C3%A9"),
     ],
 )
 def test_keys_become_paths(key: str, path: str) -> None:
-    _, steps = play(exchange(keys.get(key), Endpoints([A])), event(1))
+    _, steps = play(exchange(keys.get(key, quorum=False), Endpoints([A])), event(1))
     assert targets(steps) == [path]
 
 

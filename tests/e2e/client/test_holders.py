@@ -68,6 +68,26 @@ def test_a_program_that_exits_leaves_no_key(server, api, case):
         assert observer.lock(name, ttl=600, prefix="/exit").holder() is None
 
 
+def test_the_exit_of_a_forked_child_leaves_the_parents_lock(server):
+    program = f"""
+import asyncio, os, sys
+from vard_http.client import AsyncClient
+async def main():
+    async with AsyncClient({server.endpoint.client_url!r}, timeout=60) as client:
+        lock = client.lock("forked", ttl=600, prefix="/exit")
+        await lock.acquire()
+    return lock
+with asyncio.Runner() as runner:
+    lock = runner.run(main())
+    if os.fork() == 0:
+        asyncio.run(runner.get_loop().shutdown_asyncgens())
+        os._exit(0)
+    os.wait()
+    sys.exit(runner.run(lock.holder()) is None)
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_SECONDS)
+
+
 class CountingProxy(Proxy):
     connections = 0
 

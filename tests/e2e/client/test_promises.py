@@ -101,9 +101,9 @@ def test_a_delayed_refresh_in_v2_changes_nothing(members, key):
         key_api = client._key_api
         wait_for(client._execute(key_api.write(key, "", lease)))
         lease.key_index = 1  # as after a lost response
-        wait_for(client._execute(key_api.refresh(key, lease, TIMEOUT_SECONDS)))
+        wait_for(client._execute(key_api.refresh([(key, lease)])))
         delayed = delay_next_write(client)
-        wait_for(client._execute(key_api.refresh(key, lease, TIMEOUT_SECONDS)))
+        wait_for(client._execute(key_api.refresh([(key, lease)])))
         with pytest.raises(CompareFailed):
             client.call(Call(delayed[0], read_result))
 

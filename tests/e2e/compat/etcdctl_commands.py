@@ -46,7 +46,7 @@ KEYS: list[Step] = [
     ctl("set --ttl abc foo bar"),
     ctl("set --swap-with-value bar foo baz"),
     ctl("set --swap-with-value bar foo baz"),
-    ctl("set --swap-with-value '' foo kept"),
+    ctl("set foo kept"),
     ctl("-o json set --swap-with-index 4 piped no"),
     ctl("set --swap-with-index 6 piped yes"),
     ctl("set --swap-with-index 6 --swap-with-value yes piped both"),

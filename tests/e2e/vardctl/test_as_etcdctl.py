@@ -134,7 +134,7 @@ def test_commands_match_etcdctl_on_three_members_and_after_a_kill() -> None:
             assert_same_outcome(clients, command, comparable)
         ours.servers[1].kill()
         clients = Etcdctl(ours.servers), Vardctl(ours.servers)
-        for command in (ctl("get none"), ctl("cluster-health", any_order=True)):
+        for command in (ctl("get --quorum=false none"), ctl("cluster-health", any_order=True)):
             # The output can differ until the other members have detected the death.
             assert_same_outcome(clients, command, comparable, retry=True)
 

@@ -58,7 +58,8 @@ def test_keys_are_written_read_and_removed(store, command):
         assert vardctl(store, "get", key) == as_served(store, value) + b"\n"
     assert store.below(b"/written") == AWKWARD
     for name, value in AWKWARD.items():
-        vardctl(store, "rm", "--with-value", value, b"/written/" + name)
+        condition = ["--with-value", value] if value else []  # v2 cannot compare with "".
+        vardctl(store, "rm", *condition, b"/written/" + name)
         assert name not in store.below(b"/written")
 
 

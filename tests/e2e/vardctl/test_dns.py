@@ -15,5 +15,5 @@ def test_endpoints_are_discovered_in_dns(tmp_path: Path) -> None:
         for command, status in DNS:
             assert vardctl.run(command).status == status, command
         insecure = vardctl.run(ctl("-D store.test --no-sync get foo"))
-        assert insecure.stderr[0].startswith("ignoring discovered insecure endpoint")
-        assert insecure.status == 4
+        assert "--insecure-discovery" in insecure.stderr[0]
+        assert insecure.status == 1

@@ -112,7 +112,7 @@ def test_a_diff_in_json_shows_a_secret_only_on_request(server):
 
 def test_json_wins_over_other_formats_or_fails(server, tmp_path):
     assert run(server, "set", "/k", "v").status == 0
-    for line in ("-o extended get /k", "watchers -o simple", f"dump -o {tmp_path}/dump.yaml"):
+    for line in ("-o extended get /k", "watchers -o simple", f"dump --v2 -o {tmp_path}/dump.yaml"):
         assert json.loads(run(server, "--json", *line.split()).out)
     for line in ("dump -f yaml", "dump -f yaml -o /dev/stdout", "get --decode /k"):
         result = run(server, "--json", *line.split())
@@ -122,6 +122,6 @@ def test_json_wins_over_other_formats_or_fails(server, tmp_path):
 def test_output_json_is_as_it_was(server, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert "isLeader=true" in run(server, "-o", "json", "member", "list").out
-    assert "--format json" in run(server, "dump", "-o", "json").err
+    assert "--format json" in run(server, "dump", "--v2", "-o", "json").err
     assert Path("json").exists()
     assert run_with_environment(["--version"], {}).out.endswith("\nAPI version: 2\n")

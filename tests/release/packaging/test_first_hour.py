@@ -55,7 +55,10 @@ def wait_until_ready(machines, *hosts):
 
 
 def check_permissions(machines):
-    assert machines.type(AS_ADMIN + "etcdctl put /motto hello; vardctl get /motto") == "OK\nhello\n"
+    assert (
+        machines.type(AS_ADMIN + "etcdctl put /motto hello; vardctl get --v3 /motto")
+        == "OK\nhello\n"
+    )
     assert "permission denied" in machines.type(AS_SHOP + "! etcdctl get /motto 2>&1")
     curl = "curl -s --cacert $ETCDCTL_CACERT --cert $ETCDCTL_CERT --key $ETCDCTL_KEY"
     for client in (AS_SHOP, "vard-http issue stranger; . site/stranger/env\n"):

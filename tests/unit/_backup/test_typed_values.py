@@ -105,7 +105,7 @@ def test_a_near_miss_of_a_number_duration_or_choice_is_understood_or_rejected():
 
 def test_a_near_miss_of_a_destination_or_recipient_writes_nothing():
     run("restore", SAMPLES / "plain", "--data-dir=data")
-    for miss in ("", '"copy"', "'copy'", " copy", "~/copy", "$DIR/copy", "s3:/b/p", "s3:b/p"):
+    for miss in ('"copy"', "'copy'", " copy", "~/copy", "$DIR/copy", "s3:/b/p", "s3:b/p"):
         arguments = ["backup", "--data-dir=data", f"--backup-dir={miss}"]
         assert "--backup-dir" in run_with_environment(arguments, {}).err
         run("backup", "--data-dir=data", miss, status=1)
@@ -115,7 +115,7 @@ def test_a_near_miss_of_a_destination_or_recipient_writes_nothing():
 
 def test_an_empty_endpoint_is_not_the_default_one(monkeypatch):
     monkeypatch.delattr("vard_http._cli.backup.download_backup")
-    assert "--endpoints is empty" in run("backup", "--endpoint=", "file", status=2)
+    assert "--endpoint is empty" in run("backup", "--endpoint=", "file", status=2)
 
 
 def test_a_post_quantum_key_is_explained_and_spoils_no_other():

@@ -101,7 +101,8 @@ def issue(name: str, no_user: bool, path: Path, days: int) -> None:
     write(f"Wrote {path / name}. To create its user, with access to its own keys:")
     write(f"    vardctl auth setup --grant '{name}=/{name}/*'")
     if no_user:
-        write(f"    vardctl user passwd {name}")
+        write(f"    vardctl user passwd --v3 {name}")
+        write(f"    vardctl user passwd --v2 {name}")
 
 
 @click.command("add-member", context_settings=_SHOW_DEFAULTS)

@@ -55,11 +55,15 @@ vard_directory={shlex.quote(str(directory.absolute()))}
 if [ -n "${{BASH_SOURCE-}}${{ZSH_VERSION-}}" ]; then
     vard_directory=$(CDPATH= cd -- "$(dirname -- "${{BASH_SOURCE:-$0}}")" >/dev/null && pwd)
 fi
-export ETCDCTL_API=3 VARDCTL_API=3
+export ETCDCTL_API=3
 {endpoints_line(plan)}
 export ETCDCTL_CACERT="$vard_directory/ca.pem"
 export ETCDCTL_CERT="$vard_directory/{name}.pem"
 export ETCDCTL_KEY="$vard_directory/{name}-key.pem"
+# etcdctl has other names for these files with ETCDCTL_API=2.
+export ETCDCTL_CA_FILE="$ETCDCTL_CACERT"
+export ETCDCTL_CERT_FILE="$ETCDCTL_CERT"
+export ETCDCTL_KEY_FILE="$ETCDCTL_KEY"
 unset vard_directory
 """
 

@@ -10,7 +10,7 @@ from vard_http._util.shell import shell_word
 from vard_http._vardctl.apis.v3.ranges import KeyRange
 from vard_http._vardctl.output.console import echo_error
 from vard_http._vardctl.session import Session
-from vard_http.client import ApiError, ClientError
+from vard_http.client import ApiError, ClientError, v3
 from vard_http.client import accounts as v2_accounts
 from vard_http.client._error_texts import ErrorText
 from vard_http.client._tree import path_of, text_of
@@ -31,6 +31,18 @@ def v3_key_hint(session: Session, key: str) -> str:
         if _v3_has_keys(session, *KeyRange.of_prefix(directory)):
             return f"\nv3 has keys below {shell_word(directory)}: use --v3"
     return ""
+
+
+def v3_has_keys(session: Session) -> bool:
+    """Returns whether v3 has any key, or does not let the user see that. Raises ClientError."""
+    try:
+        return bool(
+            session.v3.call(read_page(*KeyRange.of_prefix(b""), 0, limit=1, keys_only=True)).keys
+        )
+    except v3.V3Missing:
+        return False
+    except v3.Refused:
+        return True
 
 
 def v3_lock_hint(session: Session, name: str) -> str:
@@ -87,7 +99,7 @@ def v2_key_hint(session: Session, key: str) -> str:
     path = path_of(key)
     if path != b"/":
         with suppress(ClientError):
-            session.client.get(text_of(path))
+            session.client.get(text_of(path), quorum=False)
             return f"\nv2 has the key {shell_word(path)}: use --v2"
     return ""
 

@@ -115,7 +115,7 @@ class Keyspace(ABC):
         """Reads a key that has a value."""
 
     @abstractmethod
-    def get_prefix(self, prefix: str) -> Iterator[KeyEvent]:
+    def get_prefix(self, prefix: str, *, quorum: bool) -> Iterator[KeyEvent]:
         """Yields the keys that begin with `prefix`, in order."""
 
     @abstractmethod
@@ -137,7 +137,7 @@ class Keyspace(ABC):
         """Reads a subtree with its TTLs. Values may be cut, or be empty unless `values` is true."""
 
     @abstractmethod
-    def scan(self, under: str, text: str) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, under: str, text: str, *, quorum: bool) -> Iterator[tuple[bytes, bytes]]:
         """Yields the keys at or below `under` with their values, in order.
 
         It may leave out those that have `text` in neither, ignoring case.

@@ -9,8 +9,9 @@ from vard_http.client import Election, Lock
 class Locks(ABC):
     """Gives access to the locks and elections of one API. Its methods raise CommandError."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, prefix: str | None) -> None:
         self._session = session
+        self._prefix = prefix
 
     @abstractmethod
     def lock(self, name: str, ttl: int) -> Lock:

@@ -14,8 +14,7 @@ from typing import Final, Literal
 import msgspec
 
 from vard_http._util.units import NANOSECONDS_PER_SECOND
-from vard_http._vardctl.apis.v2.trailing_slash import with_trailing_slash
-from vard_http.client import ApiError, Client, InvalidAnswer, Response, Unauthorized, keys
+from vard_http.client import ApiError, Client, InvalidAnswer, Response, Unauthorized
 from vard_http.client._tree import (
     Tree,
     TreeEntry,
@@ -85,7 +84,7 @@ def _read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[
     with suppress(Unauthorized):
         return read_listing(client, key, hidden)
     # The permission /shop/* allows a read of /shop/, but not of /shop.
-    result = client.call(with_trailing_slash(keys.get(text_of(key), recursive=True, quorum=True)))
+    result = client.get(f"{text_of(key)}/", recursive=True)
     return tree_of(result.node) | read_hidden(client, hidden), result.etcd_index
 
 

@@ -1,8 +1,10 @@
 """Handles the output, prompts, errors and exit statuses of vardctl's commands."""
 
 import contextlib
+import errno
 import getpass
 import json
+import os
 import sys
 import warnings
 from collections.abc import Iterator
@@ -21,12 +23,16 @@ from vard_http._util.user_text import NOT_UTF8, password_in
 from vard_http._vardctl.output.json_fields import with_uniform_fields
 from vard_http.client import ApiError, ClientError, ClusterUnavailable, EtcdError, RaftInternal, v3
 from vard_http.client._error_texts import ErrorText
+from vard_http.client.errors import QuorumReadFailed
 
 if TYPE_CHECKING:
     from rich.console import Console
     from rich.status import Status
 
 _UNKNOWN_PATH_MESSAGE: Final = "404 page not found"
+
+_OS_ERROR_MESSAGES: Final = frozenset(map(os.strerror, errno.errorcode))
+"""Holds the message of every errno, such as `Connection refused`."""
 
 
 class ExitCode(IntEnum):
@@ -61,6 +67,11 @@ def from_client_error(
     return command_error(status, explain(error))
 
 
+def is_refused(error: ClusterUnavailable) -> bool:
+    """Returns whether no endpoint has accepted a connection."""
+    return _OS_ERROR_MESSAGES.issuperset(error.errors.values())
+
+
 def is_v2_disabled(error: BaseException | None) -> bool:
     """Returns whether a v2 request failed because the server does not know its path."""
     return (
@@ -73,7 +84,9 @@ def is_v2_disabled(error: BaseException | None) -> bool:
 def explain(error: ClientError) -> str:
     """Returns an error's text, with advice where the server's message does not suffice."""
     reason = one_line(str(error)) if isinstance(error, EtcdError) else str(error)
-    if isinstance(error, RaftInternal) and ErrorText.NO_SPACE.matches(error.cause):
+    if isinstance(error, QuorumReadFailed):
+        reason = str(ClusterUnavailable(error.errors))  # Its advice is for Python programs.
+    elif isinstance(error, RaftInternal) and ErrorText.NO_SPACE.matches(error.cause):
         # The server's message says neither what causes this nor what still works.
         reason += (
             ": out of space, because the disk is nearly full or --quota-backend-bytes is reached;"

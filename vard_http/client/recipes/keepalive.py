@@ -7,13 +7,14 @@ from functools import partial
 
 from vard_http.client.errors import ClientError, KeyNotFound
 from vard_http.client.key_api import Lease
-from vard_http.client.recipes.own_key import REFRESHES_PER_TTL, OwnKey, now
+from vard_http.client.recipes.own_key import OwnKey, now
 from vard_http.client.recipes.queueing import retry_while_unavailable
 from vard_http.client.requests import Data, raw
 from vard_http.client.runtime._tasks import BackgroundTasks, ExitCleanup
 from vard_http.client.runtime.methods import operation_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.transport.exchange import Operation, Pause
+from vard_http.client.transport.scheduling import REFRESHES_PER_TTL
 
 
 class BaseKeepAlive(ClientResource):

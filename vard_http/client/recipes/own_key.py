@@ -12,13 +12,11 @@ from vard_http.client import errors
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.key_api import KeyApi, Lease
 from vard_http.client.transport.exchange import Operation, Pause, Runner, awaiting
-from vard_http.client.transport.scheduling import Timing
+from vard_http.client.transport.scheduling import REFRESHES_PER_TTL, Timing
 
 T = TypeVar("T")
 
 RETRY_SECONDS: Final = 0.2
-REFRESHES_PER_TTL: Final = 3
-"""A key is refreshed after a third of its TTL, which leaves two thirds for the response."""
 
 _IN_FLIGHT_SECONDS: Final = 1.0
 """A member that works has put a write into its log this long after it was sent."""
@@ -77,11 +75,7 @@ class OwnKey:
 
     @property
     def timing(self) -> Timing:
-        """Returns a timing that asks every member between a refresh and the end of the TTL."""
-        ttl = self.lease.ttl
-        copies = self._key_api.scheduler.copies
-        delay = min(self._timeout, (ttl - ttl / REFRESHES_PER_TTL) / copies)
-        return Timing(delay, min(self._timeout * copies, max(self._timeout, ttl)))
+        return self._key_api.scheduler.timing(self.lease.ttl, self._timeout)
 
     def ask(self, start: Callable[[], Operation[T]]) -> Operation[T]:
         """Runs the operation that `start` makes, at further members too if the first is slow."""

@@ -20,14 +20,13 @@ from vard_http.client import errors
 from vard_http.client.key_api import KeyApi, Lease
 from vard_http.client.model import Node
 from vard_http.client.recipes.own_key import (
-    REFRESHES_PER_TTL,
     RETRY_SECONDS,
     OwnKey,
     is_temporary,
     now,
 )
 from vard_http.client.transport.exchange import Operation, Pause, awaiting
-from vard_http.client.transport.scheduling import with_timeout
+from vard_http.client.transport.scheduling import REFRESHES_PER_TTL, with_timeout
 from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS
 
 T = TypeVar("T")

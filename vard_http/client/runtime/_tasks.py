@@ -41,6 +41,7 @@ class ExitCleanup:
 
     def __init__(self, cleanup: Callable[[], Awaitable[None]]) -> None:
         self._generator = self._wait_for_exit(cleanup)
+        self._process_id = os.getpid()
         self._pending.add(self)
         self._advance()
 
@@ -60,4 +61,5 @@ class ExitCleanup:
             yield
         except GeneratorExit:
             self._pending.remove(self)
-            await cleanup()
+            if os.getpid() == self._process_id:  # After a fork, the key is still the parent's.
+                await cleanup()

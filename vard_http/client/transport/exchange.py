@@ -15,9 +15,15 @@ from typing import Any, Protocol, TypeAlias, TypeVar, cast
 from urllib.parse import urljoin, urlsplit
 
 from vard_http.client._error_texts import REJECTED_BEFORE_PROPOSAL, ErrorText
-from vard_http.client.errors import ClusterUnavailable, EtcdError, InvalidAnswer, OutcomeUnknown
+from vard_http.client.errors import (
+    ClusterUnavailable,
+    EtcdError,
+    InvalidAnswer,
+    OutcomeUnknown,
+    QuorumReadFailed,
+)
 from vard_http.client.model import Response, error_from_response
-from vard_http.client.requests import Call, Request
+from vard_http.client.requests import Call, Request, without_trailing_slash
 from vard_http.client.transport.endpoints import Endpoints
 
 T = TypeVar("T")
@@ -182,6 +188,7 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
     timeout = call.timeout if timeout is None else timeout
     order = endpoints.order() if call.endpoint is None else (endpoints.normalize(call.endpoint),)
     remaining = list(order)
+    was_sent = False
     while remaining:
         endpoint = remaining.pop(0)
         is_first_try = endpoint not in errors
@@ -203,12 +210,13 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
             errors[endpoint] = outcome.reason
         else:
             errors[endpoint] = str(error_from_response(outcome))
+        was_sent |= isinstance(outcome, Response) or outcome.sent
         endpoints.avoid(endpoint)
         if decision is Decision.UNKNOWN:
             raise OutcomeUnknown(errors)
         if is_first_try and ErrorText.LEADER_CHANGED.matches(errors[endpoint]):
             remaining.append(endpoint)  # That member works, and now knows the new leader.
-    raise ClusterUnavailable(errors)
+    raise (QuorumReadFailed if call.optional_quorum and was_sent else ClusterUnavailable)(errors)
 
 
 def _read_result(call: Call[T], response: Response, endpoint: str) -> T:
@@ -223,10 +231,17 @@ def _read_result(call: Call[T], response: Response, endpoint: str) -> T:
 def send_with_redirects(
     attempt: Attempt, endpoints: Endpoints
 ) -> Operation[Response | Failure | Open]:
-    """Makes an attempt, follows its redirects, and returns the last outcome."""
+    """Makes an attempt, follows its redirects, and returns the last outcome.
+
+    A request for a v2 directory that is denied is repeated without its trailing slash.
+    """
     for _ in range(_MAX_REDIRECTS):
         outcome = yield attempt
         assert outcome is not None
+        is_denied = isinstance(outcome, Response) and outcome.status == HTTPStatus.UNAUTHORIZED
+        if is_denied and (request := without_trailing_slash(attempt.request)):
+            attempt = replace(attempt, request=request)
+            continue
         if isinstance(outcome, Open) or decide(outcome, repeatable=True) is not Decision.FOLLOW:
             return outcome
         assert isinstance(outcome, Response)

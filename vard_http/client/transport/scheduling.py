@@ -19,6 +19,9 @@ from vard_http.client.transport.exchange import Attempt, Operation, Runner
 T = TypeVar("T")
 Item = TypeVar("Item")
 
+REFRESHES_PER_TTL: Final = 3
+"""A key is refreshed after a third of its TTL, which leaves two thirds for the response."""
+
 _MIN_COPIES: Final = 3
 """Behind a load balancer, one endpoint stands for several members."""
 
@@ -96,8 +99,16 @@ class Scheduler:
         self._batch_size = batch_size
         self._loop: asyncio.AbstractEventLoop | None = None
 
+    def timing(self, ttl: int, timeout: float) -> Timing:
+        """Returns a timing that asks every member between a refresh and the end of the TTL.
+
+        `timeout` is the client's timeout for one request.
+        """
+        delay = min(timeout, (ttl - ttl / REFRESHES_PER_TTL) / self._copies)
+        return Timing(delay, min(timeout * self._copies, max(timeout, ttl)))
+
     @property
-    def copies(self) -> int:
+    def _copies(self) -> int:
         """Returns how many copies of a request can be in flight."""
         return max(len(self._endpoints.urls), _MIN_COPIES)
 
@@ -194,7 +205,7 @@ class Scheduler:
                         running.remove(task)
                         if not (running and isinstance(task.exception(), ClusterUnavailable)):
                             return task.result()
-                    if not done and asked and len(running) < self.copies:
+                    if not done and asked and len(running) < self._copies:
                         self._endpoints.avoid(asked[-1])
                         running.append(send_copy())
         except TimeoutError:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from vard_http.client._error_texts import ErrorText
@@ -42,7 +43,7 @@ class V3KeyApi(KeyApi):
         return [_node(kv) for kv in kvs], kvs.revision
 
     def get(self, key: str) -> Operation[Node | None]:
-        kv = yield from self._api.exchange(keys.get(key))
+        kv = yield from self._api.exchange(replace(keys.get(key), optional_quorum=False))
         return None if kv is None else _node(kv)
 
     def is_denied(self, error: ClientError) -> bool:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 
 from vard_http.client.errors import ClientError
 from vard_http.client.requests import Call, Data, raw
@@ -73,20 +74,27 @@ class Pager:
             self._is_fixed = False
 
 
-def read_range(api: Api, first: Data, end: Data | None, revision: int) -> Operation[keys.Range]:
-    """Returns all keys in [`first`, `end`), or with the prefix `first`, read at one revision."""
+def read_range(
+    api: Api, first: Data, end: Data | None, revision: int, quorum: bool | None = None
+) -> Operation[keys.Range]:
+    """Returns all keys in [`first`, `end`), or with the prefix `first`, read at one revision.
+
+    `quorum` is the user's choice, or None for a read that must be linearizable.
+    """
     range_end = keys.prefix_range_end(raw(first)) if end is None else raw(end)
     pager = Pager(raw(first) or _SMALLEST_KEY, range_end, revision, limit=keys.PAGE_KEYS)
     kvs: list[KeyValue] = []
     try:
         while pager.start is not None:
             with pager.shrinking():
-                kvs += pager.accept((yield from api.exchange(pager.next_call())))
+                call = pager.next_call(serializable=quorum is False)
+                call = replace(call, optional_quorum=bool(quorum))
+                kvs += pager.accept((yield from api.exchange(call)))
     except Refused as error:
         if error.code != COMPACTED or revision or not pager.revision:
             raise
         # The revision of the first page was compacted since, so start over at a newer one.
-        return (yield from read_range(api, first, end, revision))
+        return (yield from read_range(api, first, end, revision, quorum))
     complete = keys.Range(kvs)
     complete.revision = pager.revision
     return complete

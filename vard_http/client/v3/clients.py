@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Generic, TypeVar
 
 from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClient
@@ -11,7 +12,7 @@ from vard_http.client.model import Member
 from vard_http.client.requests import Call, Data, Request
 from vard_http.client.runtime.methods import call_method, operation_method
 from vard_http.client.runtime.streams import EventSource, stream_method
-from vard_http.client.transport.exchange import Operation
+from vard_http.client.transport.exchange import Operation, awaiting
 from vard_http.client.v3 import keys, leases, maintenance
 from vard_http.client.v3._key_api import V3KeyApi as V3KeyApi
 from vard_http.client.v3._paging import read_range
@@ -47,12 +48,15 @@ class Operations(BaseClient, Generic[TxnT]):
     disarm = call_method(maintenance.disarm)
 
     @operation_method
-    def range(self, first: Data, end: Data | None = None, *, revision: int = 0) -> Operation[Range]:
+    def range(
+        self, first: Data, end: Data | None = None, *, revision: int = 0, quorum: bool = True
+    ) -> Operation[Range]:
         """Returns the sorted keys with the prefix `first`, or those from `first` up to `end`.
 
         `end` is exclusive. All keys are read at one revision: the given one, or else the latest.
+        `quorum` is as in `get`.
         """
-        return read_range(self.api, first, end, revision)
+        return read_range(self.api, first, end, revision, quorum)
 
     @stream_method
     def watch(
@@ -70,6 +74,14 @@ class Operations(BaseClient, Generic[TxnT]):
     def txn(self) -> TxnT:
         """Returns a transaction for `with`, which raises Conflict on a concurrent change."""
         return self._txn(self, self.api)
+
+    @operation_method
+    def _renew(self, lease: int, ttl: int) -> Operation[int]:
+        """Works like `keep_alive`, but waits for slow members as a lock with that TTL does."""
+        scheduler = self._key_api.scheduler
+        timing = scheduler.timing(ttl, self._connections.timeout)._replace(limit=ttl)
+        start = partial(self._exchange, leases.keep_alive(lease))
+        return awaiting(lambda run: scheduler.request(run, start, timing, priority=0))
 
     def _set_up_api(self, login: tuple[str, str] | None) -> None:
         self.api = Api(self._endpoints, login)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from vard_http.client.errors import ClientError
@@ -49,9 +50,14 @@ def compare_mod_revision(key: Data, revision: int) -> dict[str, Any]:
     return {"key": to_base64(raw(key)), "target": "MOD", "mod_revision": revision}
 
 
-def get(key: Data, *, revision: int = 0) -> Call[KeyValue | None]:
-    """Returns a key, now or at `revision`, or None if it is absent. The read is linearizable."""
-    call = rpc_call("kv/range", {**key_range(key, False), "revision": revision})
+def get(key: Data, *, revision: int = 0, quorum: bool = True) -> Call[KeyValue | None]:
+    """Returns a key, now or at `revision`, or None if it is absent.
+
+    The read is linearizable. With `quorum=False`, one member serves it locally, and it may be old.
+    """
+    request = {**key_range(key, False), "revision": revision}
+    call = rpc_call("kv/range", request if quorum else {**request, "serializable": True})
+    call = replace(call, optional_quorum=quorum)
     return call.returning(lambda response: next(read_keys(response.get("kvs", ())), None))
 
 

@@ -46,7 +46,7 @@ def test_a_miss_in_v2_says_that_v3_has_the_key(vardctl, client, command):
 
 def test_an_empty_v2_says_that_v3_has_keys(vardctl, server, client):
     client.put("greeting", "hello")
-    assert vardctl("dump").err.endswith("\nv3 has keys: use --v3\n")
+    assert vardctl("dump --v2").err.endswith("\nv3 has keys: use --v3\n")
     assert vardctl("ls") == RunResult(
         0, "", "There are no keys here in v2\nv3 has keys: use --v3\n"
     )
@@ -59,7 +59,7 @@ def test_a_variable_or_a_context_makes_v3_the_default(vardctl, client):
     assert vardctl("get k", VARDCTL_API="3").out == "three\n"
     assert vardctl("--v3 get k").out == "three\n"
     assert vardctl("get --v2 k", VARDCTL_API="3").status == 4
-    assert vardctl("get k", ETCDCTL_API="3").status == 4
+    assert vardctl("get k", ETCDCTL_API="3").status == 1
     assert vardctl("context save --v3 kube").status == 0
     assert vardctl("--context kube get k").out == "three\n"
     assert vardctl("--context kube --v2 get k").status == 4

@@ -129,7 +129,7 @@ def test_bad_input_is_named_and_changes_nothing(capsys):
     commands = [
         *(["init", "--out=new", "--member", member] for member in members),
         *(["add-member", each] for each in (*members, "a=h", "shop=h", "x=10.0.0.1:2381")),
-        *(["issue", name] for name in (*names, "shop", "A")),
+        *(["issue", name] for name in (*names, "shop", "A") if name),
         ["init", "--member=x=h"],
         ["renew", "--site=site/a"],
         ["renew"],

@@ -22,7 +22,6 @@ from vard_http._vardctl.apis.keyspace import (
 )
 from vard_http._vardctl.apis.recent_writes import QUERY_TIMEOUT_SECONDS, v3_history_hint
 from vard_http._vardctl.apis.times import read_past_at
-from vard_http._vardctl.apis.v2.trailing_slash import call_for_key
 from vard_http._vardctl.apis.v2.watching import watch_events
 from vard_http._vardctl.output.console import (
     CommandError,
@@ -81,11 +80,11 @@ class V2Keyspace(Keyspace):
             raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
         return event
 
-    def get_prefix(self, prefix: str) -> Iterator[KeyEvent]:
+    def get_prefix(self, prefix: str, *, quorum: bool) -> Iterator[KeyEvent]:
         raise needs_api(V3, "--prefix")
 
     def listing(self, key: str, *, recursive: bool, sort: bool, quorum: bool) -> KeyEvent:
-        call = keys.get(self.normalize(key), recursive=recursive, sorted=sort, quorum=quorum)
+        call = keys.get(self.path_for(key), recursive=recursive, sorted=sort, quorum=quorum)
         return self.send(key, call)
 
     def list_names(
@@ -97,7 +96,7 @@ class V2Keyspace(Keyspace):
     def complete(self, incomplete: str) -> list[str]:
         prefix = "/" + incomplete.lstrip("/")
         directory = prefix.rpartition("/")[0] + "/"
-        nodes = self._read(directory, keys.get(directory, sorted=True)).node.nodes
+        nodes = self._session.client.get(directory, sorted=True, quorum=False).node.nodes
         names = (f"{node.key}/" if node.dir else node.key for node in nodes)
         matches = [name for name in names if name.startswith(prefix)]
         with_leading_slash = not incomplete or incomplete.startswith("/")
@@ -106,25 +105,26 @@ class V2Keyspace(Keyspace):
     def outline(self, key: str, *, values: bool, quorum: bool) -> Outline:
         root = path_of(key)
         with hinting_at_v3(self._session, key):
-            result = self._read(key, keys.get(text_of(root), recursive=True, quorum=quorum))
+            result = self._session.client.get(self.path_for(key), recursive=True, quorum=quorum)
         return Outline(root, tree_of(result.node))
 
     def with_objects(self, names: Iterator[str]) -> Iterator[tuple[str, str]]:
         raise needs_api(V3, "-l")
 
-    def scan(self, under: str, text: str) -> Iterator[tuple[bytes, bytes]]:
-        tree = tree_of(self._read(under, keys.get(self.normalize(under), recursive=True)).node)
-        for path, entry in sorted(tree.items()):
+    def scan(self, under: str, text: str, *, quorum: bool) -> Iterator[tuple[bytes, bytes]]:
+        result = self._session.client.get(self.path_for(under), recursive=True, quorum=quorum)
+        for path, entry in sorted(tree_of(result.node).items()):
             if entry.value is not None:
                 yield path, entry.value
 
     def put(
         self, key: str, value: str, conditions: Conditions, *, ttl: int | None, lease: int = 0
     ) -> KeyEvent:
+        _check_comparable(conditions)
         if lease:
             raise needs_api(V3, "--lease")
         call = keys.set(
-            self.normalize(key),
+            self.path_for(key),
             value,
             ttl=ttl,
             prev_value=conditions.value,
@@ -134,13 +134,14 @@ class V2Keyspace(Keyspace):
         return self.send(key, call)
 
     def append(self, directory: str, value: str, ttl: int | None) -> KeyEvent:
-        return self.send(directory, keys.create_in_order(self.normalize(directory), value, ttl=ttl))
+        return self.send(directory, keys.create_in_order(self.path_for(directory), value, ttl=ttl))
 
     def delete(
         self, key: str, scope: Scope, conditions: Conditions, *, directory: bool
     ) -> KeyEvent:
+        _check_comparable(conditions)
         call = keys.delete(
-            self.normalize(key),
+            self.path_for(key),
             recursive=_is_recursive(scope),
             dir=directory,
             prev_value=conditions.value,
@@ -155,15 +156,14 @@ class V2Keyspace(Keyspace):
         with self._errors_of_etcdctl(key):
             yield from watch_events(
                 self._session,
-                self.normalize(key),
+                self.path_for(key),
                 recursive=recursive,
                 after_index=max(after_index, 0),
-                may_add_slash=key.endswith("/"),
             )
 
     def _has_nothing_at(self, key: str) -> bool:
         try:
-            node = self._session.client.get(self.normalize(key)).node
+            node = self._session.client.get(self.path_for(key), quorum=False).node
         except ClientError as error:
             return isinstance(error, KeyNotFound)
         return node.dir and not node.nodes
@@ -194,9 +194,7 @@ class V2Keyspace(Keyspace):
         self._session.client.delete(self.normalize(key), prev_index=expected.index)
 
     def changes(self, key: str, before: int | None) -> list[history.Change]:
-        # The member needs the slash for a permission such as /shop/*.
-        name = self.normalize(key).rstrip("/") + "/" if key.endswith("/") else self.normalize(key)
-        return self._session.client.call(history.changes(name, before=before))
+        return self._session.client.call(history.changes(self.path_for(key), before=before))
 
     def past(self, key: str, moment: Moment, scope: Scope = Scope.KEY) -> Past:
         if scope is Scope.PREFIX:
@@ -211,19 +209,23 @@ class V2Keyspace(Keyspace):
         )
         return self._session.client.call(replace(call, timeout=QUERY_TIMEOUT_SECONDS))
 
-    def _read(self, key: str, call: Call[Result]) -> Result:
-        return call_for_key(self._session.client.call, call, key)
+    def path_for(self, key: str) -> str:
+        """Normalizes a key, but keeps the final slash that a permission such as /shop/* needs."""
+        return self.normalize(key).rstrip("/") + "/" if key.endswith("/") else self.normalize(key)
 
     def _exchange(self, call: Call[Result]) -> Response:
         """Returns the raw response, whose JSON is needed to print the same fields as etcdctl."""
-        response = self._session.cluster.call(Call(call.request, lambda response: response))
+        unparsed = Call(
+            call.request, lambda response: response, optional_quorum=call.optional_quorum
+        )
+        response = self._session.cluster.call(unparsed)
         raise_for_status(response)
         return response
 
     def send(self, key: str, call: Call[Result]) -> KeyEvent:
         """Sends a request about `key` and returns the event. Raises CommandError."""
         with self._errors_of_etcdctl(key):
-            response = call_for_key(self._exchange, call, key)
+            response = self._exchange(call)
             if not response.body.strip():
                 raise EmptyResponse(ExitCode.SERVER_ERROR, "Error:  the response is empty")
             return KeyEvent.from_response(response)
@@ -236,6 +238,12 @@ class V2Keyspace(Keyspace):
                 yield
         except ClientError as error:
             raise from_client_error(error, unavailable_status=ExitCode.SERVER_ERROR) from error
+
+
+def _check_comparable(conditions: Conditions) -> None:
+    if conditions.value == "":
+        reason = "v2 cannot compare with an empty value, so nothing was changed; compare the index"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
 
 
 def _is_recursive(scope: Scope) -> bool:

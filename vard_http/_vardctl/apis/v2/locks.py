@@ -8,20 +8,25 @@ from vard_http._vardctl.output.console import ExitCode, command_error, echo_resu
 from vard_http._vardctl.output.formatting import encode_field
 from vard_http._vardctl.session import V3
 from vard_http.client import ApiError, Election, Lock
+from vard_http.client._tree import path_of, text_of
 from vard_http.client.requests import raw
 
 
 class V2Locks(Locks):
     """Provides v2's locks and elections.
 
-    Keeps its queues in the hidden directories /_locks and /_elections.
+    Keeps its queues in the hidden directories /_locks and /_elections, unless it has a prefix.
     """
 
+    @property
+    def _directory(self) -> str | None:
+        return self._prefix and text_of(path_of(self._prefix))
+
     def lock(self, name: str, ttl: int) -> Lock:
-        return self._session.client.lock(_normalize_name(name), ttl=ttl)
+        return self._session.client.lock(_normalize_name(name), ttl=ttl, prefix=self._directory)
 
     def election(self, name: str, ttl: int) -> Election:
-        return self._session.client.election(_normalize_name(name), ttl=ttl)
+        return self._session.client.election(_normalize_name(name), ttl=ttl, prefix=self._directory)
 
     def show(self, name: str) -> None:
         try:

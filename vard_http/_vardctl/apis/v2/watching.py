@@ -14,7 +14,6 @@ from vard_http.client import (
     Node,
     Response,
     Result,
-    Unauthorized,
 )
 from vard_http.client.model import error_from_response
 from vard_http.client.recipes.own_key import now
@@ -36,11 +35,11 @@ _REPLAY_POLL_SECONDS: Final = 0.5
 
 
 def watch_events(
-    session: Session, key: str, *, recursive: bool, after_index: int, may_add_slash: bool
+    session: Session, key: str, *, recursive: bool, after_index: int
 ) -> Iterator[KeyEvent]:
     """Yields each change after `after_index`, or from now on if that is 0. Raises ClientError."""
     client = session.cluster
-    watcher = _CommandWatcher(session, key, recursive, after_index, may_add_slash)
+    watcher = _CommandWatcher(session, key, recursive, after_index)
     with Watch(watcher, client._connections) as events:
         for _ in events:
             # The JSON has what a Result lacks, such as the nanoseconds of an expiration.
@@ -54,14 +53,11 @@ class _CommandWatcher(Watcher):
     quiet. The watch continues if they are as it last saw them, and otherwise it raises.
     """
 
-    def __init__(
-        self, session: Session, key: str, recursive: bool, after_index: int, may_add_slash: bool
-    ) -> None:
+    def __init__(self, session: Session, key: str, recursive: bool, after_index: int) -> None:
         super().__init__(session.cluster._endpoints, key, recursive=recursive)
         self._options = session.options
         self._given_index = after_index
         """No event up to this index is yielded. It becomes 0 once the watch has passed it."""
-        self._may_add_slash = may_add_slash
         self._values: dict[str, str] | None = None
         """Has the watched files: those at the start, plus the events. None means unknown."""
         self._replay_end = 0
@@ -71,12 +67,7 @@ class _CommandWatcher(Watcher):
 
     def start(self) -> Operation[None]:
         """Reads the watched keys, and finds the index at which to start."""
-        try:
-            index = yield from self._read_values()
-        except Unauthorized:
-            if not self._add_slash():
-                raise
-            index = yield from self._read_values()
+        index = yield from self._read_values()
         self._replay_end = index
         # The events before an index in the future are needed to keep `_values` current.
         self.after = min(self._given_index or index, index)
@@ -86,12 +77,7 @@ class _CommandWatcher(Watcher):
             self._given_index = 0
         if self.after < self._replay_end:
             seconds = min(seconds, _REPLAY_POLL_SECONDS)
-        try:
-            item = yield from super().poll(seconds)
-        except Unauthorized:
-            if not self._add_slash():
-                raise
-            return None
+        item = yield from super().poll(seconds)
         if isinstance(item, Resync):
             self._pass_gap(item)
             return None
@@ -163,14 +149,6 @@ class _CommandWatcher(Watcher):
         call = Call(get_request(self._path), lambda response: response.number("x-etcd-index"))
         return exchange(call, self._endpoints)
 
-    def _add_slash(self) -> bool:
-        """Returns whether a denied request can be repeated as trailing_slash.py explains."""
-        if not self._may_add_slash or self._path.endswith("/"):
-            return False
-        self._path += "/"
-        self.response = _NO_RESPONSE
-        return True
-
     def _listen(self, request: Request, seconds: float) -> Operation[Response | Open]:
         if self._options.debug and self._open is None:
             print_request(self._current_endpoint(), request)
@@ -179,8 +157,3 @@ class _CommandWatcher(Watcher):
     def _read_event(self, response: Response) -> Result | None:
         self.response = response
         return super()._read_event(response)
-
-    def _copy(self, after: int) -> Watcher:
-        copy = super()._copy(after)
-        copy._path = self._path
-        return copy

@@ -1,7 +1,7 @@
 """`Keyspace` with the v3 API.
 
 Results and errors take the form that they have in v2, so that scripts can treat both APIs alike.
-All reads are linearizable and sorted.
+All reads are sorted.
 """
 
 from bisect import bisect_left
@@ -73,14 +73,14 @@ class V3Keyspace(Keyspace):
         return v2_key_hint(self._session, key)
 
     def get(self, key: str, *, quorum: bool, sort: bool) -> KeyEvent:
-        snapshot = Snapshot(self._client)
+        snapshot = Snapshot(self._client, quorum=quorum)
         for kv in snapshot.keys(KeyRange(_single_key(key))):
-            return KeyEvent("get", _node(kv, self._ttls()), None, snapshot.revision)
+            return KeyEvent("get", _node(kv, self._ttls(quorum)), None, snapshot.revision)
         raise self._not_found(key, snapshot.revision)
 
-    def get_prefix(self, prefix: str) -> Iterator[KeyEvent]:
-        snapshot = Snapshot(self._client)
-        ttls = self._ttls()
+    def get_prefix(self, prefix: str, *, quorum: bool) -> Iterator[KeyEvent]:
+        snapshot = Snapshot(self._client, quorum=quorum)
+        ttls = self._ttls(quorum)
         found = False
         for kv in snapshot.keys(KeyRange.of_prefix(raw(prefix))):
             found = True
@@ -89,8 +89,8 @@ class V3Keyspace(Keyspace):
             raise self._not_found(prefix, snapshot.revision)
 
     def listing(self, key: str, *, recursive: bool, sort: bool, quorum: bool) -> KeyEvent:
-        snapshot = Snapshot(self._client)
-        ttls = self._ttls()
+        snapshot = Snapshot(self._client, quorum=quorum)
+        ttls = self._ttls(quorum)
         nodes = [
             _directory_node(name) if kv is None else _node(kv, ttls)
             for name, kv in self._entries(snapshot, key, recursive=recursive, values=True)
@@ -106,7 +106,8 @@ class V3Keyspace(Keyspace):
 
         Ends every directory with a slash, because a key can have the same name.
         """
-        entries = self._entries(Snapshot(self._client), key, recursive=recursive, values=False)
+        snapshot = Snapshot(self._client, quorum=quorum)
+        entries = self._entries(snapshot, key, recursive=recursive, values=False)
         return (text_of(name) for name, _ in entries)
 
     def complete(self, incomplete: str) -> list[str]:
@@ -118,24 +119,30 @@ class V3Keyspace(Keyspace):
         ttls = LeaseTtls(self._client)
         tree: Tree = {}
         parents: dict[bytes, bytes] = {}
-        for name, kv in self._entries(Snapshot(self._client), key, recursive=True, values=values):
+        snapshot = Snapshot(self._client, quorum=quorum)
+        for name, kv in self._entries(snapshot, key, recursive=True, values=values):
             assert kv is not None
             parent = root
             for path in _paths_down_to(name, root):
                 tree.setdefault(path, TreeEntry(None))
                 parents[path] = parent
                 parent = path
-            tree[name] = TreeEntry(kv.value[:_OUTLINE_VALUE_BYTES], ttls.of(kv.lease))
+            ttl = ttls.of(kv.lease) if quorum else None
+            tree[name] = TreeEntry(kv.value[:_OUTLINE_VALUE_BYTES], ttl)
         return Outline(root, tree, parents)
 
-    def scan(self, under: str, text: str) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, under: str, text: str, *, quorum: bool) -> Iterator[tuple[bytes, bytes]]:
         """Yields the keys and values that may contain `text`.
 
         Treats `under` as a plain prefix. The server searches if it can.
         """
         from vard_http._vardctl.apis.v3.search import candidates  # this is slow to import
 
-        return ((kv.key, kv.value) for kv in candidates(self._session, raw(under), text))
+        if quorum:
+            kvs = candidates(self._session, raw(under), text)
+        else:
+            kvs = Snapshot(self._client, quorum=False).keys(KeyRange.of_prefix(raw(under)))
+        return ((kv.key, kv.value) for kv in kvs)
 
     def with_objects(self, names: Iterator[str]) -> Iterator[tuple[str, str]]:
         from vard_http._vardctl.apis.v3.search import summaries  # this is slow to import
@@ -238,9 +245,10 @@ class V3Keyspace(Keyspace):
         read = partial(history.past_of_subtree, self._client, raw(key), scope=scope)
         return read_past_at(self._client.call, 3, raw(key), moment, read)
 
-    def _ttls(self) -> LeaseTtls | None:
-        """Returns a lookup for TTLs, or None if the output format does not show them."""
-        return None if self._session.options.output == "simple" else LeaseTtls(self._client)
+    def _ttls(self, quorum: bool = True) -> LeaseTtls | None:
+        """Returns a lookup for TTLs, if the output format shows them. Only a leader knows them."""
+        is_shown = quorum and self._session.options.output != "simple"
+        return LeaseTtls(self._client) if is_shown else None
 
     def _not_found(self, key: str, revision: int) -> CommandError:
         error = KeyNotFound(100, "Key not found", printable_path(raw(key)), revision)
@@ -330,7 +338,9 @@ class V3Keyspace(Keyspace):
             ranges = [KeyRange.of_prefix(root)]
         elif root in (b"", b"/"):
             # As in v2, `rm -r /$NAME` with an empty variable must not delete everything.
-            reason = f"-r does not delete the root; use --prefix '{key}' to delete all these keys"
+            reason = (
+                f"-r does not delete the root; use --v3 --prefix '{key}' to delete all these keys"
+            )
             raise command_error(ExitCode.SERVER_ERROR, reason)
         else:
             ranges = Snapshot(self._client).subtree_ranges(root)

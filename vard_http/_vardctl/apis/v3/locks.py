@@ -50,10 +50,10 @@ class V3Locks(Locks):
     """
 
     def lock(self, name: str, ttl: int) -> Lock:
-        return self._session.v3.lock(_checked(name), ttl=ttl)
+        return self._session.v3.lock(self._full_name(name), ttl=ttl)
 
     def election(self, name: str, ttl: int) -> Election:
-        return self._session.v3.election(_checked(name), ttl=ttl)
+        return self._session.v3.election(self._full_name(name), ttl=ttl)
 
     def show(self, name: str) -> None:
         self._print_queue(self._read_queue(name))
@@ -82,10 +82,15 @@ class V3Locks(Locks):
         if not self._session.wants_json():
             echo(f"lease {lease} revoked")
 
+    def _full_name(self, name: str) -> str:
+        if not name.strip("/"):
+            raise command_error(ExitCode.BAD_ARGUMENTS, f"{name!r} is not a valid name")
+        return name if self._prefix is None else f"{self._prefix.rstrip('/')}/{name}"
+
     def _read_queue(self, name: str) -> list[Contender]:
         """Returns the holder and then the waiters, in the order in which they get the lock."""
         client = self._session.v3
-        prefix = raw(_checked(name)) + b"/"
+        prefix = raw(self._full_name(name)) + b"/"
         ttls = LeaseTtls(client)
         queue = []
         entries = Snapshot(client).keys(KeyRange.of_prefix(prefix))
@@ -107,12 +112,6 @@ class V3Locks(Locks):
             echo(format_table(_HEADER, rows))
         else:
             echo("-")
-
-
-def _checked(name: str) -> str:
-    if not name.strip("/"):
-        raise command_error(ExitCode.BAD_ARGUMENTS, f"{name!r} is not a valid name")
-    return name
 
 
 def _last_release(client: v3.Client, prefix: bytes, holder: v3.KeyValue) -> float:

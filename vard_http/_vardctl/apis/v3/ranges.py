@@ -52,7 +52,14 @@ class Snapshot:
     It holds one page at a time. A read raises Refused if the revision has been compacted.
     """
 
-    def __init__(self, client: v3.Client, revision: int = 0, timeout: float | None = None) -> None:
+    def __init__(
+        self,
+        client: v3.Client,
+        revision: int = 0,
+        timeout: float | None = None,
+        quorum: bool = True,
+    ) -> None:
+        self._quorum = quorum
         self._timeout = timeout
         self._client = client
         self.revision = revision
@@ -113,7 +120,8 @@ class Snapshot:
     def _next_page(self, pager: Pager) -> list[v3.KeyValue]:
         """Returns the keys of the next page, or none if a smaller page has to be tried."""
         kvs = []
+        call = pager.next_call(serializable=not self._quorum)
         with pager.shrinking():
-            kvs = pager.accept(self._client.call(replace(pager.next_call(), timeout=self._timeout)))
+            kvs = pager.accept(self._client.call(replace(call, timeout=self._timeout)))
         self.revision = pager.revision
         return kvs

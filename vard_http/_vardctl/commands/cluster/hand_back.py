@@ -50,7 +50,7 @@ _RECOVERY_SECONDS: Final = 10.0
 
 _HAS_V2_KEYS: Final = (
     "the cluster has v2 keys, or refuses to list them, and etcd gets none: save them with"
-    " `vardctl dump`, and give --discard-v2"
+    " `vardctl dump --v2 -o FILE`, and give --discard-v2"
 )
 
 _TO_FINISH: Final = "stop the old cluster and start etcd on the restored snapshot"

@@ -24,7 +24,7 @@ from vard_http.client import ClientError, v3
 from vard_http.client.v3 import maintenance
 
 _ALARM_ADVICE: Final = {
-    "NOSPACE": "v3 rejects writes. Delete keys that `vardctl du` shows, if necessary. Then run"
+    "NOSPACE": "v3 rejects writes. Delete keys that `vardctl du --v3` shows, if necessary. Then run"
     " `vardctl compact` and `vardctl alarm disarm`. If keys were deleted by mistake, undo"
     " that before you compact.",
     "CORRUPT": "The members' data differ. Run `vardctl check` before you disarm this alarm.",

@@ -12,7 +12,7 @@ import click
 from vard_http._command_line.json_output import is_only_json, write_json
 from vard_http._util.escapes import one_line
 from vard_http._util.shell import shell_line, shell_word
-from vard_http._vardctl.api import api_flags, pass_backend
+from vard_http._vardctl.api import api_flags, pass_from_session
 from vard_http._vardctl.apis.membership import Membership
 from vard_http._vardctl.goflags import GoGroup
 from vard_http._vardctl.options import exact_arguments, no_arguments, positional, yes_option
@@ -32,7 +32,7 @@ _TEMPORARY_REJECTIONS: Final = (
     ErrorText.UNHEALTHY_CLUSTER,
 )
 
-_pass_membership = pass_backend(Membership, Membership)
+_pass_membership = pass_from_session(Membership)
 
 _parse_id = exact_arguments("Provide a single member ID")
 _parse_name_and_url = exact_arguments("Provide a name and a single member peerURL", count=2)

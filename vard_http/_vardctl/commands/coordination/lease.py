@@ -23,7 +23,8 @@ from vard_http._vardctl.output.console import (
 from vard_http._vardctl.output.formatting import encode_field, format_table
 from vard_http._vardctl.session import Session, pass_session
 from vard_http.client import ClusterUnavailable, v3
-from vard_http.client.recipes.own_key import REFRESHES_PER_TTL, RETRY_SECONDS
+from vard_http.client.recipes.own_key import RETRY_SECONDS
+from vard_http.client.transport.scheduling import REFRESHES_PER_TTL
 from vard_http.client.v3.messages import PERMISSION_DENIED
 
 _HEADER: Final = ("LEASE", "TIME LEFT", "GRANTED", "KEYS")
@@ -97,10 +98,11 @@ def grant(session: Session, ttl: int) -> None:
 def keep_alive(session: Session, once: bool, lease_id: int) -> None:
     """Renew a lease until Ctrl-C, or until it has ended."""
     expires_at = 0.0
+    ttl = 0
     with interruptible():
         while True:
             try:
-                ttl = session.v3.keep_alive(lease_id)
+                ttl = session.v3._renew(lease_id, ttl) if ttl else session.v3.keep_alive(lease_id)
             except ClusterUnavailable:
                 if time.monotonic() >= expires_at:
                     raise

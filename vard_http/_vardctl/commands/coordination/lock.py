@@ -13,7 +13,7 @@ import click
 from vard_http._command_line.json_output import is_only_json
 from vard_http._command_line.seconds import Seconds
 from vard_http._util.escapes import one_line
-from vard_http._vardctl.api import pass_backend
+from vard_http._vardctl.api import api_flags
 from vard_http._vardctl.apis.lock_api import Locks
 from vard_http._vardctl.apis.v2.locks import V2Locks
 from vard_http._vardctl.apis.v3.locks import V3Locks
@@ -27,6 +27,7 @@ from vard_http._vardctl.output.console import (
     echo_error,
     ignore_unstarted_requests,
 )
+from vard_http._vardctl.session import Session, pass_session
 from vard_http.client import ClientError, Leader, Lock
 from vard_http.client.recipes.queueing import KEY_IS_GONE
 
@@ -45,7 +46,11 @@ class LockExitCode(IntEnum):
     NOT_FOUND = 127
 
 
-_pass_locks = pass_backend(V2Locks, V3Locks)
+_prefix_option = click.option(
+    "--prefix",
+    metavar="KEY",
+    help="Keep the queue in KEY/NAME, for a user who may write only below KEY.",
+)
 _ttl_option = click.option(
     "--ttl",
     type=Seconds(click.IntRange(min=1)),
@@ -83,10 +88,13 @@ _timeout_option = optional_value_option(
 )
 @click.option("--revoke", is_flag=True, help="Revoke the holder's lease (v3 only).")
 @yes_option
-@_pass_locks
+@_prefix_option
+@api_flags
+@pass_session
 def lock(
-    locks: Locks,
+    session: Session,
     name: str,
+    prefix: str | None,
     command: Sequence[str],
     ttl: int,
     timeout: float | None,
@@ -108,6 +116,7 @@ def lock(
 
     With --v3, the lock is the same as that of `etcdctl lock NAME`.
     """
+    locks = _locks(session, prefix)
     if revoke:
         if command:
             raise command_error(ExitCode.BAD_ARGUMENTS, "--revoke does not run a COMMAND")
@@ -144,9 +153,17 @@ def lock(
 @click.option("--listen", is_flag=True, help="Print the leader now and whenever it changes.")
 @_ttl_option
 @_timeout_option
-@_pass_locks
+@_prefix_option
+@api_flags
+@pass_session
 def elect(
-    locks: Locks, name: str, value: str | None, listen: bool, ttl: int, timeout: float | None
+    session: Session,
+    name: str,
+    prefix: str | None,
+    value: str | None,
+    listen: bool,
+    ttl: int,
+    timeout: float | None,
 ) -> int:
     """Campaign in the election NAME with VALUE, and lead until SIGINT or SIGTERM.
 
@@ -158,7 +175,7 @@ def elect(
     """
     if listen == (value is not None):
         raise command_error(ExitCode.BAD_ARGUMENTS, "give either VALUE, to lead, or --listen")
-    election = locks.election(name, ttl)
+    election = _locks(session, prefix).election(name, ttl)
     if value is None:
         for leader in election.observe():
             echo("-" if leader is None else f"{leader.fencing_index} {one_line(leader.value)}")
@@ -167,6 +184,10 @@ def elect(
         if not election.campaign(value, timeout):
             raise command_error(LockExitCode.TIMED_OUT, f"not elected in {timeout:g} s")
         return _hold(election, value, "the leadership", signals)
+
+
+def _locks(session: Session, prefix: str | None) -> Locks:
+    return session.select(V2Locks(session, prefix), V3Locks(session, prefix))
 
 
 def _describe(holder: Leader) -> str:

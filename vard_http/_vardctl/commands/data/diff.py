@@ -173,7 +173,7 @@ def _explain_no_changes(keyspace: Keyspace, key: str, moment: Moment, past: Past
         report_unknown(past.unknown_prefixes)
         report_expired(past)
         print_hint(keyspace.history_hint(key, moment).lstrip())
-        reason = "The history does not go back that far: `vardctl du` shows where it begins"
+        reason = "The history does not go back that far: `vardctl du --v3` shows where it begins"
         if keyspace.name == "v2":
             reason = "The history does not go back that far"
         raise command_error(ExitCode.SERVER_ERROR, reason)

@@ -28,7 +28,7 @@ _key_argument = positional("KEY", first_key, "key")
 @pass_session
 def mkdir(session: Session, keyspace: V2Keyspace, ttl: int | None, key: str) -> None:
     """Create a directory that does not exist yet."""
-    call = keys.make_directory(keyspace.normalize(key), ttl=ttl, prev_exist=False)
+    call = keys.make_directory(keyspace.path_for(key), ttl=ttl, prev_exist=False)
     print_event(session, keyspace.send(key, call))
 
 
@@ -39,7 +39,7 @@ def mkdir(session: Session, keyspace: V2Keyspace, ttl: int | None, key: str) -> 
 @pass_session
 def setdir(session: Session, keyspace: V2Keyspace, ttl: int | None, key: str) -> None:
     """Create a directory, replacing a key of the same name."""
-    call = keys.make_directory(keyspace.normalize(key), ttl=ttl, prev_exist=None)
+    call = keys.make_directory(keyspace.path_for(key), ttl=ttl, prev_exist=None)
     print_event(session, keyspace.send(key, call))
 
 
@@ -50,7 +50,7 @@ def setdir(session: Session, keyspace: V2Keyspace, ttl: int | None, key: str) ->
 @pass_session
 def updatedir(session: Session, keyspace: V2Keyspace, ttl: int | None, key: str) -> None:
     """Change or remove the TTL of a directory."""
-    call = keys.make_directory(keyspace.normalize(key), ttl=ttl, prev_exist=True)
+    call = keys.make_directory(keyspace.path_for(key), ttl=ttl, prev_exist=True)
     print_event(session, keyspace.send(key, call))
 
 
@@ -60,4 +60,4 @@ def updatedir(session: Session, keyspace: V2Keyspace, ttl: int | None, key: str)
 @pass_session
 def rmdir(session: Session, keyspace: V2Keyspace, key: str) -> None:
     """Remove a key or an empty directory."""
-    print_event(session, keyspace.send(key, keys.delete(keyspace.normalize(key), dir=True)))
+    print_event(session, keyspace.send(key, keys.delete(keyspace.path_for(key), dir=True)))

@@ -12,12 +12,13 @@ from vard_http._util.files import atomic_write
 from vard_http._util.formatting import printable_path
 from vard_http._vardctl.api import pass_backend
 from vard_http._vardctl.apis.dump_format import FileFormat
+from vard_http._vardctl.apis.hints import v3_has_keys
 from vard_http._vardctl.apis.subtree import Source
 from vard_http._vardctl.apis.transfer import Transfer
 from vard_http._vardctl.apis.v2.transfer import V2Transfer
 from vard_http._vardctl.apis.v3.transfer import V3Transfer
 from vard_http._vardctl.completion import complete_key
-from vard_http._vardctl.options import optional_value_option
+from vard_http._vardctl.options import optional_argument, optional_value_option
 from vard_http._vardctl.output.console import (
     ExitCode,
     command_error,
@@ -26,7 +27,7 @@ from vard_http._vardctl.output.console import (
     spinner,
 )
 from vard_http._vardctl.session import Session, pass_session
-from vard_http.client._tree import text_of
+from vard_http.client._tree import path_of, text_of
 from vard_http.client.requests import raw
 
 _STDOUT: Final = 1
@@ -35,7 +36,7 @@ _DESCRIPTOR_DIRECTORIES: Final = (Path("/dev/fd"), Path("/proc/self/fd"))
 
 
 @click.command()
-@click.argument("key", default="", shell_complete=complete_key)
+@optional_argument("key", shell_complete=complete_key)
 @optional_value_option(
     "--format",
     "-f",
@@ -79,7 +80,7 @@ def dump(
 
     A v2 dump includes directories, remaining TTLs, hidden nodes and binary data. If the server
     cannot provide all of that, a warning says what may be missing. A v3 dump is exact, and includes
-    the keys' leases. Without KEY, all keys are dumped.
+    the keys' leases. Without KEY, all keys are dumped. That needs --v2 or --v3 if v3 has keys.
     """
     is_to_stdout = output is None or _descriptor_of(output) == _STDOUT
     # The null device stands in for a closed standard output, and would accept the dump.
@@ -91,6 +92,9 @@ def dump(
     if session.options.json and is_to_stdout and file_format == "yaml":
         raise command_error(ExitCode.BAD_ARGUMENTS, "with --json, YAML needs --output FILE")
     _ = session.credentials  # The spinner would overwrite a password prompt.
+    if not session.options.api and path_of(key) == b"/" and v3_has_keys(session):
+        reason = "v3 has keys, or refuses to list them, and a dump is of one API: give --v2 or --v3"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     with spinner(f"reading {printable_path(raw(key)) or 'all keys'}"):
         result = transfer.dump(key, file_format, source, hidden)
     if output is None:

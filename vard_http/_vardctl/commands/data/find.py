@@ -10,12 +10,13 @@ from vard_http._util.terminal import Styled, write
 from vard_http._vardctl.api import api_flags
 from vard_http._vardctl.apis.backends import keyspaces_of
 from vard_http._vardctl.completion import complete_key
+from vard_http._vardctl.options import quorum_option
 from vard_http._vardctl.output.console import (
     CommandError,
     ExitCode,
     echo_error,
     echo_json,
-    from_client_error,
+    explain,
     is_v2_disabled,
 )
 from vard_http._vardctl.output.formatting import ELLIPSIS, encode_field, output_width, shorten
@@ -37,9 +38,10 @@ _MIN_VALUE_COLUMNS: Final = 20
     shell_complete=complete_key,
     help="Search only KEY and the keys below it.",
 )
+@quorum_option
 @api_flags
 @pass_session
-def find(session: Session, text: str, under: str) -> int:
+def find(session: Session, text: str, under: str, quorum: bool) -> int:
     """List the keys whose name or value contains TEXT, ignoring case.
 
     Both APIs are searched unless one is chosen, and each result starts with v2 or v3. It shows the
@@ -52,16 +54,16 @@ def find(session: Session, text: str, under: str) -> int:
     failures = []
     for keyspace in keyspaces:
         try:
-            for key, value in keyspace.scan(under, text):
+            for key, value in keyspace.scan(under, text, quorum=quorum):
                 if needle in key.lower() or needle in value.lower():
                     matches += 1
                     _print_match(session, keyspace.name, key, value, text)
         except (KeyNotFound, V3Missing):
             continue
         except ClientError as error:
-            failures.append(from_client_error(error))
+            failures.append(error)
             if not is_v2_disabled(error):
-                echo_error(f"{keyspace.name}: {error}")
+                echo_error(f"{keyspace.name}: {explain(error)}")
     if matches:
         return ExitCode.SUCCESS
     if len(failures) == len(keyspaces):

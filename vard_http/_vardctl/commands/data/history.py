@@ -23,6 +23,7 @@ from vard_http._vardctl.commands.data.diff import print_diff
 from vard_http._vardctl.commands.data.purge import purge
 from vard_http._vardctl.completion import complete_key
 from vard_http._vardctl.options import (
+    optional_argument,
     prefix_option,
     scope_of,
     show_secrets_option,
@@ -67,7 +68,7 @@ class HistoryCommand(click.Command):
 
 
 @click.command(cls=HistoryCommand)
-@click.argument("key", default="", shell_complete=complete_key)
+@optional_argument("key", shell_complete=complete_key)
 @click.option(
     "-n",
     "count",

@@ -11,7 +11,8 @@ import click
 
 from vard_http._util.escapes import one_line
 from vard_http._util.formatting import pluralize, printable_path
-from vard_http._vardctl.apis.backends import pass_keyspace
+from vard_http._vardctl.api import api_flags
+from vard_http._vardctl.apis.backends import keyspace_of, pass_keyspace
 from vard_http._vardctl.apis.events import print_event
 from vard_http._vardctl.apis.keyspace import Conditions, Keyspace
 from vard_http._vardctl.apis.v3.keyspace import V3Keyspace
@@ -21,35 +22,33 @@ from vard_http._vardctl.options import (
     first_key,
     positional,
     prefix_option,
+    quorum_option,
     read_value,
     scope_of,
     show_secrets_option,
     ttl_option,
+    yes_option,
 )
-from vard_http._vardctl.output.console import ExitCode, command_error, echo, echo_error
+from vard_http._vardctl.output.console import ExitCode, command_error, confirm, echo, echo_error
 from vard_http._vardctl.session import Session, pass_session
 from vard_http.client.requests import raw
 
 _UINT64_MODULUS: Final = 1 << 64
 
 _sort_option = click.option("--sort", is_flag=True, help="Sort the result by key.")
-_quorum_option = click.option(
-    "--quorum", "-q", is_flag=True, help="Read through a quorum, so that the result is not stale."
-)
 
 
 @click.command(cls=GoCommand)
 @_sort_option
-@_quorum_option
+@quorum_option
 @prefix_option
 @click.option("--decode", is_flag=True, help="Show Kubernetes objects as YAML. It implies --v3.")
 @show_secrets_option
 @positional("KEY")
-@pass_keyspace
+@api_flags
 @pass_session
 def get(
     session: Session,
-    keyspace: Keyspace,
     sort: bool,
     quorum: bool,
     prefix: bool,
@@ -62,21 +61,24 @@ def get(
     With --prefix, each key is printed on the line before its value. On a terminal, a Kubernetes
     object in protobuf is shown by its kind, namespace and name.
     """
+    keyspace = V3Keyspace(session) if decode else keyspace_of(session)
     keyspace.check_arguments(arguments, 1)
     key = first_key(arguments)
     if decode:
-        _print_decoded(session, key, prefix=prefix, show_secrets=show_secrets)
+        _print_decoded(session, key, prefix=prefix, quorum=quorum, show_secrets=show_secrets)
         return
     if not prefix:
         print_event(session, keyspace.get(key, quorum=quorum, sort=sort))
         return
-    for event in keyspace.get_prefix(key):
+    for event in keyspace.get_prefix(key, quorum=quorum):
         if session.options.output == "simple":
             echo(one_line(event.node["key"]))
         print_event(session, event)
 
 
-def _print_decoded(session: Session, key: str, *, prefix: bool, show_secrets: bool) -> None:
+def _print_decoded(
+    session: Session, key: str, *, prefix: bool, quorum: bool, show_secrets: bool
+) -> None:
     from vard_http._kubernetes.display import render  # this is slow to import
 
     if session.options.output != "simple":
@@ -84,7 +86,11 @@ def _print_decoded(session: Session, key: str, *, prefix: bool, show_secrets: bo
         reason = f"--decode prints YAML, so it excludes {other}"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     keyspace = V3Keyspace(session)
-    events = keyspace.get_prefix(key) if prefix else [keyspace.get(key, quorum=True, sort=False)]
+    events = (
+        keyspace.get_prefix(key, quorum=quorum)
+        if prefix
+        else [keyspace.get(key, quorum=quorum, sort=False)]
+    )
     for event in events:
         node = event.node
         if prefix:
@@ -102,7 +108,7 @@ def _print_decoded(session: Session, key: str, *, prefix: bool, show_secrets: bo
 @click.option("--recursive", "-r", is_flag=True, help="List subdirectories too.")
 @click.option("-p", "slash", is_flag=True, help="Append a slash to directories.")
 @click.option("-l", "long", is_flag=True, help="Name the Kubernetes object in each key (v3 only).")
-@_quorum_option
+@quorum_option
 @positional("[KEY]")
 @pass_keyspace
 @pass_session
@@ -144,7 +150,6 @@ def ls(
     "--swap-with-value",
     "prev_value",
     metavar="VALUE",
-    default="",
     help="Write only if this is the current value.",
 )
 @click.option(
@@ -163,7 +168,7 @@ def set_key(
     keyspace: Keyspace,
     ttl: int | None,
     lease: int | None,
-    prev_value: str,
+    prev_value: str | None,
     prev_index: int,
     arguments: Sequence[str],
 ) -> None:
@@ -222,7 +227,6 @@ def update(session: Session, keyspace: Keyspace, ttl: int | None, arguments: Seq
     "--with-value",
     "prev_value",
     metavar="VALUE",
-    default="",
     help="Remove only if this is the current value.",
 )
 @click.option(
@@ -234,6 +238,7 @@ def update(session: Session, keyspace: Keyspace, ttl: int | None, arguments: Seq
     help="Remove only if this is the key's modified index.",
 )
 @prefix_option
+@yes_option
 @positional("KEY")
 @pass_keyspace
 @pass_session
@@ -242,16 +247,23 @@ def rm(
     keyspace: Keyspace,
     directory: bool,
     recursive: bool,
-    prev_value: str,
+    prev_value: str | None,
     prev_index: int,
     prefix: bool,
+    yes: bool,
     arguments: Sequence[str],
 ) -> None:
-    """Remove a key or a directory."""
+    """Remove a key or a directory.
+
+    With --prefix and an empty KEY, it asks before it removes all keys.
+    """
     keyspace.check_arguments(arguments, 1)
     scope = scope_of(recursive=recursive, prefix=prefix)
     conditions = _conditions(prev_value, prev_index)
-    event = keyspace.delete(first_key(arguments), scope, conditions, directory=directory)
+    key = first_key(arguments)
+    if prefix and not (key or yes) and isinstance(keyspace, V3Keyspace):
+        confirm("delete all v3 keys")
+    event = keyspace.delete(key, scope, conditions, directory=directory)
     print_event(session, event)
     if "deleted" in event.node and not session.wants_json():
         echo_error(f"{pluralize(event.node['deleted'], 'key', 'keys')} deleted")
@@ -262,7 +274,6 @@ def _key_and_value(keyspace: Keyspace, arguments: Sequence[str]) -> tuple[str, s
     return first_key(arguments), read_value(arguments)
 
 
-def _conditions(value: str, index: int) -> Conditions:
-    """Converts the flags. etcdctl casts the index to uint64, and treats "" and 0 as no
-    condition."""
-    return Conditions(value or None, index % _UINT64_MODULUS or None)
+def _conditions(value: str | None, index: int) -> Conditions:
+    """Converts the flags. etcdctl casts the index to uint64, and treats 0 as no condition."""
+    return Conditions(value, index % _UINT64_MODULUS or None)

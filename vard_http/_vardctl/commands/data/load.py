@@ -36,7 +36,7 @@ from vard_http._vardctl.output.console import (
 )
 from vard_http._vardctl.output.formatting import encode_field
 from vard_http._vardctl.output.progress import progress_bar
-from vard_http._vardctl.session import V3, Session, pass_session
+from vard_http._vardctl.session import Session, pass_session
 
 _CONFLICT_ADVICE: Final = {
     "create": "; --mode overwrite changes values and TTLs",
@@ -92,7 +92,7 @@ def load(
         if may_be_cut(text, dumped):
             echo_error("This YAML dump is from 0.12 or earlier, so it is not known to be complete")
         # A v3 dump selects v3 by itself, unless the user has chosen an API.
-        uses_v3 = session.options.api == V3 or (not session.options.api and dumped.api == V3_API)
+        uses_v3 = (not session.options.api and dumped.api == V3_API) or session.select(False, True)
         transfer = V3Transfer(session) if uses_v3 else V2Transfer(session)
         _ = session.credentials  # The spinner would overwrite a password prompt.
         with spinner("comparing the file with the cluster"):

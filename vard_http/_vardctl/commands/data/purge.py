@@ -14,6 +14,7 @@ from vard_http._command_line.seconds import Seconds
 from vard_http._util.escapes import one_line
 from vard_http._util.formatting import printable_path
 from vard_http._vardctl.apis.membership import locate_members
+from vard_http._vardctl.options import optional_argument
 from vard_http._vardctl.output.console import ExitCode, ask, command_error, echo, echo_error
 from vard_http._vardctl.session import Session, pass_session
 from vard_http.client import Client, ClientError, Member, Response
@@ -27,7 +28,7 @@ _EMPTY_STORE_REVISION: Final = 1
 
 
 @click.command(epilog="\b\nExample:\n  vardctl history purge /app/secrets/ --yes")
-@click.argument("prefix", required=False)
+@optional_argument("prefix")
 @click.option("--yes", is_flag=True, help="Do not prompt for confirmation.")
 @click.option(
     "--wait",
@@ -37,17 +38,14 @@ _EMPTY_STORE_REVISION: Final = 1
     help="How long to wait for all members to erase the data; 0 does not wait. [default: 120]",
 )
 @pass_session
-def purge(session: Session, prefix: str | None, yes: bool, wait: float) -> None:
+def purge(session: Session, prefix: str, yes: bool, wait: float) -> None:
     """Delete the history of all keys, or of the keys that start with PREFIX, on all members.
 
     This covers both APIs and cannot be undone. Current values remain, and so do v3 revisions that
     have not been compacted, so compact first. Each member then copies its database file, and does
     not serve meanwhile. With auth enabled, only root may purge.
     """
-    if prefix == "":
-        reason = "PREFIX is empty; leave it out to purge all history"
-        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
-    raw_prefix = os.fsencode(prefix or "")
+    raw_prefix = os.fsencode(prefix)
     scope = f"the keys that begin with {printable_path(raw_prefix)}" if raw_prefix else "all keys"
     if not yes:
         _confirm(scope)

@@ -4,12 +4,16 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 import time
+from base64 import b64encode
 from collections.abc import Sequence
+from typing import IO, Final
 
 import click
 
 from vard_http._gocompat.govalues import quote
+from vard_http._util import system
 from vard_http._util.escapes import one_line
 from vard_http._vardctl.apis.backends import pass_keyspace
 from vard_http._vardctl.apis.events import KeyEvent, print_event
@@ -27,6 +31,9 @@ from vard_http._vardctl.output.console import (
 from vard_http._vardctl.output.objects import preview
 from vard_http._vardctl.session import Session, pass_session
 from vard_http.client.requests import raw
+
+_MAX_VARIABLE_BYTES: Final = 128 << 10
+"""Linux starts no program with a longer variable, including its name."""
 
 _after_index_option = click.option(
     "--after-index",
@@ -113,6 +120,9 @@ def exec_watch(
     The command receives the change in ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and
     ETCD_WATCH_MODIFIED_INDEX. Commands run concurrently. As with etcdctl, the key may also be the
     last argument, without `--`.
+
+    The value is also the command's standard input. ETCD_WATCH_VALUE is unset if the value has a
+    zero byte or about 128 KiB. For such a key, there is ETCD_WATCH_KEY_BASE64.
     """
     if len(arguments) < 2:
         raise command_error(ExitCode.BAD_ARGUMENTS, "key and command to exec required")
@@ -131,26 +141,45 @@ def exec_watch(
             if node.get("dir"):
                 echo_error(f"Ignored dir {name} change")
                 continue
-            if "\0" in node.get("key", "") + (node.get("value") or ""):
-                echo_error(f"Ignored change of {name}: a variable cannot hold a zero byte")
-                continue
-            environment = {
-                **os.environ,
-                "ETCD_WATCH_ACTION": event.action,
-                "ETCD_WATCH_MODIFIED_INDEX": str(node.get("modifiedIndex", 0)),
-                "ETCD_WATCH_KEY": node.get("key", ""),
-                "ETCD_WATCH_VALUE": node.get("value") or "",
-            }
             # Polling reaps the commands that have exited, so that no zombies accumulate.
             running = [process for process in running if process.poll() is None]
-            running.append(_start_command(command, environment))
+            with _file_with(raw(node.get("value") or "")) as value:
+                running.append(_start_command(command, _environment_for(event), value))
 
 
-def _start_command(command: Sequence[str], environment: dict[str, str]) -> subprocess.Popen[bytes]:
+def _environment_for(event: KeyEvent) -> dict[str, str]:
+    """Returns the command's variables. One that cannot hold its text is unset, not empty."""
+    key = event.node.get("key", "")
+    variables = {
+        "ETCD_WATCH_ACTION": event.action,
+        "ETCD_WATCH_MODIFIED_INDEX": str(event.node.get("modifiedIndex", 0)),
+        "ETCD_WATCH_KEY": key,
+        "ETCD_WATCH_KEY_BASE64": b64encode(raw(key)).decode(),
+        "ETCD_WATCH_VALUE": event.node.get("value") or "",
+    }
+    environment = {**os.environ, **variables}
+    for name, text in variables.items():
+        if "\0" in text or len(raw(f"{name}={text}")) >= _MAX_VARIABLE_BYTES:
+            del environment[name]
+    return environment
+
+
+def _file_with(content: bytes) -> IO[bytes]:
+    """Returns a file without a name. Unlike a pipe, it does not wait for the command to read."""
+    descriptor = system.open_in_memory()
+    file = tempfile.TemporaryFile() if descriptor is None else open(descriptor, "w+b")  # noqa: SIM115
+    file.write(content)
+    file.seek(0)
+    return file
+
+
+def _start_command(
+    command: Sequence[str], environment: dict[str, str], stdin: IO[bytes]
+) -> subprocess.Popen[bytes]:
     """Starts the command. Raises CommandError with the message of Go's os/exec."""
     program = command[0]
     try:
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, env=environment)
+        return subprocess.Popen(command, stdin=stdin, env=environment)
     except OSError as error:
         reason = f"fork/exec {program}: {(error.strerror or str(error)).lower()}"
         if isinstance(error, FileNotFoundError) and "/" not in program:

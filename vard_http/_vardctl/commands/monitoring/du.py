@@ -1,10 +1,11 @@
-"""`vardctl du`, which shows what fills the v3 store."""
+"""`vardctl du`, which shows what fills the store."""
 
 import sys
 from collections.abc import Iterator
 from typing import Final
 
 import click
+from msgspec.structs import replace
 
 from vard_http._monitoring.reports.messages import (
     MAX_DEPTH,
@@ -18,17 +19,19 @@ from vard_http._monitoring.reports.messages import (
 )
 from vard_http._util.formatting import UNKNOWN, format_size
 from vard_http._util.shell import shell_word
-from vard_http._vardctl.api import v3_only
+from vard_http._vardctl.api import api_flags
 from vard_http._vardctl.apis.reports import KEY_COLUMNS, fetch_report, format_name, to_json
-from vard_http._vardctl.options import output_option
-from vard_http._vardctl.output.console import echo, echo_error, echo_json
+from vard_http._vardctl.apis.v2.usage import V2Usage, measure
+from vard_http._vardctl.options import optional_argument, output_option
+from vard_http._vardctl.output.console import echo, echo_error, echo_json, explain, is_v2_disabled
 from vard_http._vardctl.output.formatting import (
     format_filled_columns,
     format_table,
     format_time,
     shorten,
 )
-from vard_http._vardctl.session import Session, pass_session
+from vard_http._vardctl.session import V2, Session, pass_session
+from vard_http.client import ClientError, KeyNotFound, NotDirectory
 from vard_http.client.requests import raw
 
 _TREE_HEADER: Final = ("KEYS", "LIVE", "OLD", "HISTORY", "PREFIX")
@@ -36,7 +39,7 @@ _LARGEST_HEADER: Final = ("LIVE", "OLD", "LARGEST KEYS", "OBJECT")
 
 
 @click.command()
-@click.argument("prefix", default="")
+@optional_argument("prefix")
 @click.option(
     "--depth",
     "-d",
@@ -61,37 +64,86 @@ _LARGEST_HEADER: Final = ("LIVE", "OLD", "LARGEST KEYS", "OBJECT")
     help="List the N largest keys. [default: 10]",
 )
 @output_option
-@v3_only
+@api_flags
 @pass_session
 def du(
     session: Session, prefix: str, depth: int, limit: int, largest: int, output: str | None
 ) -> None:
-    """Show what fills the v3 store, by key prefix, and its largest keys.
+    """Show what fills the store, by key prefix, and its largest keys.
 
-    LIVE is the size of the current keys and values. OLD is that of old revisions, which `compact`
-    frees. Both count toward the quota. HISTORY has been compacted, and is kept as key history.
+    Unless an API is chosen, it shows v3, and then v2 if that has keys there. In v2, PREFIX is a
+    directory, and the command reads all of it.
 
-    It also shows how far back the values of deleted keys reach, and which prefix has most of them.
+    LIVE is the size of the current keys and values. In v3, OLD is that of old revisions, which
+    `compact` frees. Both count toward the quota. HISTORY has been compacted, and is kept as key
+    history. It also shows how far back the values of deleted v3 keys reach.
     """
-    root = raw(prefix)
-    # The server's first level only completes such a prefix: "" to "/", or "/app" to "/app/".
-    levels = depth + 1 if depth and not root.endswith(b"/") else depth
-    report = fetch_report(session, "usage", UsageQuery(root, levels, limit, largest), UsageReport)
-    report.root = _top_of(report.root, depth)
-    if session.wants_json(output):
-        echo_json(to_json(report), indent=2)
+    query = UsageQuery(raw(prefix), depth, limit, largest)
+    wants_json = session.wants_json(output)
+    if session.options.api == V2:
+        usage = measure(session.client, query, "auto")
+        if wants_json:
+            echo_json(to_json(usage), indent=2)
+        else:
+            _print_v2(usage)
+        return
+    report = _measure_v3(session, query)
+    v2_usage = None if session.options.api else _v2_if_it_has_keys(session, query)
+    if wants_json:
+        v2_field = {"v2": to_json(v2_usage)} if v2_usage else {}
+        echo_json({**to_json(report), **v2_field}, indent=2)
     else:
-        echo(format_table(_TREE_HEADER, list(_tree_rows(report.root))))
-        if report.largest:
-            rows = [_largest_cells(large) for large in report.largest]
-            echo(f"\n{format_filled_columns(_LARGEST_HEADER, rows)}")
-        echo(f"\n{_summary(report)}")
-        if report.history_since and sys.stdout.isatty():
-            echo(f"The key history reaches back to {format_time(report.history_since)}.")
-        if report.deleted is not None:
-            echo("\n".join(_deleted_lines(report.deleted)))
+        _print_v3(report)
+        if v2_usage:
+            echo()
+            _print_v2(v2_usage)
     if report.partial:
         echo_error("only the keys that you may read are counted")
+
+
+def _measure_v3(session: Session, query: UsageQuery) -> UsageReport:
+    # The server's first level only completes such a prefix: "" to "/", or "/app" to "/app/".
+    levels = query.depth + 1 if query.depth and not query.prefix.endswith(b"/") else query.depth
+    report = fetch_report(session, "usage", replace(query, depth=levels), UsageReport)
+    report.root = _top_of(report.root, query.depth)
+    return report
+
+
+def _v2_if_it_has_keys(session: Session, query: UsageQuery) -> V2Usage | None:
+    try:
+        # A backup would also have all of v3, which may be far larger.
+        usage = measure(session.client, query, "listing")
+    except (KeyNotFound, NotDirectory):
+        return None
+    except ClientError as error:
+        if not is_v2_disabled(error):
+            echo_error(f"v2 is not counted: {explain(error)}")
+        return None
+    return usage if usage.root.keys else None
+
+
+def _print_v2(usage: V2Usage) -> None:
+    rows = [(keys, live, label) for keys, live, _, _, label in _tree_rows(usage.root)]
+    echo(format_table(("KEYS", "LIVE", "V2 DIRECTORY"), rows))
+    if usage.largest:
+        cells = [(live, key) for live, _, key, _ in map(_largest_cells, usage.largest)]
+        echo(f"\n{format_table(('LIVE', 'LARGEST V2 KEYS'), cells)}")
+    if usage.partial:
+        echo_error(
+            "v2's hidden keys are not counted; on vard_http, `vardctl du --v2` as root counts them"
+        )
+
+
+def _print_v3(report: UsageReport) -> None:
+    echo(format_table(_TREE_HEADER, list(_tree_rows(report.root))))
+    if report.largest:
+        rows = [_largest_cells(large) for large in report.largest]
+        echo(f"\n{format_filled_columns(_LARGEST_HEADER, rows)}")
+    echo(f"\n{_summary(report)}")
+    if report.history_since and sys.stdout.isatty():
+        echo(f"The key history reaches back to {format_time(report.history_since)}.")
+    if report.deleted is not None:
+        echo("\n".join(_deleted_lines(report.deleted)))
 
 
 def _top_of(root: UsageNode, depth: int) -> UsageNode:
