@@ -26,15 +26,12 @@ PEER_URL = http://127.0.0.1:$$(($(PORT) + 1))
 ON_PORT = --listen-client-urls $(URL) --advertise-client-urls $(URL) --listen-peer-urls $(PEER_URL) \
     --initial-advertise-peer-urls $(PEER_URL) --initial-cluster default=$(PEER_URL)
 BIND := import socket, sys; [socket.create_server(("127.0.0.1", int(port))) for port in sys.argv[1:]]
-# These targets differ from the server's defaults in three settings, unless a variable chooses one.
-# A setting must not have both a variable and a flag, and `vard-http dev` passes on no variables.
-settings = $(call $(1),HTTP_SERVER,--http-server,aiohttp) $(call $(1),QUOTA_MODE,--quota-mode,recover) \
-    $(call $(1),AUTO_COMPACTION_RETENTION,--auto-compaction-retention,1h)
-unless_chosen = $(if $(VARD_$(1))$(ETCD_$(1)),,$(2)=$(3))
-as_chosen = $(2)=$(or $(VARD_$(1)),$(ETCD_$(1)),$(3))
+# These targets choose aiohttp, unless a variable chooses the server. A setting must not have both a
+# variable and a flag, and `vard-http dev` passes on no variables.
+CHOSEN_SERVER = $(or $(VARD_HTTP_SERVER),$(ETCD_HTTP_SERVER))
 
 run: $(VENV)/.run ## serve on http://127.0.0.1:2379 (data in default.vard/); PORT=12379
-	@$(BIN)/vard-http $(call settings,unless_chosen) \
+	@$(BIN)/vard-http $(if $(CHOSEN_SERVER),,--http-server=aiohttp) \
 	    $(if $(filter-out 2379,$(PORT)),$(ON_PORT)) $(FLAGS); status=$$?; \
 	test $$status -ne 1 || $(BIN)/python -c '$(BIND)' $(PORT) $$(($(PORT) + 1)) 2>/dev/null \
 	|| echo "Another program has port $(PORT) or the next; take others with" \
@@ -43,7 +40,7 @@ run: $(VENV)/.run ## serve on http://127.0.0.1:2379 (data in default.vard/); POR
 
 cluster: $(VENV)/.run ## run three members on this machine (data in cluster.vard/)
 	@$(BIN)/vard-http dev --logs none --data-dir cluster.vard \
-	    --base-port 12379 --port-step 10000 -- $(call settings,as_chosen) $(FLAGS)
+	    --base-port 12379 --port-step 10000 -- --http-server=$(or $(CHOSEN_SERVER),aiohttp) $(FLAGS)
 
 dev-cluster: $(VENV)/.run ## run a temporary cluster to inject faults into; FLAGS='--nodes 5'
 	@$(BIN)/vard-http dev $(FLAGS)

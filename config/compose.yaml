@@ -24,8 +24,6 @@ x-node: &node
 x-environment: &environment
   VARD_INITIAL_CLUSTER: node1=http://node1:2380,node2=http://node2:2380,node3=http://node3:2380
   VARD_INITIAL_CLUSTER_TOKEN: compose
-  VARD_QUOTA_BACKEND_BYTES: "268435456"
-  VARD_QUOTA_MODE: recover
   VARD_AUTO_COMPACTION_RETENTION: 1h
   VARD_LOGGER: zap
   VARD_LOG_OUTPUTS: stderr

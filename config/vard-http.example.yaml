@@ -69,9 +69,9 @@ snapshot-count: 100000
 # One HTTP/2 connection can have this many streams. The default and 0 mean 10000.
 # max-concurrent-streams: 4294967295
 
-# Near the quota, compact old revisions and stop only the prefix that fills the store. The default,
-# alarm, stops all writes as etcd does. The memory limit is by default that of the cgroup.
-quota-mode: recover
+# Near the quota, compact old revisions and stop only the prefix that fills the store. The other
+# mode, alarm, stops all writes as etcd does. The memory limit is by default that of the cgroup.
+# quota-mode: recover
 # memory-limit-bytes: 0
 
 # Clear the NOSPACE alarm automatically once there is enough space again.

@@ -27,5 +27,3 @@ etcd:
         value: 3.5.24
       - name: history-bytes  # See docs/guides/kubernetes-undo.md.
         value: "1073741824"
-      - name: quota-mode  # See docs/guides/quota.md.
-        value: recover

@@ -40,7 +40,6 @@ spec:
         - --peer-client-cert-auth=true
         - --peer-key-file=/etc/kubernetes/pki/etcd/peer.key
         - --peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
-        - --quota-mode=recover
         - --snapshot-count=10000
         - --standby-cacert=/etc/kubernetes/pki/etcd/ca.crt
         - --standby-cert=/etc/kubernetes/pki/etcd/peer.crt

@@ -46,7 +46,6 @@ spec:
         - --peer-client-cert-auth=true
         - --peer-key-file=/etc/kubernetes/pki/etcd/peer.key
         - --peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
-        - --quota-mode=recover
         - --snapshot-count=10000
         - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
       ports:

@@ -12,6 +12,7 @@ from vard_http._listener.http2 import MAX_STREAMS
 from vard_http._listener.memory import MIN_BUDGET_REQUESTS, Abortable, MemoryBudget
 from vard_http._listener.outbox import Outbox
 from vard_http._util.logger import Logger
+from vard_http._util.memory_limit import CLIENT_BUFFER_DIVISOR, memory_limit_bytes
 
 log = Logger("wire")
 
@@ -30,8 +31,9 @@ def stream_limit(config: Config) -> int:
 
 
 def memory_budget(config: Config) -> MemoryBudget:
-    """Returns a budget that follows --max-client-buffer-bytes and fits the largest request."""
-    limit = config.max_client_buffer_bytes or sys.maxsize
+    """Returns a budget that follows the settings and the memory limit, and fits any request."""
+    affordable = memory_limit_bytes(config.memory_limit_bytes) // CLIENT_BUFFER_DIVISOR
+    limit = min(config.max_client_buffer_bytes or sys.maxsize, affordable or sys.maxsize)
     shares = SharePolicy(is_enabled=config.enable_fairness)
     return MemoryBudget(max(limit, MIN_BUDGET_REQUESTS * config.max_request_bytes), shares)
 

@@ -29,7 +29,7 @@ from vard_http._util.memory_limit import MemoryLimit, index_bytes, tree_bytes
 log = Logger("quota")
 
 NO_MEMORY: Final = (
-    b"etcdserver: the memory for keys is full: delete keys, or raise --memory-limit-bytes"
+    b"etcdserver: the memory for keys is full: delete keys, or raise the memory limit"
 )
 
 _UPDATE_LEVEL: Final = 1.1
@@ -74,8 +74,8 @@ class KeyMemory:
 
     def __init__(self, machine: Machine, settings: ReplicaSettings) -> None:
         self.limit = MemoryLimit(settings.memory_limit_bytes, settings.follows_cgroup)
-        self.is_enforced = bool(settings.memory_limit_bytes) and not settings.follows_cgroup
-        """A cgroup's limit only leads to warnings."""
+        self.is_enforced = bool(settings.memory_limit_bytes) or settings.follows_cgroup
+        """It is false only if the operator has switched the limit off."""
         self.v2_store: Store | None = None
         """Holds the v2 keys. With --v2-data, the mirror replaces the member's own store here."""
         self._v3: list[V3Applier] = []
@@ -128,6 +128,12 @@ class KeyMemory:
     @property
     def held_bytes(self) -> int:
         return self.used_bytes + self.deleted_bytes
+
+    @property
+    def log_budget_bytes(self) -> int:
+        """Returns the memory for the log, which gets a share of what keys and events leave."""
+        events = self.v2_store.history.size if self.v2_store else 0
+        return self.limit.for_log(self.held_bytes + events)
 
     @property
     def _compactable_bytes(self) -> int:

@@ -43,7 +43,8 @@ class Leadership:
         self.is_suspended = False
         """It leads, but may have been replaced during a pause; see cycle/pauses.py."""
         self.is_log_full = False
-        """A leader should append nothing in this cycle: the disks lag, or it is suspended.
+        """A leader should append nothing in this cycle: the disks or the snapshot lag, or it is
+        suspended.
 
         It is decided once for each cycle, so that all who wait for the log get their turn together.
         """

@@ -120,13 +120,14 @@ def _load_opened(
         min(config.history_bytes, max_history_bytes), config.history_retention
     )
     storage.history.deletion_limits = deletion_limits(config)
-    storage.history.max_rows = max_history_rows(config)
+    limit = memory_limit_bytes(config.memory_limit_bytes)
+    storage.history.max_rows = max_history_rows(config, limit)
     storage.history.set_excluded(map(os.fsencode, config.history_exclude))
-    if limit := memory_limit_bytes(config.memory_limit_bytes):
+    if limit:
         storage.limit_cache(limit // CACHE_DIVISOR)
     identity = storage.identity
     usual = raft.Settings()
-    divisor = log_buffer_divisor(config.memory_limit_bytes)
+    divisor = log_buffer_divisor(limit)
     return _load_state(
         ReplicaSettings(
             name=config.name,
@@ -144,7 +145,7 @@ def _load_opened(
             claimed_version=config.claim_version,
             starts_as_standby=bool(config.standby_of),
             recovers_from_quota=config.quota_mode == "recover",
-            memory_limit_bytes=memory_limit_bytes(config.memory_limit_bytes),
+            memory_limit_bytes=limit,
             leader_priority=config.leader_priority,
             replaces_slow_leader=config.slow_leader_transfer,
             follows_cgroup=not config.memory_limit_bytes,
@@ -156,7 +157,7 @@ def _load_opened(
             initial_election_advance=config.initial_election_tick_advance,
             max_inflight_bytes=usual.max_inflight_bytes // divisor,
             max_unstable_bytes=usual.max_unstable_bytes // divisor,
-            catch_up_factor=catch_up_factor(memory_limit_bytes(config.memory_limit_bytes)),
+            catch_up_factor=catch_up_factor(limit),
         ),
         storage,
         recovered,

@@ -62,15 +62,19 @@ class SnapshotWriter:
         self._snapshot = snapshots.stage(meta)
         self._chunks: list[bytes] = []
 
-    def write(self, chunk: bytes) -> None:
-        """Adds a chunk. A small one waits in memory for the next chunks, or for `commit`."""
+    def write(self, chunk: bytes, min_bytes: int = 0) -> bool:
+        """Adds a chunk, and returns whether it is on the disk.
+
+        Small chunks, and those below `min_bytes` in all, wait in memory for more, or for `commit`.
+        """
         self._snapshots.require_staged(self._snapshot)
         chunks = [*self._chunks, chunk]
-        if sum(map(len, chunks)) >= _MIN_WRITTEN_CHUNK_BYTES:
+        if sum(map(len, chunks)) >= max(min_bytes, _MIN_WRITTEN_CHUNK_BYTES):
             with self._database.transaction() as connection:
                 self._snapshots.add_chunks(connection, self._snapshot, chunks)
             chunks = []
         self._chunks = chunks
+        return not chunks
 
     def commit(self) -> None:
         """Makes this the current snapshot. Raises ValueError if one as new has been installed."""

@@ -25,15 +25,13 @@ _TREE_COPIES: Final = 2
 """A snapshot from the leader is loaded beside the v2 tree, and a listing keeps replaced values."""
 
 _LOG_DIVISOR: Final = 3
-"""New entries also add keys of their size, and the last third is left for taking a snapshot."""
+"""Each entry also leaves a change for the key history, and a replaced value in a frozen tree."""
 
-_RETAINED_LOG_DIVISOR: Final = 16
-"""The retained log only spares a lagging follower a snapshot, so it gets a small share."""
-
-_MIN_RECEIVED_HISTORY_BYTES: Final = 8 << 20
+_MIN_LOG_DIVISOR: Final = 16
+_MIN_LOG_BYTES: Final = 2 << 20
+"""The log gets a sixteenth of the limit even beside full keys, and room for the largest request."""
 
 # docs/internals/quota.md has the measurements behind these.
-_PROCESS_BYTES: Final = 112 << 20
 _MIN_INDEX_DIVISOR: Final = 3
 
 _RESERVED_BYTES: Final = 100 << 20
@@ -50,6 +48,9 @@ _MIN_DELETED_DIVISOR: Final = 16
 
 CACHE_DIVISOR: Final = 32
 """The cache of v3 rows takes at most this part of a limit."""
+
+CLIENT_BUFFER_DIVISOR: Final = 8
+"""The requests and responses of all clients take at most this part of a limit."""
 
 _SMALL_LIMIT_BYTES: Final = 1 << 30
 """From this limit on, the share that the keys do not get covers the usual log."""
@@ -70,13 +71,13 @@ def catch_up_factor(limit_bytes: int) -> int:
     return min(max(1, limit_bytes // _BYTES_PER_CATCH_UP_FACTOR), _MAX_CATCH_UP_FACTOR)
 
 
-def log_buffer_divisor(enforced_limit_bytes: int) -> int:
+def log_buffer_divisor(limit_bytes: int) -> int:
     """Returns by how much to shrink the Raft log in memory, and the buffers that replicate it.
 
     With their usual sizes, a leader and a follower that catches up exceed a small limit that keys
-    have filled. A value of 0 or less means that no limit is enforced.
+    have filled. 0 means no limit.
     """
-    return _SMALL_LOG_DIVISOR if 0 < enforced_limit_bytes < _SMALL_LIMIT_BYTES else 1
+    return _SMALL_LOG_DIVISOR if 0 < limit_bytes < _SMALL_LIMIT_BYTES else 1
 
 
 def index_bytes(keys: int, key_bytes: int, leases: int) -> int:
@@ -90,7 +91,10 @@ def tree_bytes(stored_bytes: int, ttls: int) -> int:
 
 
 class MemoryLimit:
-    """Holds the current limit, or 0. Container runtimes change a cgroup's without a restart."""
+    """Holds the current limit, or 0 for the machine's memory.
+
+    Container runtimes change a cgroup's limit without a restart.
+    """
 
     def __init__(self, limit_bytes: int, follows_cgroup: bool = False) -> None:
         self.limit_bytes = limit_bytes
@@ -108,17 +112,11 @@ class MemoryLimit:
         limit = self._available_bytes
         return max(1, int((limit - _RESERVED_BYTES) * _KEYS_SHARE), limit // _MIN_INDEX_DIVISOR)
 
-    def for_new_log(self, key_bytes: int) -> int:
-        """Returns how much the log since the last snapshot may take, beyond its usual size."""
-        return self._spare_bytes(key_bytes) // _LOG_DIVISOR
-
-    def for_received_history(self, key_bytes: int) -> int:
-        """Returns how much of a snapshot's key history may wait in memory for its installation."""
-        return max(_MIN_RECEIVED_HISTORY_BYTES, self._spare_bytes(key_bytes) // 2)
-
-    def for_retained_log(self) -> int:
-        """Returns how much the log before the last snapshot may take."""
-        return self._available_bytes // _RETAINED_LOG_DIVISOR
+    def for_log(self, state_bytes: int) -> int:
+        """Returns how much the log may take beside a state of this size."""
+        limit = self._available_bytes
+        spare = limit - _RESERVED_BYTES - state_bytes
+        return max(spare // _LOG_DIVISOR, limit // _MIN_LOG_DIVISOR, _MIN_LOG_BYTES)
 
     def for_deleted_keys(self, live_bytes: int, waiting_bytes: int = 0) -> int:
         """Returns how much the history's deleted keys may take, beside the live ones.
@@ -130,9 +128,6 @@ class MemoryLimit:
         unused = max(0, self.for_keys() - live_bytes)
         share = max((unused - waiting_bytes) // 2, unused // _MIN_DELETED_DIVISOR)
         return min(self._available_bytes // _DELETED_DIVISOR, share)
-
-    def _spare_bytes(self, key_bytes: int) -> int:
-        return max(0, self._available_bytes - _PROCESS_BYTES - key_bytes)
 
     @property
     def _available_bytes(self) -> int:

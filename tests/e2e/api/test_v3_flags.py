@@ -60,7 +60,7 @@ def test_the_claimed_version_is_reported() -> None:
 
 @pytest.mark.ci
 def test_a_write_beyond_the_quota_raises_an_alarm_that_lasts_until_disarmed() -> None:
-    with start_server("vard", ["--quota-backend-bytes=100000"]) as server:
+    with start_server("vard", ["--quota-backend-bytes=100000", "--quota-mode=alarm"]) as server:
         put(server, "k", "v" * 60_000)
         assert post_v3(server, "maintenance/alarm") == {}
         rejected = post_v3(server, "kv/put", key=to_base64("l"), value=to_base64("v" * 60_000))
@@ -80,7 +80,11 @@ def test_a_write_beyond_the_quota_raises_an_alarm_that_lasts_until_disarmed() ->
 def test_a_follower_that_exceeds_its_own_quota_stops_writes_on_all_members() -> None:
     with stable_cluster(size=2) as cluster:
         large, small = leader_first(cluster)
-        small.extra_flags = (*small.extra_flags, "--quota-backend-bytes=50000")
+        small.extra_flags = (
+            *small.extra_flags,
+            "--quota-backend-bytes=50000",
+            "--quota-mode=alarm",
+        )
         small.restart()
         put(large, "k", "v" * 60_000)
         wait_until(lambda: "alarms" in post_v3(large, "maintenance/alarm"), "there is an alarm")

@@ -311,7 +311,7 @@ class SmallQuota(MemberFault):
 
     async def inject_into_target(self, testbed: Testbed) -> str:
         self.flags = self.target.extra_flags
-        self.target.extra_flags = (*self.flags, "--quota-backend-bytes=1")
+        self.target.extra_flags = (*self.flags, "--quota-backend-bytes=1", "--quota-mode=alarm")
         return f"{testbed.restart(self.target)} with a quota of 1 byte"
 
     async def heal(self, testbed: Testbed) -> str:

@@ -28,7 +28,7 @@ RUNAWAY_MAPS = "/api/v1/namespaces/runaway/configmaps"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/{}/leases"
 DEPLOYMENTS = workload.PATHS["Deployment"]
 
-_SHIPPED_FLAGS = ("--quota-mode", "--history-bytes", "--snapshot-count")
+_SHIPPED_FLAGS = ("--history-bytes", "--snapshot-count")
 _MANAGER_ERROR = re.compile(r"space exceeded|^E.*leaderelection", re.MULTILINE)
 
 

@@ -24,8 +24,11 @@ def own_memory_cgroup():
 
 
 @contextmanager
-def cluster_in_cgroups(size, flags, limit_bytes=LIMIT_BYTES):
-    """Runs each member in a cgroup of its own, below this process's."""
+def cluster_in_cgroups(size, flags, limit_bytes=LIMIT_BYTES, environment=lambda server: ()):
+    """Runs each member in a cgroup of its own, below this process's.
+
+    `environment` returns the further NAME=VALUE variables of a member.
+    """
     parent = own_memory_cgroup()
     with ExitStack() as stack:
         groups = stack.enter_context(ExitStack())
@@ -36,6 +39,7 @@ def cluster_in_cgroups(size, flags, limit_bytes=LIMIT_BYTES):
             groups.callback(wait_until, group.rmdir, stops_raising=(OSError,))
             (group / "memory.limit_in_bytes").write_text(str(limit_bytes))
             join = ["sh", "-c", f'echo $$ > {group}/cgroup.procs && exec "$@"', "sh"]
+            join += ["env", *environment(server)]
             server.command = lambda join=join, command=server.command: [*join, *command()]
         cluster.start()
         yield cluster

@@ -8,7 +8,7 @@ from itertools import count
 
 import pytest
 
-from tests.e2e.memory.cgroups import LIMIT_BYTES, cluster_in_cgroups
+from tests.e2e.memory.cgroups import cluster_in_cgroups
 from tests.harness.clients import v3
 from tests.harness.clients.v2 import get, put, value_of, write, write_with_retry
 from tests.harness.clients.vardctl import run
@@ -19,6 +19,7 @@ from tests.harness.waiting import wait_until
 
 VALUE = "v" * 4000
 WRITERS = 16
+NO_LIMIT = ["--memory-limit-bytes=-1"]
 
 
 def write_until_failure(servers, value=VALUE, names=None, **fields):
@@ -60,7 +61,7 @@ def read_listing(server, midway=lambda: None):
 
 @pytest.mark.parametrize("flags", [(), ("--v2-data=v3:/legacy",)], ids=["own", "in-v3"])
 def test_a_runaway_writer_is_stopped_before_a_member_is_killed(flags):
-    with cluster_in_cgroups(3, [f"--memory-limit-bytes={LIMIT_BYTES}", *flags]) as cluster:
+    with cluster_in_cgroups(3, flags) as cluster:
         first, second, _ = cluster.servers
         for response in write_until_failure(cluster.servers):
             assert json.loads(response.body)["errorCode"] == 300
@@ -108,7 +109,7 @@ def test_v2_in_v3_serves_if_its_keys_exceed_the_limit_at_the_start(mode):
 
 @pytest.mark.parametrize("size", [1, 3])
 def test_members_that_were_killed_at_their_limit_start_under_it(size):
-    with cluster_in_cgroups(size, []) as cluster:
+    with cluster_in_cgroups(size, NO_LIMIT) as cluster:
         write_until_failure(cluster.servers)
         assert len(cluster.alive()) < size
         for server in cluster.alive():
@@ -125,7 +126,7 @@ def test_a_member_that_stopped_earlier_catches_up_with_those_that_were_killed(ke
 
     The keys that it receives have filled the others' memory, so it may be killed on the way too.
     """
-    with cluster_in_cgroups(3, []) as cluster:
+    with cluster_in_cgroups(3, NO_LIMIT) as cluster:
         first, second, third = cluster.servers
         write_until_failure(cluster.servers, names=iter(range(keys)))
         second.kill()

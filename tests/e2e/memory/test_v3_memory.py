@@ -10,7 +10,7 @@ from itertools import count
 
 import pytest
 
-from tests.e2e.memory.cgroups import LIMIT_BYTES, cluster_in_cgroups
+from tests.e2e.memory.cgroups import cluster_in_cgroups
 from tests.harness.clients.http1 import MalformedResponse
 from tests.harness.clients.v3 import post_v3, to_base64
 from tests.harness.clients.wire import ConnectionEnded, ReadTimeout
@@ -116,7 +116,7 @@ def call(server, path, **request):
 
 @contextmanager
 def runaway_at_the_limit(size, mode):
-    flags = [f"--memory-limit-bytes={LIMIT_BYTES}", f"--quota-mode={mode}"]
+    flags = [f"--quota-mode={mode}"]
     with cluster_in_cgroups(size, flags) as cluster, Runaway(cluster).running() as runaway:
         runaway.fill()
         assert runaway.created > 400_000

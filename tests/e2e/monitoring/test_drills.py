@@ -62,7 +62,7 @@ def test_a_quota_fills(api, tmp_path):
     failing = f'VardFailedRequests,api="{api}"'
     full, cause = ("space.v2-full", "v2-quota") if api == "v2" else ("space.v3-alarm", "v3-alarm")
     no_space = f'VardNoSpace,cause="{cause}"'
-    with Server(quota_backend_bytes=QUOTA_BYTES) as server:
+    with Server(quota_backend_bytes=QUOTA_BYTES, quota_mode="alarm") as server:
         drill = Drill([server], tmp_path)
         with drill.phase(firing=[low], silent=[no_space, f'VardQuotaLow,api="{other(api)}"']):
             for number in range(4):
@@ -89,7 +89,7 @@ def test_a_quota_fills(api, tmp_path):
 
 @each_api
 def test_keys_fill_the_memory(api, tmp_path):
-    with Server(memory_limit_bytes=150_000) as server:
+    with Server(memory_limit_bytes=150_000, quota_mode="alarm") as server:
         drill = Drill([server], tmp_path)
         drill.expect(silent=["VardKeyMemoryLow"])
         names = (f"/big/{number:0250}" for number in range(1000))
@@ -118,7 +118,7 @@ def test_a_prefix_fills_a_store_that_recovers(tmp_path):
         for name in ("VardStoreFilling", "VardGrowthRejected")
     )
     size = QUOTA_BYTES // 100
-    with Server(quota_backend_bytes=QUOTA_BYTES, quota_mode="recover") as server:
+    with Server(quota_backend_bytes=QUOTA_BYTES) as server:
         drill = Drill([server], tmp_path)
         assert all(write(server, "v3", f"/big/{number}", size) for number in range(77))
         drill.finds("space.filling")
@@ -558,12 +558,12 @@ def test_a_member_lacks_the_backup_recipient(tmp_path):
     encrypted = (*flags, f"--backup-recipient={recipient}")
     with running_cluster("vard", 3, encrypted) as cluster:
         odd = cluster.servers[1]
-        odd.extra_flags = (*flags, "--quota-mode=recover")
+        odd.extra_flags = (*flags, "--quota-mode=alarm")
         odd.restart()
         problems = settings_problems(cluster)
         assert re.fullmatch(r".* --backup-recipient: hash \w+ on n1, n3; none on n2", problems[0])
         assert problems[1:] == [
-            "the members differ in --quota-mode: alarm on n1, n3; recover on n2"
+            "the members differ in --quota-mode: recover on n1, n3; alarm on n2"
         ]
         odd.extra_flags = encrypted
         odd.restart()

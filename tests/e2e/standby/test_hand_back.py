@@ -545,7 +545,9 @@ def test_mistakes_are_found_before_the_fence(site):
 def test_a_snapshot_that_outgrows_the_quota_is_found_before_the_fence(tmp_path):
     """etcd needs a page of 4 KiB for each of these values."""
     with (
-        start_server("vard", (*SOURCE_FLAGS, "--quota-backend-bytes=1000000")) as old,
+        start_server(
+            "vard", (*SOURCE_FLAGS, "--quota-backend-bytes=1000000", "--quota-mode=alarm")
+        ) as old,
         closing(Site(old, tmp_path, same_address=False)) as site,
     ):
         for batch in range(3):

@@ -13,7 +13,7 @@ from vard_http._protobuf import messages as pb
 
 ALL_KEYS = b"\0"
 LARGE_PUT = pb.PutRequest(key=b"k", value=bytes(1_200_000))
-QUOTA = ["--quota-backend-bytes", str(16 << 20)]
+QUOTA = ["--quota-backend-bytes", str(16 << 20), "--quota-mode=alarm"]
 
 
 @pytest.mark.ci

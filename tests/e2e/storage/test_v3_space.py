@@ -15,7 +15,7 @@ from tests.harness.waiting import wait_until
 from vard_http._protobuf import messages as pb
 
 MIB = 1 << 20
-QUOTA = f"--quota-backend-bytes={8 * MIB}"
+QUOTA = (f"--quota-backend-bytes={8 * MIB}", "--quota-mode=alarm")
 LITTLE_RETAINED = ("--snapshot-count=8", f"--history-bytes={MIB}")
 """With these flags, little of the deleted data stays, except in the last 32 MiB of the log."""
 
@@ -101,7 +101,7 @@ def test_defragment_under_writes_causes_no_election_and_makes_no_second_file():
 
 
 def test_the_reported_sizes_are_comparable_with_the_quota():
-    with start_server("vard", [QUOTA]) as server, Rpc(server) as rpc:
+    with start_server("vard", QUOTA) as server, Rpc(server) as rpc:
         for _ in range(200):
             revision = put(rpc, b"k", 20_000)
         assert 200 * 20_000 <= status(rpc).dbSizeInUse <= status(rpc).dbSize < 5 * MIB
@@ -117,7 +117,7 @@ def exceed_the_quota(rpc):
 
 
 def test_a_follower_that_missed_a_compaction_accepts_a_write_and_raises_no_alarm():
-    with stable_cluster(QUOTA) as cluster:
+    with stable_cluster(*QUOTA) as cluster:
         follower = cluster.followers()[0]
         with Rpc(cluster.leader()) as leader_rpc, Rpc(follower) as follower_rpc:
             fill(follower_rpc, 7)
@@ -132,8 +132,8 @@ def test_a_follower_that_missed_a_compaction_accepts_a_write_and_raises_no_alarm
 
 def test_nospace_stays_by_default_and_clears_itself_with_the_flag():
     with (
-        start_server("vard", [QUOTA]) as default_server,
-        start_server("vard", [QUOTA, "--auto-disarm-nospace"]) as disarming_server,
+        start_server("vard", QUOTA) as default_server,
+        start_server("vard", [*QUOTA, "--auto-disarm-nospace"]) as disarming_server,
         Rpc(default_server) as default,
         Rpc(disarming_server) as disarming,
     ):

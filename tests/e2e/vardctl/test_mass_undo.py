@@ -88,7 +88,7 @@ def test_in_a_full_store_only_another_prefix_is_restored_into_the_reserve(prefix
 
 
 def test_a_compaction_is_advised_if_the_history_keeps_the_keys():
-    with Server(quota_backend_bytes=QUOTA_BYTES, **SMALL_HISTORY) as server:
+    with Server(quota_backend_bytes=QUOTA_BYTES, quota_mode="alarm", **SMALL_HISTORY) as server:
         keys, revision = fill_and_delete(server)
         with v3_client(server) as client, pytest.raises(ClientError, match="space exceeded"):
             client.put("raises the alarm", "v" * 500_000)

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.skipif(
     not (shutil.which("openssl") and shutil.which("curl")), reason="needs openssl and curl"
 )
 
-TEST_SETTINGS = "quota-backend-bytes: 1000000\nbcrypt-cost: 4\n"
+TEST_SETTINGS = "quota-backend-bytes: 1000000\nquota-mode: alarm\nbcrypt-cost: 4\n"
 
 
 @pytest.fixture(scope="module")
@@ -19,8 +19,6 @@ def cluster(tmp_path_factory):
     """Sets up three members as docs/start/deploy.md says, with a quota that raises the alarm."""
     with Deployment(tmp_path_factory.mktemp("deployment")) as cluster:
         settings = cluster.create_site()
-        assert "quota-mode: recover" in settings
-        settings = settings.replace("quota-mode: recover", "quota-mode: alarm")
         for machine in MACHINES:
             cluster.configure(machine, settings + TEST_SETTINGS)
             cluster.start(machine)

@@ -75,16 +75,14 @@ async def test_a_member_without_spare_memory_takes_its_snapshot_before_it_catche
 
     follower = make_replica(open_storage(tmp_path / "3", None), network, settings=SLOW_ELECTIONS)
     follower.key_memory.limit.limit_bytes = 128 << 20
+    follower.disk.snapshotter.tick(0)
     loaded_log_end = follower.log_end
     log_ends = []
-    snapshotters = set()
     finish_slice = Snapshotter.finish_slice
 
     def record_log_end(snapshotter):
         if not follower.raft.snapshot_index:
             log_ends.append(follower.log_end)
-        if snapshotter._raft is follower.raft:
-            snapshotters.add(snapshotter)
         finish_slice(snapshotter)
 
     monkeypatch.setattr(Snapshotter, "finish_slice", record_log_end)
@@ -93,10 +91,6 @@ async def test_a_member_without_spare_memory_takes_its_snapshot_before_it_catche
     await until(lambda: follower.raft.snapshot_index)
     # Waiting for further snapshots would keep a member from catching up with a busy cluster.
     await until(lambda: follower.applied > follower.raft.snapshot_index)
-    (snapshotter,) = snapshotters
-    snapshotter.requested_index = follower.applied
-    follower.key_memory.limit.limit_bytes = 64 << 20
-    assert not snapshotter.is_overdue
     for replica in (leader, other, follower):
         await replica.stop()
     assert set(log_ends) == {loaded_log_end}
@@ -159,6 +153,7 @@ async def test_a_slow_disk_takes_fewer_snapshots_if_the_memory_limit_allows(
     snapshotter = make_snapshotter(replica, replica.quota)
     await replica.stop()
     storage._database.slow_disk_factor = slow_disk_factor
+    snapshotter._update_budget()
     affordable_mib = {256: 16, 1024: 32, 0: 64}[memory_mib]
     due_mib = min(int(16 * slow_disk_factor), affordable_mib)
     for log_mib in (due_mib - 1, due_mib + 1):

@@ -41,7 +41,6 @@ peer-trusted-ca-file: peer-ca.pem
 peer-client-cert-auth: true
 
 auto-compaction-retention: 1h  # Omit this under Kubernetes, which compacts by itself.
-quota-mode: recover
 backup-dir: backups
 """
 

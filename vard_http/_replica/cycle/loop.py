@@ -104,7 +104,6 @@ class RaftLoop:
         self._proposals = requests.proposals
         self._reads = requests.reads
         self._reconfiguration = membership.reconfiguration
-        self._published = membership.presence.published
         self._finished = context.finished
 
         self.stopped = False
@@ -233,26 +232,29 @@ class RaftLoop:
         inbox = self._inbox
         self._inbox = []
         # A follower that catches up receives entries much faster than it applies them.
-        wants_entries = not (self._handler.unapplied and self._handler.is_backlog_full)
-        # After a start, catching up during a snapshot could get a member killed again and again.
-        if not self._published.done() and self._snapshotter.is_overdue:
-            wants_entries = False
-            inbox = [each for each in inbox if type(each[1]) is not InstallSnapshot]
+        is_full = self._snapshotter.is_log_full or (
+            bool(self._handler.unapplied) and self._handler.is_backlog_full
+        )
         for source, message in inbox:
             if type(message) is AppendEntries:
-                if not wants_entries and message.entries:
+                if is_full and message.entries:
                     continue  # The leader sends them again, as after a loss in the network.
                 received_bytes = self._transport.received_bytes.get(source, 0)
                 self._traffic.record_received(source, message, received_bytes, now)
             elif type(message) is AppendEntriesReply:
                 self._traffic.record_reply(source, message, now)
+            elif type(message) is InstallSnapshot and self._snapshotter.is_log_full:
+                continue
             self._raft.step(source, message)
 
     def _step_proposals(self, now: float) -> None:
         self._scheduler.holds_proposals = False
         leadership = self._leadership
         leadership.is_log_full = (
-            leadership.cannot_commit or leadership.is_suspended or self._raft.state.is_backlogged
+            leadership.cannot_commit
+            or leadership.is_suspended
+            or self._raft.state.is_backlogged
+            or self._snapshotter.is_log_full
         )
         admission = self._admission
         if self._forwarded:

@@ -35,9 +35,6 @@ _LIMIT_BYTES_PER_UNWRITTEN_ROW: Final = 16 << 10
 _REQUEST_NUMBER: Final = slice(REQUEST_NUMBER_BYTES)
 _COMMAND: Final = slice(REQUEST_NUMBER_BYTES, None)
 
-_MIN_BACKLOG_BYTES: Final = 2 << 20
-"""A follower may always hold this much that is not applied, which exceeds the largest request."""
-
 
 class ReplicaReadyHandler:
     """The server's `ready.ReadyHandler`, which documents the steps."""
@@ -133,11 +130,7 @@ class ReplicaReadyHandler:
     @property
     def is_backlog_full(self) -> bool:
         """Returns whether the memory limit leaves no room for more entries that have to wait."""
-        if not self._limits_memory:
-            return False
-        memory = self._key_memory
-        affordable = max(_MIN_BACKLOG_BYTES, memory.limit.for_new_log(memory.held_bytes))
-        return data_bytes(list(self.unapplied)) > affordable
+        return data_bytes(list(self.unapplied)) > self._key_memory.log_budget_bytes // 2
 
     @contextlib.contextmanager
     def paused(self) -> Iterator[None]:

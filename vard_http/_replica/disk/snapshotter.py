@@ -46,13 +46,22 @@ LOW_SPACE_LOG_BYTES: Final = 8 << 20
 """Replaces that limit and the snapshot threshold while the disk is low on space."""
 
 DISK_CHECK_INTERVAL_BYTES: Final = 1 << 20
-"""The free disk space is measured again whenever this much has been appended to the log."""
+"""The free disk space and memory are measured again after this much new log."""
 
 _EXAMINE_INTERVAL_BYTES: Final = 64 << 10
 """Maintenance is examined after this much new log, so that checkpoints stay short."""
 
 POSTPONE_SECONDS: Final = 5.0
 """Work that failed for lack of disk space is retried after this long."""
+
+_MAX_SNAPSHOT_INTERVALS: Final = 8
+"""However much memory is free, the log's budget is at most this many times its usual size."""
+
+_RETAINED_LOG_DIVISOR: Final = 4
+"""The log before a snapshot only spares a follower a transfer, so it adds little to the budget."""
+
+_URGENT_SLICE_BYTES: Final = 2 << 20
+"""While writers wait for a snapshot, it writes this much with one sync."""
 
 _MAX_FLUSH_SLICES: Final = 64
 """A snapshot waits for at most this many slices of unwritten rows: under load they never end."""
@@ -90,6 +99,7 @@ class _Frozen(NamedTuple):
     meta: SnapshotMeta
     chunks: Iterator[bytes]
     appended_bytes: int
+    estimated_bytes: int
 
 
 class Snapshotter:
@@ -98,7 +108,9 @@ class Snapshotter:
     A snapshot is due every --snapshot-count entries, and also when the log since the last one has
     grown larger than a snapshot. This keeps the log, which is also held in memory, proportional to
     the stored data, and the bytes written for snapshots proportional to those written by clients.
-    A start loads that log too, so it must also fit into the memory that the keys leave.
+
+    That log has a budget of memory. A snapshot is due at half of it at the latest, and writers wait
+    while the snapshot does not keep up with them; see `is_log_full`.
     """
 
     def __init__(
@@ -119,8 +131,7 @@ class Snapshotter:
         self._snapshot_count = context.settings.snapshot_count
         self._catch_up_entries = context.settings.catch_up_entries
         self._max_pause_seconds = context.settings.election_timeout * MAX_PAUSE_FRACTION
-        is_enforced = self._memory.is_enforced
-        self._log_divisor = log_buffer_divisor(self._memory.limit.limit_bytes if is_enforced else 0)
+        self._log_divisor = log_buffer_divisor(self._memory.limit.limit_bytes)
         self.sender = SnapshotSender(storage, context.machine, self._log_divisor)
         self._covered_bytes = 0
         """The value that `Storage.appended_bytes` had at the last snapshot."""
@@ -159,6 +170,21 @@ class Snapshotter:
         self._postponed_until: float | None = None
         self._warned = False
         self._get_applied: Callable[[], int] = lambda: context.raft.last_delivered
+        self._progress = 0.0
+        """This share of the snapshot in progress has been written."""
+        self._is_urgent = False
+        """The value of `is_log_full` at the start of the slice."""
+        self._update_budget()
+
+    def _update_budget(self) -> None:
+        """Sets how much log may follow the last snapshot, and how much makes the next one due."""
+        # A slow disk takes fewer snapshots, as far as the memory limit allows for a longer log.
+        factor = min(self._storage.slow_disk_factor, self._raft.state.settings.catch_up_factor)
+        excess = int(RETAINED_LOG_BYTES // self._log_divisor // 2 * factor)
+        usual = self._machine.own_snapshot_bytes + excess
+        self._affordable_bytes = self._memory.log_budget_bytes
+        self._budget_bytes = min(self._affordable_bytes, _MAX_SNAPSHOT_INTERVALS * usual)
+        self._due_bytes = min(usual, self._budget_bytes // 2)
 
     def register_applied(self, get_applied: Callable[[], int]) -> None:
         """Sets the function that returns the state machine's applied index.
@@ -209,11 +235,8 @@ class Snapshotter:
             self._cleaned_for = None
         history = self._storage.history
         history.check_idle()
-        if self._memory.v2_bytes:
-            memory = self._memory
-            history.max_staged_bytes = memory.limit.for_received_history(memory.held_bytes)
-        else:
-            history.max_staged_bytes = math.inf
+        self._update_budget()
+        history.max_staged_bytes = self._affordable_bytes if self._memory.v2_bytes else math.inf
         if self._postponed_until is not None and now >= self._postponed_until:
             self._postponed_until = None
         if self._work is None and self._cleaned_for != self._raft.snapshots_in_use():
@@ -225,15 +248,17 @@ class Snapshotter:
         return self._has_slice() or (self._postponed_until is None and self._snapshot_due())
 
     @property
-    def is_overdue(self) -> bool:
-        """Returns whether this run's first snapshot is due, and keys and log fill the memory.
+    def is_log_full(self) -> bool:
+        """Returns whether the log must not grow until the snapshot has made progress.
 
-        It is false while the disk has no room for a snapshot, so waiting for it to pass is safe.
+        The log may take two thirds of its budget, and the last third in step with the snapshot, so
+        that writers wait often and briefly. Nobody waits for a snapshot that cannot be taken: for
+        lack of disk space, or because no entry is committed.
         """
-        if self._covered_bytes or self._postponed_until is not None:
+        log_bytes = self._storage.appended_bytes - self._covered_bytes
+        if 3 * log_bytes <= (2 + self._progress) * self._budget_bytes:
             return False
-        used_bytes = self._memory.held_bytes + self._storage.appended_bytes
-        return not self._memory.limit.for_new_log(used_bytes) and self._snapshot_due()
+        return self._postponed_until is None and self._snapshot_due()
 
     def has_known_work(self) -> bool:
         """Returns whether `begin_slice` should not wait for its next regular call. It is cheap."""
@@ -263,7 +288,8 @@ class Snapshotter:
         is_free = self._work is None and self._frozen is None and self._postponed_until is None
         if is_free and self._snapshot_due() and not self._raft.state.is_installing:
             meta = self._raft.position_at(self._get_applied())
-            self._frozen = _Frozen(meta, self._machine.freeze(), self._storage.appended_bytes)
+            size = self._machine.own_snapshot_bytes
+            self._frozen = _Frozen(meta, self._machine.freeze(), self._storage.appended_bytes, size)
 
     def _snapshot_due(self) -> bool:
         state = self._raft.state
@@ -276,15 +302,9 @@ class Snapshotter:
         if state.snapshot.index < self.requested_index <= applied:
             return True
         log_bytes = self._storage.appended_bytes - self._covered_bytes
-        if self._quota.low_on_space:
-            return log_bytes + self._retained_bytes >= 2 * LOW_SPACE_LOG_BYTES
-        # A slow disk takes fewer snapshots, as far as the memory limit allows for a longer log.
-        factor = min(self._storage.slow_disk_factor, state.settings.catch_up_factor)
-        excess = log_bytes - RETAINED_LOG_BYTES // self._log_divisor // 2 * factor
-        if excess < 0:
-            return False
-        affordable = self._memory.limit.for_new_log(self._memory.held_bytes)
-        return excess >= min(self._machine.own_snapshot_bytes, affordable)
+        if self._quota.low_on_space and log_bytes + self._retained_bytes >= 2 * LOW_SPACE_LOG_BYTES:
+            return True
+        return log_bytes >= self._due_bytes
 
     def begin_slice(self, is_inside_command: bool = False) -> bool:
         """Returns whether `run_slice` has work, and prepares it. The storage must be idle."""
@@ -295,6 +315,7 @@ class Snapshotter:
         if appended - self._disk_checked_at_bytes >= DISK_CHECK_INTERVAL_BYTES:
             self._disk_checked_at_bytes = appended
             self._quota.refresh()
+            self._update_budget()
         if not is_inside_command:
             self.freeze_if_due()
         frozen = self._frozen
@@ -305,6 +326,7 @@ class Snapshotter:
         if not self._has_slice():
             return False
         self._has_begun_slice = True
+        self._is_urgent = self.is_log_full
         self._in_use = self._raft.snapshots_in_use()
         self._needed_entries = self._count_needed_entries()
         return True
@@ -394,6 +416,7 @@ class Snapshotter:
     def _cancel_work(self) -> None:
         """Cancels the work in progress. `_clean_up` later deletes what it has written."""
         self._quota.snapshot_written = 0
+        self._progress = 0.0
         self._work = None
         self._cleaned_for = None
         if self._writer is not None:
@@ -417,11 +440,14 @@ class Snapshotter:
             return
         self._warned = False
         started = clocks.perf_counter()
-        meta, chunks, appended = frozen
+        meta, chunks, appended, estimated_bytes = frozen
         self._writer = self._storage.begin_snapshot(meta)
         for chunk in chunks:
-            self._writer.write(chunk)
+            is_written = self._writer.write(chunk, _URGENT_SLICE_BYTES if self._is_urgent else 0)
             self._quota.snapshot_written += len(chunk)
+            if self._is_urgent and not is_written:
+                continue
+            self._progress = min(1.0, self._quota.snapshot_written / estimated_bytes)
             # The space that the chunk took is no longer available for writes.
             self._quota.refresh()
             yield
@@ -435,11 +461,11 @@ class Snapshotter:
         self._duplicates_rows = False
         extra_drop_slices = (appended - self._covered_bytes) // _LOG_BYTES_PER_DROP_SLICE
         self._covered_bytes = appended
+        self._progress = 0.0
         is_low = self._quota.low_on_space
         usual_bytes = RETAINED_LOG_BYTES // self._log_divisor
-        self._retained_bytes = LOW_SPACE_LOG_BYTES if is_low else usual_bytes
-        if self._memory.v2_bytes:
-            self._retained_bytes = min(self._retained_bytes, self._memory.limit.for_retained_log())
+        affordable = self._affordable_bytes // _RETAINED_LOG_DIVISOR
+        self._retained_bytes = min(LOW_SPACE_LOG_BYTES if is_low else usual_bytes, affordable)
         keep = self._storage.entries_within(
             self._retained_bytes, meta.index, self._catch_up_entries
         )

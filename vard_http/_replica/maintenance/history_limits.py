@@ -41,14 +41,14 @@ def deletion_limits(config: Config) -> DeletionLimits:
     return DeletionLimits(quota, _MAX_MEMORY_BYTES, quota // _MARGIN_DIVISOR)
 
 
-def max_history_rows(config: Config) -> int:
+def max_history_rows(config: Config, memory_limit_bytes: int) -> int:
     """Returns how many rows the key history may keep, or 0 for no limit.
 
     An operator who has chosen the history's size gets all of it.
     """
     if config.history_bytes != HISTORY_BYTES:
         return 0
-    return max(0, config.memory_limit_bytes) // _LIMIT_BYTES_PER_ROW
+    return memory_limit_bytes // _LIMIT_BYTES_PER_ROW
 
 
 def fit_deleted_keys_to_memory(

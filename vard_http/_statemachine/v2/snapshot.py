@@ -142,6 +142,8 @@ class StoreSnapshotDecoder:
         self._numbers = count()
         self._head: _Head | None = None
         self._history: list[Event] = []
+        self._event_values: dict[bytes | None, bytes | None] = {}
+        """Has the events' values, so that other events and the tree share them, as they did."""
         self._clients: list[Any] = []
         self._other_types: list[type] = []
         self._ttl = TTLIndex()
@@ -158,7 +160,7 @@ class StoreSnapshotDecoder:
             return
         match body:
             case _Events():
-                self._history.extend(map(_decode_event, body.entries))
+                self._history.extend(map(self._decode_event, body.entries))
             case _Clients():
                 self._clients.extend(body.entries)
             case _Nodes():
@@ -184,11 +186,22 @@ class StoreSnapshotDecoder:
             tree_bytes=self._tree_bytes,
         )
 
+    def _decode_event(self, entry: _EventEntry) -> Event:
+        action, path, index, node, prev, now, refresh = entry
+        node_and_prev = (self._decode_event_node(node), self._decode_event_node(prev))
+        return Event(action, path, index, *node_and_prev, now, refresh)
+
+    def _decode_event_node(self, fields: _NodeFields | None) -> Node | None:
+        if fields is None:
+            return None
+        return Node(self._event_values.setdefault(fields[0], fields[0]), *fields[1:])
+
     def _add_nodes(self, entries: Iterable[_TreeEntry]) -> None:
         ancestors = self._ancestors
         names = self._names
         old_ancestors = self._old_ancestors
-        for depth, name, value, modified, created, expires in entries:
+        for depth, name, decoded, modified, created, expires in entries:
+            value = self._event_values.get(decoded, decoded)
             # Sharing one int object between both indexes saves 32 bytes per node.
             node = Node(value, modified, modified if created == modified else created, expires)
             self._tree_bytes += node_size(name, node)
@@ -276,11 +289,6 @@ def _event_entries(history: Iterable[Event]) -> Iterator[tuple[int, _EventEntry]
 
 def _node_fields(node: Node | None) -> _NodeFields | None:
     return None if node is None else (node.value, node.modified, node.created, node.expires)
-
-
-def _decode_event(entry: _EventEntry) -> Event:
-    action, path, index, node, prev, now, refresh = entry
-    return Event(action, path, index, node and Node(*node), prev and Node(*prev), now, refresh)
 
 
 def _tree_entries(root: Directory) -> Iterator[tuple[int, _TreeEntry]]:

@@ -113,7 +113,8 @@ def run(program: Path, test: str, server: str) -> tuple[str, float, str]:
         process = subprocess.Popen(
             [program, "-test.v", f"-test.run=^{test}$", "-test.timeout=120s"],
             cwd=working_directory,
-            env=os.environ | {"SERVER": server, "TMPDIR": scratch},
+            # etcd's tests expect its alarm.
+            env=os.environ | {"SERVER": server, "TMPDIR": scratch, "VARD_QUOTA_MODE": "alarm"},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,

@@ -333,7 +333,7 @@ async def test_the_budget_counts_what_a_request_holds(tmp_path, client_type, fla
 @pytest.mark.parametrize("client_type", [Grpc, GzipGrpc, Http1, Http2])
 async def test_a_write_beyond_the_quota_is_counted_and_leaves_nothing(tmp_path, client_type):
     calls = [put(b"k", bytes(1_400_000))]
-    async with running(tmp_path, "--quota-backend-bytes=2400000") as bed:
+    async with running(tmp_path, "--quota-backend-bytes=2400000", "--quota-mode=alarm") as bed:
         faults = await faults_while_open(bed, client_type, sample(calls, STATES))
         faults += await faults_after(bed, client_type, sample(calls, ENDINGS))
     assert not faults, "\n".join(faults)

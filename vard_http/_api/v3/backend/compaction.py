@@ -42,7 +42,7 @@ _URGENT_SHARE: Final = 1 / 32
 """Once unswept rows take this share of a memory limit, slices have their full size."""
 
 _MAX_HELD_SHARE: Final = 1 / 2
-"""Reads are aborted once the rows that they hold take this share of an enforced memory limit."""
+"""Reads are aborted once the rows that they hold take this share of a memory limit."""
 
 MIN_SLICE_ROWS: Final = 200
 SWEPT_ROWS_PER_NEW_ROW: Final = 8
@@ -98,7 +98,7 @@ class Compactor:
             log.warning(
                 "the memory for keys is full: requests wait until deleted keys are freed",
                 advice="if this lasts, end any backup or snapshot download from this member, and"
-                " raise --memory-limit-bytes",
+                " raise the memory limit",
             )
         self.wake()
         if self._replica.is_writing and not self._is_subtracting:
@@ -193,8 +193,7 @@ class Compactor:
         revisions = self._applier.store.revisions
         now = self._replica.clock.monotonic()
         settings = self._replica.settings
-        is_enforced = settings.recovers_from_quota and not settings.follows_cgroup
-        is_short = is_enforced and self._unswept_share > _MAX_HELD_SHARE
+        is_short = settings.recovers_from_quota and self._unswept_share > _MAX_HELD_SHARE
         revision, since = self._held_back or (revisions.compacted, now)
         if revisions.readers.oldest(revision) == revision:  # No reader needs an older revision.
             self._held_back = None

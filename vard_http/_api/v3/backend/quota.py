@@ -16,7 +16,7 @@ compaction has freed.
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -339,15 +339,15 @@ class SpaceQuota:
             return
         if store.size + self._rejected_bytes > self._quota_bytes:
             return
-        self._disarm()
+        self._disarm(store.alarms.members(AlarmType.NOSPACE))
 
-    def _disarm(self) -> None:
-        """Proposes to disarm this member's NOSPACE alarm.
+    def _disarm(self, alarmed_members: Iterable[int]) -> None:
+        """Proposes to disarm this member's NOSPACE alarm, if it is among those.
 
         The leader also disarms alarms that name no member, as after a removal or a restore.
         """
         replica = self._replica
-        for member in sorted(replica.mvcc.alarms.members(AlarmType.NOSPACE)):
+        for member in sorted(alarmed_members):
             if member == replica.me or (
                 replica.is_leader and member not in replica.cluster.members
             ):

@@ -87,14 +87,6 @@ class ResourceMonitor:
         return usage
 
     @property
-    def is_enforced(self) -> bool:
-        """Returns whether writes are rejected when this resource is full.
-
-        That is False for a cgroup's limit, against which an estimate may only warn.
-        """
-        return self.resource is Resource.QUOTA or not self._replica.settings.follows_cgroup
-
-    @property
     def is_current(self) -> bool:
         """Returns whether `fault` is recent enough to decide by it."""
         return abs(self.usage().level - self._sampled_level) < MIN_SHARE / 2
@@ -193,7 +185,7 @@ class ResourceMonitor:
         # The write that would pass the capacity is rejected, so the level may stay just below it.
         rejected_at, rejected_level = self._rejection
         is_rejecting = now < rejected_at + _REPORT_SECONDS and level > rejected_level - MIN_SHARE
-        if is_rejecting or (level >= 1 and self.is_enforced):
+        if is_rejecting or level >= 1:
             return 0
         # The growth may have begun within the period, so it counts from the last lowest level.
         then, lowest = min(reversed(self._levels), key=itemgetter(1), default=(now, level))

@@ -14,7 +14,7 @@ from vard_http._api.v3.backend.quota_recovery.monitor import ResourceMonitor
 from vard_http._api.v3.backend.quota_recovery.policy import RESERVE, SMALL_BYTES, Resource, Usage
 from vard_http._api.v3.backend.quota_recovery.reclaiming import Reclaimer
 from vard_http._api.v3.backend.write_errors import status_of_failed_write
-from vard_http._protobuf.messages import LeaseGrantRequest
+from vard_http._protobuf.messages import AlarmType, LeaseGrantRequest
 from vard_http._protobuf.protobuf import Message
 from vard_http._replica import ReplicaError, ServerReplica
 from vard_http._replica.callbacks import run_callback
@@ -57,15 +57,22 @@ class RecoveringQuota(SpaceQuota):
     ) -> None:
         super().__init__(replica, proposer, quota_bytes, max_value_bytes)
         self.monitors = [ResourceMonitor(replica, Resource.QUOTA, lambda: quota_bytes)]
-        if replica.settings.memory_limit_bytes or replica.settings.follows_cgroup:
+        if replica.key_memory.is_enforced:
             self.monitors.append(ResourceMonitor(replica, Resource.MEMORY, memory_limit.for_keys))
-        self._enforced = [monitor for monitor in self.monitors if monitor.is_enforced]
         self._reclaimers = [
-            Reclaimer(replica, proposer, monitor, self._update_size) for monitor in self._enforced
+            Reclaimer(replica, proposer, monitor, self._update_size) for monitor in self.monitors
         ]
         self._last_room: _Room | None = None
         self._ticked = asyncio.Event()
         self._decisions: set[asyncio.Task[None]] = set()
+        self._old_alarms: set[int] = set()
+        """These members' NOSPACE alarms are from before this start, and so from the other mode.
+
+        This mode raises none, so it leaves a later one to the operator who has activated it.
+        """
+        replica.published.add_done_callback(
+            lambda _: self._old_alarms.update(replica.mvcc.alarms.members(AlarmType.NOSPACE))
+        )
 
     def close(self) -> None:
         super().close()
@@ -84,7 +91,8 @@ class RecoveringQuota(SpaceQuota):
             reclaimer.tick()
         self._ticked.set()
         self._ticked.clear()
-        self._disarm()
+        self._old_alarms.intersection_update(self._replica.mvcc.alarms.members(AlarmType.NOSPACE))
+        self._disarm(self._old_alarms)
 
     def confirm_space(self, request: Message, done: DecisionCallback) -> None:
         if self._allows(request, added_bytes(request)):
@@ -97,7 +105,7 @@ class RecoveringQuota(SpaceQuota):
     async def fit(self, prefix: bytes, writes: BulkWrite) -> Fit:
         await self._update_size()
         fit = Fit.FITS
-        for monitor in self._enforced:
+        for monitor in self.monitors:
             is_quota = monitor.resource is Resource.QUOTA
             memory = index_bytes(writes.new_keys, writes.new_key_bytes, leases=0)
             added, growth = (writes.added, writes.growth) if is_quota else (memory, memory)
@@ -116,7 +124,7 @@ class RecoveringQuota(SpaceQuota):
         if room is None or room.applied != store.applied or room.next_row != next_row:
             quota = self.monitors[0].usage()
             unchecked = _free_bytes(quota)
-            for monitor in self._enforced[1:]:
+            for monitor in self.monitors[1:]:
                 beside_deleted = self._replica.key_memory.room_beside_deleted()
                 unchecked = min(unchecked, _free_bytes(monitor.usage()), beside_deleted)
             remaining = max(0, quota.capacity - quota.live) + round(RESERVE * quota.capacity)
@@ -132,7 +140,7 @@ class RecoveringQuota(SpaceQuota):
     def _allows(self, request: Message, size: int) -> bool:
         if 0 < size <= self._room().unchecked_bytes:
             return True
-        for monitor in self._enforced:
+        for monitor in self.monitors:
             usage = monitor.usage()
             if usage.live + size > usage.capacity and self._exceeds(monitor, request):
                 return False
@@ -192,7 +200,7 @@ class RecoveringQuota(SpaceQuota):
         # A member that lags may not have applied the deletion that has made room.
         await self._replica.requests.read_barrier()
         while not self._allows(request, added_bytes(request)):
-            full = next(filter(partial(self._exceeds, request=request), self._enforced), None)
+            full = next(filter(partial(self._exceeds, request=request), self.monitors), None)
             if full is None:
                 await self._ticked.wait()
             elif full.is_current:

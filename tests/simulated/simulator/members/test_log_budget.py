@@ -1,0 +1,72 @@
+"""Checks that the log in memory stays within its budget, whatever the clients and the disks do."""
+
+import asyncio
+import random
+
+import pytest
+from msgspec.structs import replace
+
+from tests.simulated.simulator.members.api import Failed
+from tests.simulated.simulator.members.loaded_cluster import (
+    FAST_SECONDS,
+    PROFILE,
+    set_sync,
+    simulate,
+    start,
+)
+from vard_http.raft.log import data_bytes
+
+LIMIT_BYTES = 32 << 20
+BUDGET_BYTES = 2 << 20
+BACKLOG_BYTES = 256 << 10
+"""What waits for the disk has a limit of its own, which usually exceeds this small budget."""
+DATA_BYTES = 4 << 20
+WITHOUT_COUNTED_SNAPSHOTS = PROFILE.replace("snapshot_count=100", "snapshot_count=9999")
+
+
+def durable_log_bytes(host):
+    """Returns the size of the log in memory since the last snapshot, without the next write."""
+    state = host.replica.raft.state
+    return data_bytes(state.log.slice(state.snapshot.index + 1, state.log.unstable_from))
+
+
+@pytest.mark.parametrize("seed", [pytest.param(0, marks=pytest.mark.ci), *range(1, 8)])
+def test_writers_wait_for_the_snapshot_and_none_fails(seed):
+    rng = random.Random(seed)
+    value = "v" * rng.choice([20_000, 50_000])
+    clients = rng.choice([4, 8])
+    sync_seconds = [rng.choice([FAST_SECONDS, 0.005, 0.02]) for _ in range(3)]
+    keys = DATA_BYTES // len(value)
+    numbers = iter(range(2 * keys))
+    failures = []
+
+    async def write(world, host):
+        for number in numbers:
+            try:
+                await world.api.request(host, "PUT", f"/v2/keys/{number % keys}", f"value={value}")
+            except Failed as error:
+                failures.append(error)
+
+    async def scenario(world):
+        for host in world.hosts:
+            host.flags["memory-limit-bytes"] = LIMIT_BYTES
+        leader = await start(world)
+        term = leader.replica.term
+        for host, seconds in zip(world.hosts, sync_seconds, strict=True):
+            set_sync(host, seconds)
+            state = host.replica.raft.state
+            state.settings = replace(
+                state.settings, max_unstable_bytes=BACKLOG_BYTES, max_inflight_bytes=BACKLOG_BYTES
+            )
+        writers = asyncio.gather(*(write(world, leader) for _ in range(clients)))
+        most = 0
+        while not writers.done():
+            await asyncio.sleep(0.01)
+            most = max(most, *map(durable_log_bytes, world.hosts))
+        assert not failures
+        assert leader.replica.term == term
+        assert most <= BUDGET_BYTES + 2 * BACKLOG_BYTES + clients * len(value)
+        await asyncio.sleep(3)
+        assert len({host.replica.machine.digest() for host in world.hosts}) == 1
+
+    simulate(scenario, WITHOUT_COUNTED_SNAPSHOTS, seed)
