@@ -41,6 +41,9 @@ T = TypeVar("T")
 
 SUFFIX: Final = ".backup"
 MAGIC: Final = b"vard-http backup\n"
+SUBTREE_MARKER: Final = b"v2 subtree\n"
+"""Precedes an archive that has only some v2 keys, so that nothing restores it as a backup."""
+
 VERSIONS: Final = (1, 2)
 """Version 2 adds the appliers' state, such as the v3 store (_statemachine/appliers.py).
 """

@@ -3,14 +3,20 @@
 from collections.abc import Generator, Iterator
 from itertools import chain
 
+from msgspec.structs import replace
+
 from vard_http._api.common.request import Request, Response, message_response, without_cors
 from vard_http._api.common.scans import download_timeout_seconds, flush_history, unless_replaced
 from vard_http._api.http.service import Service
 from vard_http._api.v2.admin_access import require_administrator
-from vard_http._backup.archive import VERSIONS, Header, write_archive
+from vard_http._api.v2.form import Form
+from vard_http._backup.archive import SUBTREE_MARKER, VERSIONS, Header, write_archive
 from vard_http._backup.locations.times import truncate_time
 from vard_http._backup.scheduled.preconditions import incarnation_tag
+from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica import ReplicaError, ServerReplica
+from vard_http._statemachine.v2.snapshot import encode_store_snapshot
+from vard_http._statemachine.v2.tree import only_below
 
 
 async def authorize(service: Service, request: Request) -> Response | None:
@@ -30,11 +36,25 @@ async def authorize(service: Service, request: Request) -> Response | None:
     return None if rejection is None else without_cors(rejection)
 
 
-async def backup(service: Service, _: Request) -> Response:
-    """Streams a consistent backup. It has no CORS headers, so that no web page can read it."""
-    parts = await backup_parts(service.replica)
+async def backup(service: Service, request: Request) -> Response:
+    """Streams a consistent backup, or with `v2-subtree=KEY` only those v2 nodes.
+
+    It has no CORS headers, so that no web page can read it.
+    """
+    top = Form(b"", request.query).values.get(b"v2-subtree")
+    replica = service.replica
+    parts = await backup_parts(replica) if top is None else _subtree_parts(replica, top)
     content_type = (b"Content-Type", b"application/octet-stream")
     return Response(200, (content_type, service.v2_api.cluster_id), parts=parts, cors=False)
+
+
+def _subtree_parts(replica: ServerReplica, top: bytes) -> Generator[bytes, None, None]:
+    """Returns SUBTREE_MARKER, and then the parts of a backup with only the v2 nodes below `top`."""
+    whole = replica.store.freeze()
+    root = only_below(whole.root, KEYS_PREFIX + top.rstrip(b"/"))
+    header = Header(VERSIONS[0], replica.cluster_id, replica.applied, replica.term, whole.index)
+    parts = write_archive(header, encode_store_snapshot(replace(whole, history=[], root=root)))
+    return (part for part in chain([SUBTREE_MARKER], parts))
 
 
 async def backup_parts(

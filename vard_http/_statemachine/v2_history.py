@@ -31,6 +31,9 @@ USER_KEYS_PREFIX: Final = b"/1/"
 _END_OF_USER_PATHS: Final = USER_KEYS_PREFIX[:-1] + b"0"
 """The byte after "/" is "0". Two comparisons cost half as much as `startswith`."""
 
+_LONG_PATH_BYTES: Final = 256
+"""Beyond this length, directories that merely lead to another one are not recorded."""
+
 PREFIX: Final = appliers.encode(KIND, b"")
 """Every encoded AuthoredCommand starts with these bytes."""
 
@@ -199,6 +202,8 @@ def _deleted_nodes(event: Event, top: Directory, by: str, parent_expires: int) -
     stack = [(event.path.removeprefix(KEYS_PREFIX), top, parent_expires)]
     while stack:
         path, directory, inherited = stack.pop()
+        if len(path) > _LONG_PATH_BYTES and directory is not top:
+            path, directory = _skip_implied(path, directory)
         expires = earliest(inherited, directory.node.expires)
         deleted = (path + b"/", directory.node.created, None, expires)
         yield Change(V2_DIRECTORY, event.index, event.now, by, event.action, *deleted)
@@ -209,3 +214,18 @@ def _deleted_nodes(event: Event, top: Directory, by: str, parent_expires: int) -
             else:
                 old = (child.modified, child.value, child.expires or PERMANENT, expires)
                 yield Change(V2, event.index, event.now, by, event.action, key, *old)
+
+
+def _skip_implied(path: bytes, directory: Directory) -> tuple[bytes, Directory]:
+    """Descends past the directories that one write has created on the way to its key.
+
+    Restoring the last of them restores all. Their paths would take the square of that key's size.
+    """
+    names = [path]
+    while len(directory.children) == 1 and not directory.node.expires:
+        ((name, child),) = directory.children.items()
+        if not isinstance(child, Directory) or child.node.created != directory.node.created:
+            break
+        names.append(name)
+        directory = child
+    return b"/".join(names), directory

@@ -11,8 +11,11 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.vardctl.dumps import read_document
+from tests.harness.clients import v2, v3
 from tests.harness.clients.vardctl import run
 from tests.harness.servers.processes import Server, start_server
+from vard_http._backup import TransferError
+from vard_http._backup.archive import read_nodes
 from vard_http._vardctl.apis.subtree import read_subtree
 from vard_http.client import Client
 from vard_http.client._tree import Tree, TreeEntry, move_subtree
@@ -272,3 +275,16 @@ def test_etcd_is_dumped_from_a_listing_and_loaded() -> None:
             "Hidden nodes that are not in the file are not removed: the server is not vard_http\n"
         )
         assert client.get("/copy/_hidden/_deeper/key").node.value == "secret"
+
+
+def test_a_subtree_is_sent_without_the_other_keys_and_is_no_backup(
+    server: Server, client: Client
+) -> None:
+    client.set("/app/name", "one")
+    client.set("/other", "v" * 100_000)
+    v3.put(server, "other", "v" * 100_000)
+    body = v2.get(server, "/vard/backup?v2-subtree=/app").body
+    assert b"one" in body
+    assert len(body) < 10_000
+    with pytest.raises(TransferError):
+        read_nodes(body, "the file", b"/app")

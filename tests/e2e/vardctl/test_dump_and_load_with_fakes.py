@@ -43,7 +43,8 @@ class _ReadingClient:
         self._top = top
 
     def call(self, call: Call[Response]) -> Response:
-        assert (call.request.method, call.request.target) == ("GET", "/vard/backup")
+        assert call.request.method == "GET"
+        assert call.request.target.startswith("/vard/backup?")
         return call.read(self._backup)
 
     def get(self, key: str, **_: Any) -> Result:

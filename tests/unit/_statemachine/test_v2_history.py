@@ -174,3 +174,15 @@ def test_a_purge_travels_in_a_snapshot_and_spares_later_changes(storages: list[S
         (b"/a", b"2"),
     ]
     assert leader.store.history.start_index == follower.store.history.start_index == 3
+
+
+@pytest.mark.parametrize("is_directory", [False, True])
+def test_the_history_of_a_deep_key_grows_only_with_its_length(
+    storages: list[Storage], is_directory: bool
+) -> None:
+    key = b"/segment" * 1000
+    write = Set(5, b"/1" + key, b"", is_directory)
+    apply_all(make_machine(storages[0]), write, Delete(6, b"/1/segment", recursive=True))
+    keys = [change.key.rstrip(b"/") for change in recorded_changes(storages[0])]
+    assert {b"/segment", key} <= set(keys)
+    assert sum(map(len, keys)) < 5 * len(key)

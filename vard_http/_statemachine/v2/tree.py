@@ -116,6 +116,22 @@ def new_root() -> Directory:
     return root
 
 
+def only_below(root: Directory, path: bytes) -> Directory:
+    """Returns a root with only the node at `path`, which it shares, and the directories above."""
+    result = target = new_root()
+    *parents, last = split(path)
+    for name in parents:
+        child = root.children.get(name)
+        if not isinstance(child, Directory):
+            return result
+        root = child
+        copy = target.children[name] = Directory(child.node, {}, 0)
+        target = copy
+    if last in root.children:
+        target.children[last] = root.children[last]
+    return result
+
+
 class Tree:
     """Holds the root and implements copy-on-write.
 

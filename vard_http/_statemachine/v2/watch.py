@@ -1,5 +1,6 @@
 """Registers v2 watchers and delivers events to them (v2 contract 10.2, 10.4, 10.6)."""
 
+from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Callable
 
@@ -49,6 +50,8 @@ class WatcherHub:
     def __init__(self) -> None:
         self._watchers: dict[bytes, dict[Watcher, None]] = {}
         """Maps each path to its watchers. The inner dictionary serves as an ordered set."""
+        self._sorted_paths: list[bytes] = []
+        """Has the same paths, so that those below a directory are found without a scan."""
         self._path_lengths: Counter[int] = Counter()
         """Counts the watched paths of each length, so `notify` can skip most prefixes."""
         self.count = 0
@@ -61,6 +64,7 @@ class WatcherHub:
         watcher.hub = self
         if watcher.path not in self._watchers:
             self._watchers[watcher.path] = {}
+            insort(self._sorted_paths, watcher.path)
             self._path_lengths[len(watcher.path)] += 1
         self._watchers[watcher.path][watcher] = None
         self.count += 1
@@ -74,6 +78,7 @@ class WatcherHub:
         del at_path[watcher]
         if not at_path:
             del self._watchers[watcher.path]
+            del self._sorted_paths[bisect_left(self._sorted_paths, watcher.path)]
             self._path_lengths[len(watcher.path)] -= 1
             if not self._path_lengths[len(watcher.path)]:
                 del self._path_lengths[len(watcher.path)]
@@ -116,8 +121,7 @@ class WatcherHub:
         watcher on the key itself gets the event a second time from `notify`, as in etcd.
         """
         if removed is not None:
-            below = event.path + b"/"
-            for path in [path for path in self._watchers if path.startswith(below)]:
+            for path in self._paths_below(event.path):
                 names = split(path[len(event.path) :])
                 if locate(removed, names)[1] == len(names):
                     self._notify_at(path, event, deleted=True)
@@ -130,8 +134,7 @@ class WatcherHub:
         notified.
         """
         if event.removes_directory:
-            below = event.path + b"/"
-            for path in [path for path in self._watchers if path.startswith(below)]:
+            for path in self._paths_below(event.path):
                 self._notify_at(path, event, deleted=True)
         self.notify(event)
 
@@ -145,6 +148,11 @@ class WatcherHub:
                     on_gap()
                 except Exception as error:
                     self.on_error(error)
+
+    def _paths_below(self, directory: bytes) -> list[bytes]:
+        paths = self._sorted_paths
+        # The byte after "/" is "0".
+        return paths[bisect_left(paths, directory + b"/") : bisect_left(paths, directory + b"0")]
 
     def _notify_at(self, path: bytes, event: Event, *, deleted: bool) -> None:
         at_path = self._watchers.get(path)

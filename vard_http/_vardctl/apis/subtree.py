@@ -10,6 +10,7 @@ from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Final, Literal
+from urllib.parse import quote
 
 import msgspec
 
@@ -67,7 +68,9 @@ def read_subtree(
     """
     if source == "listing":
         return Subtree(*_read_listing(client, key, hidden), "a listing was requested")
-    request = Request("GET", "/vard/backup", repeatable=True, hold=_BACKUP_TIMEOUT_SECONDS)
+    # A member of 0.13 ignores the query, and sends a whole backup.
+    target = f"/vard/backup?v2-subtree={quote(key)}"
+    request = Request("GET", target, repeatable=True, hold=_BACKUP_TIMEOUT_SECONDS)
     response = client.call(Call(request, lambda response: response, final=True))
     if response.status == HTTPStatus.OK:
         return _read_backup(client, key, response)
@@ -90,10 +93,10 @@ def _read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[
 
 def _read_backup(client: Client, key: bytes, response: Response) -> Subtree:
     from vard_http._backup import TransferError  # these two import the whole server
-    from vard_http._backup.archive import read_nodes
+    from vard_http._backup.archive import SUBTREE_MARKER, read_nodes
 
     try:
-        header, nodes = read_nodes(response.body, "the backup", key)
+        header, nodes = read_nodes(response.body.removeprefix(SUBTREE_MARKER), "the backup", key)
     except TransferError as error:
         raise InvalidAnswer(str(error)) from error
     if not nodes and key != b"/":

@@ -53,6 +53,8 @@ class AuthStore:
         self.roles: dict[str, pb.Role] = {}
         self._on_login: LoginListener = lambda _user, _token: None
         self._set_metadata = set_metadata
+        self._holders: dict[str, dict[str, None]] = {}
+        """Maps each role to the ordered set of the users that have it."""
         self._permission_cache: dict[str, UserPermissions] = {}
         """Keyed by user name. Every change updates or drops the entries it affects."""
 
@@ -69,6 +71,7 @@ class AuthStore:
             if name.startswith(_USER_PREFIX):
                 user = decode(pb.User, value)
                 self.users[user.name] = user
+                self._index_roles(user)
             elif name.startswith(_ROLE_PREFIX):
                 role = decode(pb.Role, value)
                 self.roles[role.name] = role
@@ -97,6 +100,9 @@ class AuthStore:
         self.users = {user.name: user for user in users}
         self.roles = {role.name: role for role in roles}
         self._permission_cache.clear()
+        self._holders.clear()
+        for user in users:
+            self._index_roles(user)
         for name, value in self.metadata().items():
             self._set_metadata(name, value)
 
@@ -168,6 +174,14 @@ class AuthStore:
         self._persist_user(user)
         self._bump_revision()
 
+    def _index_roles(self, user: pb.User) -> None:
+        for role in user.roles:
+            self._holders.setdefault(role, {})[user.name] = None
+
+    def _unindex_roles(self, name: str) -> None:
+        for role in self.users[name].roles if name in self.users else ():
+            self._holders[role].pop(name, None)
+
     def _persist_user(self, user: pb.User) -> None:
         self._permission_cache.pop(user.name, None)
         self._set_metadata(_metadata_name(_USER_PREFIX, user.name), partial(encode, user))
@@ -180,7 +194,7 @@ class AuthStore:
 
     def _cached_users_with(self, role: pb.Role) -> list[str]:
         """Returns the users that have `role` and whose permissions are cached."""
-        return [name for name in self._permission_cache if role.name in self.users[name].roles]
+        return [name for name in self._holders.get(role.name, ()) if name in self._permission_cache]
 
     def _invalidate_cache(self, role: pb.Role) -> None:
         for name in self._cached_users_with(role):
@@ -238,6 +252,7 @@ class AuthStore:
     def delete_user(self, request: pb.AuthUserDeleteRequest) -> None:
         self._guard_root(request.name)
         user = self._require_user(request.name)
+        self._unindex_roles(user.name)
         del self.users[user.name]
         self._permission_cache.pop(request.name, None)
         self._set_metadata(_metadata_name(_USER_PREFIX, request.name), None)
@@ -251,6 +266,8 @@ class AuthStore:
     def reset_root(self, password: bytes) -> None:
         """Recreates the root user with this password hash. Does nothing if there are no users."""
         if self.users:
+            self._unindex_roles(ROOT)
+            self._holders.setdefault(ROOT, {})[ROOT] = None
             self._set_user(pb.User(name=ROOT, password=password, roles=[ROOT]))
 
     def grant_role(self, request: pb.AuthUserGrantRoleRequest) -> None:
@@ -260,6 +277,7 @@ class AuthStore:
             self._require_role(request.role)
         if request.role not in user.roles:
             user.roles = sorted((*user.roles, request.role))
+            self._holders.setdefault(request.role, {})[user.name] = None
             self._set_user(user)
 
     def revoke_role(self, request: pb.AuthUserRevokeRoleRequest) -> None:
@@ -267,6 +285,7 @@ class AuthStore:
         user = self._require_user(request.name)
         if request.role not in user.roles:
             raise errors.ROLE_NOT_GRANTED.error()
+        del self._holders[request.role][user.name]
         user.roles = [role for role in user.roles if role != request.role]
         self._set_user(user)
 
@@ -282,10 +301,10 @@ class AuthStore:
         deleted = self._require_role(request.role)
         del self.roles[deleted.name]
         self._set_metadata(_metadata_name(_ROLE_PREFIX, request.role), None)
-        for user in self.users.values():
-            if request.role in user.roles:
-                user.roles = [role for role in user.roles if role != request.role]
-                self._persist_user(user)
+        for name in self._holders.pop(request.role, ()):
+            user = self.users[name]
+            user.roles = [role for role in user.roles if role != request.role]
+            self._persist_user(user)
         self._bump_revision()
 
     def grant_permission(self, request: pb.AuthRoleGrantPermissionRequest) -> None:
