@@ -168,7 +168,7 @@ def test_watches_beyond_the_limit_are_rejected() -> None:
         assert [len(read_events(watch, 1)) for watch in watches] == [1, 1]
 
 
-def test_a_watch_with_16_mib_unread_gets_no_further_events() -> None:
+def test_a_watch_with_16_mib_unread_ends_without_a_gap() -> None:
     value = "v" * (2 << 20)
     sent = 0
     with start_server("vard") as server:
@@ -184,7 +184,7 @@ def test_a_watch_with_16_mib_unread_gets_no_further_events() -> None:
         keys = [event["node"]["key"] for event in read_events(watch, event_count(watch))]
         assert keys == [f"/d/{number}" for number in range(len(keys))]
         assert 8 <= len(keys) < sent
-        assert not watch.finished
+        assert watch.finished
 
 
 def test_max_request_bytes_can_raise_the_v3_limit_to_10_mib() -> None:

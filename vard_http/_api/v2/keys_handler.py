@@ -114,7 +114,8 @@ def start_watch(
 class EventStream:
     """Writes the events of a v2 watch: only the first, or all of them with `stream=true`.
 
-    A client that falls too far behind silently stops getting events (v2 contract 10.6).
+    The stream of a client that falls too far behind ends after the events that it has got so far.
+    etcd leaves it open in silence (v2 contract 10.6).
     """
 
     _writer: WatchWriter
@@ -143,15 +144,16 @@ class EventStream:
             writer.end(event.to_json())
             return True
         self.backlog = self.backlog + 1 if writer.write_paused else 0
-        if self.backlog > MAX_BACKLOG_EVENTS:
+        if self.backlog and self._is_too_far_behind():
+            writer.end()
             return False
-        if self.backlog:
-            pressure = writer.under_memory_pressure
-            limit = MAX_UNSENT_BYTES_UNDER_PRESSURE if pressure else MAX_UNSENT_BYTES
-            if writer.unsent_bytes > limit:
-                return False
         writer.send(event.to_json())
         return True
+
+    def _is_too_far_behind(self) -> bool:
+        pressure = self._writer.under_memory_pressure
+        limit = MAX_UNSENT_BYTES_UNDER_PRESSURE if pressure else MAX_UNSENT_BYTES
+        return self.backlog > MAX_BACKLOG_EVENTS or self._writer.unsent_bytes > limit
 
 
 class _EventBuffer:

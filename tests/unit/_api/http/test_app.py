@@ -191,5 +191,5 @@ async def test_a_stream_drops_the_watcher_of_a_client_that_does_not_read(aiohttp
         assert service.memory.used_bytes > 0
         service.v2_api.store.set(b"/1/k", b"v", now=1)
         assert service.v2_api.store.watchers == 0
-        await lines.aclose()
+        assert len([line async for line in lines]) == MAX_BACKLOG_EVENTS
         assert service.memory.used_bytes == 0

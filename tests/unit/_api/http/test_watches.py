@@ -178,7 +178,7 @@ async def test_a_watch_of_a_cleared_index_is_rejected_and_not_counted(
     assert watchers(service) == 0
 
 
-async def test_a_client_that_does_not_read_silently_gets_no_more_events(
+async def test_the_stream_of_a_client_that_does_not_read_ends_without_a_gap(
     client: Client, service: Service
 ) -> None:
     client.send(watch("&stream=true"))
@@ -189,11 +189,10 @@ async def test_a_client_that_does_not_read_silently_gets_no_more_events(
         store.set(b"/1/k", b"%d" % number, now=0)
     client.connection.resume_writing()
     store.set(b"/1/k", b"late", now=0)
-    assert values(client.transport.take()) == [
-        b"%d" % number for number in range(MAX_BACKLOG_EVENTS)
-    ]
+    sent = client.transport.take()
+    assert values(sent) == [b"%d" % number for number in range(MAX_BACKLOG_EVENTS)]
+    assert sent.endswith(b"\r\n0\r\n\r\n"), "the last chunk"
     assert watchers(service) == 0
-    assert not client.transport.closed
 
 
 async def test_a_slow_watcher_is_aborted_when_the_memory_budget_is_exceeded(
