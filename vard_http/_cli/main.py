@@ -118,7 +118,8 @@ def serve(flags: Sequence[str], run: Callable[[Config], _Server], *, gateway: bo
         return 0
     except ConfigError as error:
         print(f"{error}\n{error.usage}".rstrip(), file=sys.stderr)
-        return error.exit_code
+        # etcd's statuses would not let systemd tell this from a failure that may pass.
+        return os.EX_CONFIG if os.environ.get("NOTIFY_SOCKET") else error.exit_code
     try:
         logs.configure(config)
     except OSError as error:

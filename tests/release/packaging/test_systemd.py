@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 from configparser import ConfigParser
@@ -16,7 +18,7 @@ from vard_http._config import load
 
 pytestmark = pytest.mark.ci
 
-UNIT = ROOT / "config" / "vard-http.service"
+UNIT = ROOT / "vard_http" / "_cli" / "deploy" / "systemd" / "vard-http.service"
 EXAMPLE = ROOT / "config" / "vard-http.example.yaml"
 WORST_EXPOSURE = 15
 """This is systemd's exposure score in tenths; an unconfined service scores 100."""
@@ -45,7 +47,12 @@ def analyze(*arguments: str) -> subprocess.CompletedProcess[str]:
 @needs_systemd
 def test_systemd_finds_nothing_wrong_with_the_unit(installed: Path) -> None:
     result = analyze("verify", "--man=no", str(installed))
-    assert (result.returncode, result.stderr) == (0, "")
+    # systemd knows these two keys from version 254 on.
+    newer = ("'RestartSteps'", "'RestartMaxDelaySec'")
+    problems = [
+        line for line in result.stderr.splitlines() if not any(key in line for key in newer)
+    ]
+    assert (result.returncode, problems) == (0, [])
 
 
 @needs_systemd
@@ -76,4 +83,21 @@ def test_a_member_that_fails_or_hangs_is_restarted_as_the_manual_says() -> None:
     service, limits = unit["Service"], unit["Unit"]
     assert (service["Type"], service["Restart"]) == ("notify", "on-failure")
     assert service["WatchdogSec"] == "60"
-    assert (limits["StartLimitBurst"], limits["StartLimitIntervalSec"]) == ("10", "300")
+    assert limits["StartLimitIntervalSec"] == "0"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("flag", "is_restarted"),
+    [("--heartbeat-interval=x", False), ("--heartbeat-interval=9999", False), ("--name=a", True)],
+)
+def test_only_invalid_settings_end_the_restarts(flag, is_restarted, tmp_path) -> None:
+    unit = ConfigParser(strict=False, interpolation=None)
+    unit.read(UNIT)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        urls = f"--listen-peer-urls=http://127.0.0.1:{taken.getsockname()[1]}"
+        environment = os.environ | {"NOTIFY_SOCKET": str(tmp_path / "notify")}
+        command = [sys.executable, "-m", "vard_http", urls, flag]
+        status = subprocess.run(command, cwd=tmp_path, env=environment).returncode
+    assert status
+    assert (str(status) != unit["Service"]["RestartPreventExitStatus"]) == is_restarted
