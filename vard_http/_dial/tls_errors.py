@@ -5,6 +5,7 @@ import ssl
 from typing import Final, NamedTuple
 
 from vard_http._dial import pem
+from vard_http._dial.key_usage import REQUIRED_USAGES, client_usage_problem
 from vard_http._dial.validity import first_to_expire
 
 _VERIFY_FAILED: Final = "certificate verify failed"
@@ -19,7 +20,7 @@ _VERIFY_REMEDIES: Final = {
     **dict.fromkeys((2, 7, 18, 19, 20, 21), _TRUST),
     9: "check the clocks of this machine and of the one that issued the certificate",
     10: "renew the other side's certificate, or its CA's in {ca}, or correct this machine's clock",
-    26: "issue the other side's certificate with the key usages serverAuth and clientAuth",
+    26: f"issue the other side's certificate with {REQUIRED_USAGES}",
     **dict.fromkeys(
         (62, 64),
         "connect to one of its names, or issue that server's --cert-file or --peer-cert-file again"
@@ -34,7 +35,7 @@ _ALERT_REMEDIES: Final = {
     "CERTIFICATE_REQUIRED": "present a client certificate (vardctl: --cert and --key)",
     "CERTIFICATE_REVOKED": "replace {own}",
     "UNKNOWN_CA": "make it trust the CA of {own}, or use a certificate of a CA that it trusts",
-    "UNSUPPORTED_CERTIFICATE": "issue {own} with the key usages serverAuth and clientAuth",
+    "UNSUPPORTED_CERTIFICATE": f"issue {{own}} with {REQUIRED_USAGES}",
     "PROTOCOL_VERSION": _AGREE,
     "HANDSHAKE_FAILURE": f"present a certificate if it requires one, and {_AGREE}",
 }
@@ -90,6 +91,10 @@ def describe_tls_error(error: Exception, files: OwnFiles = UNKNOWN_FILES) -> str
         validity = first_to_expire(files.certificate)
         if validity and (problem := validity.problem()):
             remedy = f"{own} {problem}: renew it, or correct the clock"
+        elif alert == "UNSUPPORTED_CERTIFICATE" and (
+            lack := client_usage_problem(files.certificate)
+        ):
+            remedy = f"{own} {lack}: issue it again with that usage"
         elif alert == "BAD_CERTIFICATE" and files.ca_file and not files.cert_file:
             remedy = _ALERT_REMEDIES["CERTIFICATE_REQUIRED"]
         return f"{_ALERT}: {_words(alert)}; {remedy}"

@@ -13,6 +13,7 @@ from typing import Any, Final
 from vard_http._config.model import TlsSettings
 from vard_http._dial import pem
 from vard_http._dial.hostnames import common_name, describe_certificate, is_valid_for
+from vard_http._dial.key_usage import client_usage_problem
 from vard_http._dial.tls_context import Session
 from vard_http._dial.validity import Validity
 from vard_http._gocompat.govalues import quote
@@ -70,6 +71,16 @@ class TlsContexts:
         if self._client is None:
             self._client = self._build_client()
         return self._client
+
+    def report_unusable_client_certificate(self) -> None:
+        """Logs an error if a peer with the same settings would reject the certificate's usages."""
+        if self.settings.requires_client_cert:
+            files = self.client_context().files
+            if problem := client_usage_problem(files.certificate):
+                log.error(
+                    f"peers will reject this certificate: it {problem}; issue it again",
+                    path=files.cert_file,
+                )
 
     def validities(self) -> dict[str, Validity]:
         """Maps each file to its first certificate to expire. An unusable new file is ignored."""
