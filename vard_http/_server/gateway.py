@@ -26,6 +26,7 @@ from vard_http._listener.tls import ReloadingContext, TlsContexts, client_settin
 from vard_http._server.process import (
     max_connections,
     notify,
+    prepare_process,
     run_watchdog,
     stop_signal,
     unless_stopped,
@@ -33,7 +34,6 @@ from vard_http._server.process import (
 from vard_http._server.routes import PROCESS_ROUTES, V2_ROUTES
 from vard_http._statemachine import Cluster, MemberRecord
 from vard_http._util.logger import Logger
-from vard_http._util.system import raise_open_file_limit
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.v3 import AsyncClient
 
@@ -59,6 +59,7 @@ async def run_gateway(config: Config, upstream_config: UpstreamConfig) -> signal
 
     Raises OSError, StartError, TlsError or Stopped during startup.
     """
+    prepare_process(config)
     listening = bind(config.listen_client_urls, reuse_port=config.socket_reuse_port)
     async with AsyncExitStack() as stack:
         peer_tls = TlsContexts(peer_settings(config))
@@ -93,7 +94,6 @@ async def serve(
     listening: Sequence[BoundSocket],
 ) -> None:
     """Loads the mirror and starts serving clients until `stack` is closed. Raises TlsError."""
-    raise_open_file_limit()
     connections = max_connections()
     connections = min(config.max_connections or connections, connections)
     client_tls = TlsContexts(client_settings(config))

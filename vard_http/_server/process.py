@@ -1,4 +1,4 @@
-"""Handles stop signals, and notifications to systemd."""
+"""Handles what concerns a whole process: its limits, stop signals, and notifications to systemd."""
 
 import asyncio
 import functools
@@ -9,8 +9,12 @@ import socket
 from collections.abc import Awaitable, Mapping
 from typing import Final, TypeVar
 
+from vard_http._config import Config
 from vard_http._replica import StartError
+from vard_http._server.heap import tune_allocation
 from vard_http._util.logger import Logger
+from vard_http._util.memory_limit import memory_limit_bytes
+from vard_http._util.system import raise_open_file_limit
 
 log = Logger("notify")
 
@@ -70,6 +74,12 @@ def exit_by_signal(received: signal.Signals) -> int:
         signal.signal(received, signal.SIG_DFL)
         os.kill(os.getpid(), received)
     return 0
+
+
+def prepare_process(config: Config) -> None:
+    """Raises the limit on open files, and tunes the memory, for a member, proxy or gateway."""
+    raise_open_file_limit()
+    tune_allocation(has_memory_limit=memory_limit_bytes(config.memory_limit_bytes) > 0)
 
 
 def max_connections() -> int:

@@ -9,18 +9,17 @@ import gc
 import signal
 
 from vard_http._config import Config
-from vard_http._server.heap import freeze_growing_index, frozen_afterwards, tune_allocation
+from vard_http._server.heap import freeze_growing_index, frozen_afterwards
 from vard_http._server.member import Member
 from vard_http._server.ports import log_start
 from vard_http._server.process import (
     notify,
+    prepare_process,
     run_watchdog,
     stop_signal,
     unless_stopped,
 )
 from vard_http._util.logger import Logger
-from vard_http._util.memory_limit import memory_limit_bytes
-from vard_http._util.system import raise_open_file_limit
 
 log = Logger("server")
 
@@ -33,8 +32,7 @@ async def run_member(config: Config) -> signal.Signals | None:
     later.
     """
     log_start(config)
-    raise_open_file_limit()
-    tune_allocation(has_memory_limit=memory_limit_bytes(config.memory_limit_bytes) > 0)
+    prepare_process(config)
     member = Member(config)
     while True:
         try:

@@ -2,8 +2,10 @@
 
 import asyncio
 import signal
+import sys
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -13,11 +15,18 @@ from vard_http._listener import (
     ConnectionLimiter,
     Http1Connection,
 )
-from vard_http._listener.limits import stream_limit
+from vard_http._listener.limits import memory_budget, stream_limit
 from vard_http._listener.listeners import bind, bound_urls, serve
-from vard_http._listener.tls import TlsContexts, client_settings, peer_settings
+from vard_http._listener.tls import TlsContexts, TlsSettings, client_settings, peer_settings
 from vard_http._server.discovery import discover_peer_urls
-from vard_http._server.process import notify, run_watchdog, stop_signal, unless_stopped
+from vard_http._server.process import (
+    max_connections,
+    notify,
+    prepare_process,
+    run_watchdog,
+    stop_signal,
+    unless_stopped,
+)
 from vard_http._server.proxy import PROXY_DIRECTORY
 from vard_http._server.proxy.endpoints import Upstreams, read_peer_urls
 from vard_http._server.proxy.forwarding import ProxyHandler
@@ -34,10 +43,10 @@ async def run_proxy(config: Config) -> signal.Signals:
     or Stopped during startup.
     """
     log.info("this proxy supports v2 API only!", notice=True)
+    prepare_process(config)
     client_tls = TlsContexts(client_settings(config))
     peer_tls = TlsContexts(peer_settings(config))
-    has_client_certificates = client_tls.settings.cert_file or client_tls.settings.trusted_ca_file
-    upstream_tls = client_tls if has_client_certificates else peer_tls
+    upstream_tls = TlsContexts(_upstream_settings(client_tls.settings, peer_tls.settings))
     listening = bind(config.listen_client_urls, reuse_port=config.socket_reuse_port)
     path = Path(config.data_dir, PROXY_DIRECTORY, "cluster")
     create_directory(path.parent)
@@ -52,7 +61,11 @@ async def run_proxy(config: Config) -> signal.Signals:
         refreshing = asyncio.ensure_future(endpoints.refresh_periodically())
         stack.callback(refreshing.cancel)
         handler = ProxyHandler(config, endpoints, client)
-        limiter = ConnectionLimiter(max_streams=stream_limit(config))
+        # Each request also needs a connection to a member.
+        connections = min(config.max_connections or sys.maxsize, max_connections() // 2)
+        limiter = ConnectionLimiter(
+            connections, memory=memory_budget(config), max_streams=stream_limit(config)
+        )
         stack.callback(limiter.close)
         for server in await serve(
             listening, partial(Http1Connection, handler, limiter), client_tls
@@ -68,6 +81,22 @@ async def run_proxy(config: Config) -> signal.Signals:
         if not stop.done():
             refreshing.result()
         return stop.result()
+
+
+def _upstream_settings(client: TlsSettings, peer: TlsSettings) -> TlsSettings:
+    """Returns the settings for the members' client ports.
+
+    As in etcd, a proxy without a client certificate presents its peer certificate.
+    """
+    if client.cert_file or client.client_cert_file:
+        return client
+    if not client.trusted_ca_file:
+        return peer
+    return replace(
+        client,
+        client_cert_file=peer.client_cert_file or peer.cert_file,
+        client_key_file=peer.client_key_file or peer.key_file,
+    )
 
 
 def _timeouts(config: Config) -> Timeouts:
