@@ -104,6 +104,14 @@ def _users_of(api: str, environment: Any) -> list[Any]:
 
 
 @events.test_start.add_listener
+def remove_final_slash(environment: Any, **_: Any) -> None:
+    """Every path begins with a slash, and a server redirects a request that has two."""
+    environment.host = environment.host.rstrip("/")
+    for user in environment.user_classes:
+        user.host = environment.host
+
+
+@events.test_start.add_listener
 def leave_out_v2_if_disabled(environment: Any, **_: Any) -> None:
     response = requests.get(f"{environment.host}/v2/keys", timeout=SETUP_TIMEOUT_SECONDS)
     if response.status_code != 404:

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import msgspec
 import pytest
 
-from loadtest.cases.mix import run_headless, run_locust
+from loadtest.cases.mix import LOCUSTFILE, aggregated, run_headless, run_locust
 from loadtest.cluster import V2_FLAGS, Cluster
 from loadtest.locust_bench.measure import measure
 from loadtest.locust_bench.plan import CAPACITY, LATENCY, Plan, Step, contenders
@@ -101,3 +101,14 @@ def test_rejected_and_unanswered_requests_are_no_capacity(tmp_path):
     assert recording.request_ms == []
     assert recording.errors > 2
     assert recording.first_error == "v3 get: RuntimeError('status 503')"
+
+
+def test_the_host_may_end_with_a_slash(tmp_path):
+    with Cluster(VARD, 1, tmp_path, V2_FLAGS) as cluster:
+        port = cluster.leader().port
+        host = f"http://127.0.0.1:{port}/"
+        options = {"--host": host, "--measure-seconds": "2", "--csv": str(tmp_path / "run")}
+        run_headless([LOCUSTFILE], port, 41, options)
+
+    total = aggregated((tmp_path / "run_stats.csv").read_text())
+    assert int(total["Request Count"]) > int(total["Failure Count"]) == 0
