@@ -156,7 +156,7 @@ class Repair:
         is_dialed = None
         previous = None
         while True:
-            needs_peers = flags.auto_rejoin or port.report.waits_for_backups
+            needs_peers = flags.auto_rejoin or port.report.is_pristine
             peers = sorted(self._peers) if needs_peers else []
             reports = await survey(peers, query, TIMEOUT_SECONDS, self._tls.client_context)
             local = NoData(

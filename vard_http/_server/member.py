@@ -178,6 +178,7 @@ class Member:
         check_backup_settings(config)
         check_standby_settings(config)
         self.peer_tls = TlsContexts(peer_settings(config))
+        self.peer_tls.report_unusable_client_certificate()
         # Without a TLS listener the certificate files are ignored, even if they are missing.
         self.client_tls = TlsContexts(client_settings(config) if has_tls(config) else TlsSettings())
         self._root_password = read_root_password(config)
@@ -201,14 +202,21 @@ class Member:
         """Returns whether the member has no data yet, or none that it may use."""
         return self._former_peers is not None or not exists(Path(self.config.data_dir))
 
+    @property
+    def may_wait_for_peers(self) -> bool:
+        """Returns whether `discover` can need other members to run."""
+        config = self.config
+        has_cofounders = config.initial_cluster_state == "new" and len(config.initial_cluster) > 1
+        return self.is_new and (has_cofounders or config.auto_rejoin)
+
     async def discover(self) -> None:
-        """Finds the cluster, if the member is new and uses discovery, --auto-rejoin or backups.
+        """Finds the cluster of a new member, and waits until that member may start.
 
         Raises ConfigError, DiscoveryError, StartError or StorageError.
         """
         if self.is_new:
             self.config = await discover_cluster(self.config)
-            if self.config.auto_rejoin or self.config.backup_dir:
+            if self.may_wait_for_peers or self.config.backup_dir:
                 await self._find_identity()
         elif self.config.discovery or self.config.discovery_token:
             log.warning("discovery token ignored: this member already has data")

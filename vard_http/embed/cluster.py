@@ -260,7 +260,7 @@ class Cluster:
             _, port = split_host_port(address_of(member._open().listen_peer_urls[0]))
             thread.submit(proxy.listen(name, listeners[index], int(port))).result()
 
-        # A new member first queries the others, which would time out if they were loading too.
+        # A member first queries the others, which would time out if they were loading too.
         runs = []
         for member in self.members:
             runs.append(member._launch_in_thread())

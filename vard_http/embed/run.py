@@ -28,7 +28,7 @@ class Run:
         self.loaded = _uncancellable_future()
         """Completes when the member has bound its ports and opened its data directory.
 
-        With `auto_rejoin` a new member opens it only later, because that needs the other members.
+        A new member of a cluster may open it only later, because that needs the other members.
         """
         self.serving = _uncancellable_future()
         """Completes when the member serves clients."""
@@ -98,7 +98,7 @@ class Run:
 
     async def _serve_once(self, member: Member) -> None:
         member.bind()
-        if member.is_new and member.config.auto_rejoin and not self.loaded.done():
+        if member.may_wait_for_peers and not self.loaded.done():
             self.loaded.set_result(None)
         await member.discover()
         member.load()

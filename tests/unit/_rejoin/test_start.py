@@ -186,13 +186,14 @@ def test_a_member_without_data_gives_up_no_last_copy_and_names_a_possible_remedy
             )
             outcome = decide_start(local, flags, reports)
             is_unused = set(others) <= {"empty"} and backups == NoNewerBackup()
-            may_found = bool(flags.auto_rejoin and new_id and is_unused and is_dialed is False)
+            may_found = bool(new_id and is_unused and (is_dialed is False or not flags.auto_rejoin))
             assert isinstance(outcome, Bootstrap) == may_found, others
             assert not isinstance(outcome, Join), "it has taken part under this ID"
             if isinstance(outcome, Replace) and incarnation:
                 assert count(others, LEADERS), others
             if isinstance(outcome, FollowFlags) and new_id and set(others) <= SILENT | LOST:
                 assert backups == NoNewerBackup(), others
+                assert not count(others, SILENT), "a silent founder may have the only data"
             text = advice(outcome, local, flags, reports)
             if "vardctl member" in text:
                 assert count(others, {*LEADERS, "forced"}), others

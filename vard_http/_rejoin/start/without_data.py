@@ -21,7 +21,7 @@ def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
     peers = responses(reports)
     silent = tuple(url for url in reports if url not in peers)
     if not flags.auto_rejoin:
-        return _without_repair(local, peers)
+        return _without_repair(local, peers, silent)
     if rejecting := tuple(url for url, report in peers.items() if report.is_duplicate):
         return Exit(Cause.DUPLICATE, rejecting)
     if foreign := _of_other_incarnation(local, peers):
@@ -37,18 +37,30 @@ def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
     return _without_leader(local, peers, silent) if reports else Wait(Cause.NO_PEERS)
 
 
-def _without_repair(local: NoData, peers: Mapping[str, Report]) -> FollowFlags | Wait:
-    """Decides without --auto-rejoin: the flags apply, unless a new cluster would ignore backups.
+def _without_repair(
+    local: NoData, peers: Mapping[str, Report], silent: tuple[str, ...]
+) -> Bootstrap | FollowFlags | Wait:
+    """Decides without --auto-rejoin: the flags apply, unless a new cluster could hide data.
 
-    A founder that starts late finds the backups that the others have written meanwhile.
+    That data may be in backups, or with a silent founder. One that starts late finds the backups
+    that the others have written meanwhile.
     """
     is_founded = any(
         report.is_leader or (report.members and report.cluster_id == local.new_cluster_id)
         for report in peers.values()
     )
-    if is_founded or local.new_cluster_id is None or isinstance(local.backups, NoNewerBackup):
+    if local.new_cluster_id is None:
         return FollowFlags()
-    return Wait(Cause.BACKUPS)
+    if not (is_founded or isinstance(local.backups, NoNewerBackup)):
+        return Wait(Cause.BACKUPS)
+    if silent:
+        return FollowFlags() if is_founded else Wait(Cause.FOUNDERS_SILENT, silent)
+    # Founders go on at the same moment, and none would respond to the others' checks of the flags.
+    is_unused = all(
+        report.is_pristine and report.cluster_id == local.new_cluster_id
+        for report in peers.values()
+    )
+    return Bootstrap() if is_unused else FollowFlags()
 
 
 def _of_other_incarnation(local: NoData, peers: Mapping[str, Report]) -> tuple[str, ...]:

@@ -39,11 +39,17 @@ STALE_WATCH_ERROR_CODES: Final = frozenset({400, 401})
 
 DIAL_TIMEOUT_SECONDS: Final = 30.0
 REQUEST_TIMEOUT_SECONDS: Final = 5.0
+IDLE_WATCH_PAUSE_SECONDS: Final = 0.1
+"""Limits the rate of requests to a service that ends every watch at once."""
 MAX_REDIRECTS: Final = 10
 MAX_RESPONSE_BYTES: Final = 16 << 20
 
 _INVALID_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _READ_QUERY: Final = "quorum=false&recursive=false&sorted=false"
+
+
+class _NoEvent(ServiceDown):
+    """Raised for an empty response, with which a service ends an idle watch."""
 
 
 class DiscoveryClient:
@@ -124,6 +130,7 @@ class DiscoveryClient:
             except ServiceDown as error:
                 await self._back_off("cluster status check", error)
                 continue
+            self._failures = 0
             nodes = [
                 node for node in listing.node.nodes if posixpath.basename(node.key) != "_config"
             ]
@@ -145,7 +152,11 @@ class DiscoveryClient:
     async def _watch(self, key: str, index: int, *, recursive: bool) -> Result:
         """Waits for the first event at or below `key` from `index` on."""
         query = f"recursive={str(recursive).lower()}&wait=true&waitIndex={index}"
-        return await self._request("GET", key, query, is_watch=True)
+        while True:
+            try:
+                return await self._request("GET", key, query, is_watch=True)
+            except _NoEvent:
+                await self._sleep(IDLE_WATCH_PAUSE_SECONDS)
 
     async def _request(
         self, method: str, key: str, query: str, form: str | None = None, *, is_watch: bool = False
@@ -171,8 +182,7 @@ class DiscoveryClient:
         if response.status // 100 == 5:
             raise ServiceDown(f"the discovery service returned {response.status}: it has no leader")
         if not response.body and response.status < 300:
-            # The server closed a watch without sending an event.
-            raise ServiceDown("the response has no body")
+            raise _NoEvent("the response has no body")
         try:
             return read_result(response)
         except EtcdError as error:

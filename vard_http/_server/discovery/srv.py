@@ -20,7 +20,8 @@ SRV_SERVICES: Final = (("etcd-server-ssl", "https"), ("etcd-server", "http"))
 async def members_in_dns(config: Config) -> Members:
     """Returns the members in the SRV records. This one has its name; the others are numbered.
 
-    Both the TLS and the plain service are looked up. Raises DiscoveryError if neither has a record.
+    Both the TLS and the plain service are looked up. Raises DiscoveryError if neither has a record,
+    or if a lookup fails, because members that each leave out others would found two clusters.
     """
     own = config.initial_advertise_peer_urls
     name = config.name
@@ -50,17 +51,17 @@ async def members_in_dns(config: Config) -> Members:
 async def _lookup_srv(name: str, scheme: str, own: Mapping[str, str]) -> dict[str, bool]:
     """Maps the URLs in the SRV records of `name`, by priority, to whether they are this member's.
 
-    `own` maps this member's resolved peer addresses to their schemes. Targets that do not resolve
-    are skipped. Raises LookupError if no target remains.
+    `own` maps this member's resolved peer addresses to their schemes. A target that does not
+    resolve yet is another member. Raises LookupError if there is no target, or DiscoveryError.
     """
     import dns.asyncresolver  # imported late: it takes 3 MB, and most members never need it
 
     try:
-        records = await dns.asyncresolver.resolve(name, "SRV")
-    except dns.exception.DNSException as error:
-        if not isinstance(error, dns.resolver.NXDOMAIN | dns.resolver.NoAnswer):
-            log.warning(f"leaving the members of {name} out of the cluster", error=str(error))
+        records = await dns.asyncresolver.resolve(name, "SRV", search=True)
+    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer) as error:
         raise LookupError(f"lookup {name}: {error}") from error
+    except dns.exception.DNSException as error:
+        raise DiscoveryError(f"error querying DNS SRV records for {name}: {error}") from error
     urls: dict[str, bool] = {}
     reason = "no such host"
     for record in sorted(records, key=lambda record: (record.priority, -record.weight)):
@@ -68,9 +69,8 @@ async def _lookup_srv(name: str, scheme: str, own: Mapping[str, str]) -> dict[st
         try:
             expected = own.get(await resolve_address(address))
         except OSError as error:
-            reason = str(error)
-            log.warning(f"leaving {address} out of the cluster: it does not resolve", error=reason)
-            continue
+            log.warning(f"{address} does not resolve yet", error=str(error))
+            expected = None
         if expected in (None, scheme):
             urls[f"{scheme}://{address}"] = expected is not None
         else:

@@ -218,7 +218,7 @@ async def test_an_unavailable_service_is_retried_with_exponential_backoff(
 
 @pytest.mark.parametrize(
     "interruption",
-    [(503, ""), (200, ""), (400, {"errorCode": 401, "message": "outdated", "index": 9})],
+    [(503, ""), (400, {"errorCode": 401, "message": "outdated", "index": 9})],
 )
 async def test_an_interrupted_watch_restarts_from_a_new_listing(
     service: FakeService, client: DiscoveryClient, interruption: ScriptedResponse
@@ -240,6 +240,17 @@ async def test_a_proxy_gets_the_members_that_registered_first(
     service.responses = [size("1"), listing(node("d", 10), node("c", 9))]
     assert dict(await client.members()) == {"c": ("http://h:9",)}
     assert len(service.requests) == 2
+
+
+@pytest.mark.parametrize("interruption", [[(200, "")], [(503, ""), size("2"), listing()]])
+async def test_the_pause_does_not_grow_while_the_service_responds(
+    service: FakeService, client: DiscoveryClient, interruption: list[ScriptedResponse]
+) -> None:
+    complete = listing(node("c", 9), node("d", 47))
+    service.responses = [size("2"), listing(), *interruption * 5]
+    service.responses += [event(node("d", 47)), size("2"), complete]
+    assert len(await client.members()) == 2
+    assert max(service.slept) <= 2
 
 
 @pytest.mark.parametrize("scheme", ["", "http://"], ids=["bare", "with a scheme"])

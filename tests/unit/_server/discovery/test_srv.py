@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock
 import dns.asyncresolver
 import dns.flags
 import dns.message
+import dns.name
 import dns.rcode
 import dns.rrset
 import pytest
@@ -116,8 +117,21 @@ async def test_a_service_name_is_a_suffix(records: dict[str, list[str]]) -> None
     assert await members("blue") == {"me": ("http://b.example.com:2380",)}
 
 
-async def test_targets_without_an_address_are_skipped(records: dict[str, list[str]]) -> None:
+async def test_a_target_without_an_address_is_still_a_founder(
+    records: dict[str, list[str]],
+) -> None:
     records[PLAIN] = ["0 0 2380 gone.example.com.", "1 0 2380 b.example.com."]
+    assert await members() == {
+        "0": ("http://gone.example.com:2380",),
+        "me": ("http://b.example.com:2380",),
+    }
+
+
+async def test_the_search_domains_of_the_resolver_apply(
+    records: dict[str, list[str]], resolver: dns.asyncresolver.Resolver
+) -> None:
+    resolver.search = [dns.name.from_text("cluster.local")]
+    records[f"{PLAIN}cluster.local."] = ["0 0 2380 b.example.com."]
     assert await members() == {"me": ("http://b.example.com:2380",)}
 
 
@@ -131,15 +145,11 @@ async def test_a_host_with_both_kinds_of_address_is_known_by_its_ipv4_address(mo
     assert await resolve_address("b.example.com:2380") == "10.0.0.2:2380"
 
 
-async def test_a_service_whose_lookup_fails_is_named_unless_it_does_not_exist(
-    records: dict[str, list[str]], caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_a_service_whose_lookup_fails_is_not_left_out(records: dict[str, list[str]]) -> None:
     records[PLAIN] = ["0 0 2380 b.example.com."]
-    await members()
-    assert "leaving" not in caplog.text
     records[SECURE] = SERVER_FAILURE
-    assert await members() == {"me": ("http://b.example.com:2380",)}
-    assert "leaving the members of _etcd-server-ssl._tcp.example.com out" in caplog.text
+    with pytest.raises(DiscoveryError, match="_etcd-server-ssl"):
+        await members()
 
 
 async def test_a_scheme_other_than_the_advertised_one_is_rejected(

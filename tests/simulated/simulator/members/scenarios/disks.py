@@ -3,10 +3,12 @@
 import asyncio
 from pathlib import Path
 from typing import NamedTuple
+from unittest import mock
 
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.commands import new_path
 from tests.simulated.simulator.members.scenarios.cluster import Cluster
+from vard_http._rejoin.start import without_data
 
 DATABASE = Path("vard.db")
 NOTES = Path("vard.db-notes")
@@ -44,12 +46,21 @@ async def make_disks(world):
     return Disks(old, Moment(cluster.images, data, incarnation), backup)
 
 
+def ignoring_silent_founders():
+    """Lets members found a cluster as those of 0.13 do, whose directories still occur."""
+    decide = without_data._without_repair
+    return mock.patch.object(
+        without_data, "_without_repair", lambda local, peers, silent: decide(local, peers, ())
+    )
+
+
 async def found_another(cluster, hosts):
     """Founds a cluster with the same IDs on empty disks. Returns its data."""
     cluster.set(auto_rejoin=False)
-    for host in hosts:
-        host.boot({})
-    await cluster.serves(set(), hosts)
+    with ignoring_silent_founders():
+        for host in hosts:
+            host.boot({})
+        await cluster.serves(set(), hosts)
     return await cluster.write(hosts[0])
 
 

@@ -7,6 +7,7 @@ from tests.simulated.simulator.members.commands import run_command
 from tests.simulated.simulator.members.scenarios.disks import (
     NOTES,
     found_another,
+    ignoring_silent_founders,
     require_kept,
 )
 from tests.simulated.simulator.members.scenarios.scenario import StartScenario
@@ -71,7 +72,7 @@ async def _campaigns_empty(cluster, disks, rng):
     """Its term has risen, so only the leader's list shows that its directory is new."""
     empty, *others = cluster.hosts
     cluster.set(auto_rejoin=False)
-    with cluster.cut_off(empty):
+    with cluster.cut_off(empty), ignoring_silent_founders():
         empty.boot({}, pre_vote=False)
         await until(lambda: empty.replica and empty.replica.term > 1, describe=lambda: empty.name)
         cluster.boot(disks.current.images, others)

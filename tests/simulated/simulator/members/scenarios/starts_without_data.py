@@ -12,6 +12,7 @@ from tests.simulated.simulator.members.scenarios.disks import (
     DATABASE,
     damaged,
     found_another,
+    ignoring_silent_founders,
     require_kept,
 )
 from tests.simulated.simulator.members.scenarios.scenario import StartScenario
@@ -196,16 +197,29 @@ async def _beside_unreadable_location(cluster, disks, rng):
     a.boot({}, backup_dir=new_path(cluster.world).parent, auto_rejoin=False)
     await a.waits("make that location readable")
     cluster.world.bucket.failure_rate = 0
-    await until(lambda: a.replica, "members_serve_or_advise", describe=lambda: a.advice)
+    await until(lambda: "needs all members" in a.advice, describe=lambda: a.advice)
 
 
 async def _founder_is_late(cluster, disks, rng):
     """The backups are of a cluster that runs, or has yet to elect its first leader."""
     late, first, _ = cluster.hosts
     cluster.set(auto_rejoin=False)
-    first.boot({})
+    with ignoring_silent_founders():
+        first.boot({})
+        await until(lambda: first.replica, describe=lambda: first.advice)
     late.boot({}, backup_dir=_location_with_backup(cluster, disks))
     await cluster.serves(set(), [late, first])
+
+
+async def _founder_with_data_is_down(cluster, disks, rng):
+    """The others have lost their disks, and must not serve an empty store in its place."""
+    *empty, down = cluster.hosts
+    cluster.set(auto_rejoin=False)
+    for host in empty:
+        host.boot({})
+    await asyncio.sleep(15)
+    for host in empty:
+        await host.waits(f"no response from {down.peer_url}")
 
 
 CASES = suite(
@@ -224,5 +238,6 @@ CASES = suite(
         _beside_backups,
         _beside_unreadable_location,
         _founder_is_late,
+        _founder_with_data_is_down,
     ),
 )
