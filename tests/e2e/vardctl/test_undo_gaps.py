@@ -65,7 +65,7 @@ def test_a_member_that_lags_does_not_answer_that_nothing_has_changed():
             client.delete("/app/a")
         with v2_client(follower) as client:
             past = pool.submit(client.call, history.past("/app", revision=index, partial=True))
-            assert client.get("/app/a").node.value == "1"
+            assert client.get("/app/a", quorum=False).node.value == "1"
             follower.heal()
             assert past.result().values() == {b"/app/a": b"1"}
 
