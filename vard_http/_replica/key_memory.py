@@ -51,6 +51,9 @@ _APPLY_LEVEL: Final = 1.16
 _MIN_DELETED_SHARE: Final = 0.05
 """Less than this share in deleted keys stops no write, as freeing them would make little room."""
 
+_AMPLE_BYTES: Final = 512 << 20
+"""Applying entries cannot add this much to the index between two calls of `record_peak`."""
+
 _MAX_CREDIT_BYTES: Final = 64 << 10
 _CREDIT_DIVISOR: Final = 16
 
@@ -76,6 +79,8 @@ class KeyMemory:
         self.limit = MemoryLimit(settings.memory_limit_bytes, settings.follows_cgroup)
         self.is_enforced = bool(settings.memory_limit_bytes) or settings.follows_cgroup
         """It is false only if the operator has switched the limit off."""
+        self.may_be_short = self.is_enforced
+        """While this is false, applying an entry needs no check of the memory."""
         self.v2_store: Store | None = None
         """Holds the v2 keys. With --v2-data, the mirror replaces the member's own store here."""
         self._v3: list[V3Applier] = []
@@ -96,9 +101,10 @@ class KeyMemory:
         """The most that live keys have taken in this process, which has thus room for that."""
 
     def record_peak(self) -> None:
-        """Notes how much the live keys take. Call it regularly."""
+        """Notes how much the live keys take. Call it about once a second."""
         if self.is_enforced:
             self._peak_bytes = max(self._peak_bytes, self.used_bytes)
+            self.may_be_short = self.limit.for_keys() - self.held_bytes < _AMPLE_BYTES
 
     @property
     def v2_bytes(self) -> int:

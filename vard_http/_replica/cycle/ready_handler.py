@@ -75,7 +75,6 @@ class ReplicaReadyHandler:
         limit = context.settings.memory_limit_bytes
         self._max_unwritten_rows = limit // _LIMIT_BYTES_PER_UNWRITTEN_ROW if limit else math.inf
         self._key_memory = disk.key_memory
-        self._limits_memory = disk.key_memory.is_enforced
         self._transport = context.transport
         self._traffic = context.traffic
         self._metrics = context.metrics
@@ -112,7 +111,7 @@ class ReplicaReadyHandler:
             return True
         # The sweep cannot run inside a command.
         is_short = (
-            self._limits_memory
+            self._key_memory.may_be_short
             and not self.is_inside_command
             and (is_ahead or self._key_memory.awaits_sweep)
         )
@@ -219,8 +218,9 @@ class ReplicaReadyHandler:
         pending = self._proposals.pending
         monotonic = self._clock.monotonic
         needs_storage = self._needs_storage
+        may_be_short = self._key_memory.may_be_short
         while committed:
-            may_wait = self._pauses or self.is_inside_command or self._limits_memory
+            may_wait = self._pauses or self.is_inside_command or may_be_short
             if (may_wait or needs_storage()) and self.is_blocked:
                 break
             entry = committed[0]
@@ -257,7 +257,7 @@ class ReplicaReadyHandler:
             if self.is_inside_command:
                 self.is_inside_command = False
                 break
-            if self._limits_memory and not self._writer.busy and self._is_ahead_of_disk:
+            if may_be_short and not self._writer.busy and self._is_ahead_of_disk:
                 break  # The storage gets its next job only between two calls.
         # The machine replaces its Cluster object whenever the members change.
         if machine.cluster is not self._presence.known_cluster:

@@ -23,10 +23,13 @@ from vard_http._statemachine.mvcc import errors
 from vard_http._statemachine.mvcc.bulk_writes import BulkWrite, Fit
 from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http._statemachine.mvcc.validation import PUT_OVERHEAD_BYTES, added_bytes
-from vard_http._util.memory_limit import MemoryLimit, index_bytes
+from vard_http._util.memory_limit import KEY_MEMORY_BYTES, MemoryLimit, index_bytes
 
 _LARGE_WRITE_DIVISOR: Final = 1000
 """Only a write of more than this part of the quota ever waits for a compaction."""
+
+_UNCHECKED_DIVISOR: Final = 64
+"""The limits are checked again at each tick, or once writes have taken this part of the room."""
 
 
 class _Room(msgspec.Struct, gc=False):
@@ -34,6 +37,7 @@ class _Room(msgspec.Struct, gc=False):
 
     applied: int
     next_row: int
+    stored_bytes: int
     unchecked_bytes: int
     """A write up to this size reaches no limit, and needs no check of its own."""
     remaining_bytes: int
@@ -128,7 +132,9 @@ class RecoveringQuota(SpaceQuota):
                 beside_deleted = self._replica.key_memory.room_beside_deleted()
                 unchecked = min(unchecked, _free_bytes(monitor.usage()), beside_deleted)
             remaining = max(0, quota.capacity - quota.live) + round(RESERVE * quota.capacity)
-            room = self._last_room = _Room(store.applied, next_row, unchecked, remaining)
+            room = self._last_room = _Room(
+                store.applied, next_row, store.size, unchecked, remaining
+            )
         return room
 
     def _remaining_bytes(self) -> int:
@@ -138,7 +144,7 @@ class RecoveringQuota(SpaceQuota):
         """Rejects nothing, because the write passes `_allows` again before it is proposed."""
 
     def _allows(self, request: Message, size: int) -> bool:
-        if 0 < size <= self._room().unchecked_bytes:
+        if self._is_far_from_limits(size) or 0 < size <= self._room().unchecked_bytes:
             return True
         for monitor in self.monitors:
             usage = monitor.usage()
@@ -147,6 +153,16 @@ class RecoveringQuota(SpaceQuota):
             if usage.needs_backpressure and self._must_wait(request):
                 return False
         return not self._waits_for_memory(request)
+
+    def _is_far_from_limits(self, size: int) -> bool:
+        """Returns whether the last check had so much room that a write needs no new one."""
+        room = self._last_room
+        if room is None:
+            return False
+        store = self._replica.v3.store
+        rows = abs(store.revisions.next_number - room.next_row)
+        growth = size + abs(store.size - room.stored_bytes) + rows * KEY_MEMORY_BYTES
+        return growth * _UNCHECKED_DIVISOR < room.unchecked_bytes
 
     def _waits_for_memory(self, request: Message) -> bool:
         """Returns whether a write adds a key or a lease that must wait for deleted keys to go."""
