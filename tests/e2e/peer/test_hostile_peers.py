@@ -13,6 +13,8 @@ from tests.harness.clients.wire import Connection, request_bytes
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
+from vard_http._config import identity, load
+from vard_http._storage import Identity, open_storage
 
 TLS_HELLO = bytes.fromhex("16030100c8010000c40303") + bytes(range(193))
 """The start of a TLS ClientHello record."""
@@ -164,6 +166,13 @@ def add_absent_peer(server: Server, port: int) -> None:
     """Configures the server as one of two members, the other of which has this peer port."""
     own = f"{server.endpoint.name}={server.endpoint.peer_url}"
     server.extra_flags = (f"--initial-cluster={own},other=http://127.0.0.1:{port}",)
+    # A first start would wait for that peer, but one that was interrupted is continued.
+    config = load(server.extra_flags, {})
+    token = config.initial_cluster_token
+    ids = {name: identity.member_id(urls, token) for name, urls in config.initial_cluster.items()}
+    name = server.endpoint.name
+    founder = Identity(identity.cluster_id(ids.values()), ids[name], name)
+    open_storage(server.directory / "data", founder).close()
 
 
 def test_a_member_without_a_quorum_at_startup_serves_peers_but_not_clients() -> None:

@@ -229,18 +229,17 @@ def test_three_members_talk_over_tls(mode: str, authority: Authority) -> None:
 def test_a_peer_from_an_untrusted_ca_is_rejected_and_the_others_continue(
     authority: Authority, untrusted: Authority
 ) -> None:
-    flags = [
-        authority.peer_flags(authority.issue("peer1")),
-        authority.peer_flags(authority.issue("peer2")),
-        untrusted.peer_flags(untrusted.issue("peer3")),
-    ]
+    flags = [authority.peer_flags(authority.issue(f"peer{number}")) for number in (1, 2, 3)]
     with secure_peers(flags) as servers:
         first, second, third = servers
         started = time.monotonic()
         for server in servers:
             server.spawn()
-        first.wait_ready()
-        second.wait_ready()
+        for server in servers:
+            server.wait_ready()
+        third.kill()
+        third.extra_flags += tuple(untrusted.peer_flags(untrusted.issue("peer3")))
+        third.spawn()
         wait_until(lambda: "rejected connection" in first.log(), "the third peer is rejected")
         verify_failed = "certificate verify failed"
         wait_until(lambda: verify_failed in third.log(), "the third peer rejects the others")
