@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.clients.v2 import peer_port, value_of, write
 from tests.harness.clients.wire import Connection, request_bytes
-from tests.harness.servers.processes import Server, start_server
+from tests.harness.servers.processes import TOKEN, Server, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from vard_http._config import identity, load
@@ -168,8 +168,7 @@ def add_absent_peer(server: Server, port: int) -> None:
     server.extra_flags = (f"--initial-cluster={own},other=http://127.0.0.1:{port}",)
     # A first start would wait for that peer, but one that was interrupted is continued.
     config = load(server.extra_flags, {})
-    token = config.initial_cluster_token
-    ids = {name: identity.member_id(urls, token) for name, urls in config.initial_cluster.items()}
+    ids = {name: identity.member_id(urls, TOKEN) for name, urls in config.initial_cluster.items()}
     name = server.endpoint.name
     founder = Identity(identity.cluster_id(ids.values()), ids[name], name)
     open_storage(server.directory / "data", founder).close()
