@@ -261,11 +261,11 @@ pre-vote: true
 # Cipher suites use Go's names. If the list is empty, the TLS library chooses.
 # cipher-suites: TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256
 
-# Browsers let these origins read responses. "*" allows all; "http://ui.example.com:80" allows one.
-cors: "*"
+# The pages of these sites may use the API. By default, no other site may.
+# cors: https://app.example.com
 
-# Plain HTTP requests must have one of these Host headers. List them to prevent DNS rebinding.
-host-whitelist: "*"
+# Without TLS, a listener on loopback answers to localhost, addresses, this member's names, and these.
+# host-whitelist: etcd.example.com
 
 # Logging and monitoring
 

@@ -10,7 +10,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from vard_http._config.log.rotation import parse_log_rotation
 from vard_http._config.near_misses import check_bare_duration, check_meaning
-from vard_http._config.urls import MAX_PORT, parse_client_urls, parse_urls
+from vard_http._config.urls import MAX_PORT, parse_client_urls, parse_origin, parse_urls
 from vard_http._gocompat.govalues import (
     duration_hint,
     parse_bool,
@@ -90,11 +90,9 @@ def choice(*values: str) -> Kind[str]:
     return Kind(parse, f"{', '.join(values[:-1])} or {values[-1]}")
 
 
-def _list_parser(
-    read: Callable[[list[str]], Iterable[str]], empty: tuple[str, ...] = ()
-) -> Callable[[str], tuple[str, ...]]:
-    """Returns a parser for comma-separated items. An empty string is parsed as `empty`."""
-    return lambda text: tuple(read(text.split(","))) if text else empty
+def _list_parser(read: Callable[[list[str]], Iterable[str]]) -> Callable[[str], tuple[str, ...]]:
+    """Returns a parser for comma-separated items. An empty string has none."""
+    return lambda text: tuple(read(text.split(","))) if text else ()
 
 
 def _url_list_kind(*schemes: str) -> Kind[tuple[str, ...]]:
@@ -146,7 +144,9 @@ def _parse_log_format(text: str) -> str:
 
 
 def _parse_origins(text: str) -> tuple[str, ...]:
-    return ("*",) if text == "*" else tuple(_sorted_unique(parse_urls(text.split(","))))
+    if text == "*":
+        return ("*",)
+    return tuple(_sorted_unique(map(parse_origin, text.split(",")))) if text else ()
 
 
 def _parse_cluster(text: str) -> Mapping[str, tuple[str, ...]]:
@@ -244,10 +244,10 @@ KINDS: Final[Mapping[str, Kind[Any]]] = {
     ),
     "vard-urls": _url_list_kind("tcp", "tls"),
     "origins": Kind(
-        _parse_origins, '"*" or a comma-separated list of scheme://host:port', (str, list)
+        _parse_origins, '"*" or a comma-separated list of scheme://host[:port]', (str, list)
     ),
     "hosts": Kind(
-        _list_parser(_check_hosts, ("*",)),
+        _list_parser(_check_hosts),
         '"*" or a comma-separated list of host names',
         (str, list),
     ),

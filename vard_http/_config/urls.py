@@ -14,12 +14,14 @@ from vard_http._gocompat.host_port import split_host_port
 from vard_http._util.sizes import MAX_PEER_URLS_BYTES
 
 MAX_PORT = 65535
+DEFAULT_PORTS = {"http": "80", "https": "443"}
 
 _DEFAULT_SCHEMES = ("http", "https", "unix", "unixs")
 UNIX_SCHEMES = ("unix", "unixs")
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 _SOCKET_PATH_URL = re.compile(r"(unixs?):(?://|(?!//))([^\x00-\x1f\x7f?#]+)", re.IGNORECASE)
+_ORIGIN = re.compile(r"([a-z][a-z-]*)://([a-z0-9._-]+|\[[0-9a-f:.]+\])(?::([0-9]+))?/?")
 _PORT = re.compile(r"(:[0-9]*)?")
 # Go leaves these characters unescaped when it prints a host.
 _UNESCAPED_IN_HOST = "!$&'()*+,;=:[]<>\"~"
@@ -98,6 +100,19 @@ def address_of(url: str) -> str:
 def resolve_urls(urls: Iterable[str], resolve: Callable[[str], str]) -> list[str]:
     """Returns the URLs sorted, with each `host:port` replaced by the result of `resolve`."""
     return sorted(url.replace(address_of(url), resolve(address_of(url))) for url in urls)
+
+
+def parse_origin(text: str) -> str:
+    """Returns a site as a browser names it: in lower case, and without the scheme's default port.
+
+    Raises ValueError.
+    """
+    match = _ORIGIN.fullmatch(text.strip().lower())
+    if match is None:
+        raise ValueError(f"{text} is not the origin of a site, such as https://app.example")
+    scheme, host, port = match.groups()
+    is_default = port in (None, DEFAULT_PORTS.get(scheme))
+    return f"{scheme}://{host}" if is_default else f"{scheme}://{host}:{port}"
 
 
 def is_ip(host: str) -> bool:

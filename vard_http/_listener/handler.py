@@ -126,8 +126,11 @@ class RequestHandler(ABC):
         head = parse_head(raw)
         if head.fields.expectation not in (b"", b"100-continue"):
             return head, Response(417, ((b"Connection", b"close"),), cors=False, close=True)
-        routed = (head, self.find_route(head, secure=secure))
-        if head.is_simple and len(raw) <= MAX_CACHED_HEAD_BYTES:
+        route = self.find_route(head, secure=secure)
+        routed = (head, route)
+        # Which pages and hosts are refused changes with the members.
+        is_lasting = not (head.fields.origin or type(route) is Response)
+        if is_lasting and head.is_simple and len(raw) <= MAX_CACHED_HEAD_BYTES:
             cache = self.head_cache[secure]
             if len(cache) >= HEAD_CACHE_ENTRIES:
                 cache.clear()

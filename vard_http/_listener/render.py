@@ -36,19 +36,19 @@ _CLOSE: Final = b"Connection: close\r\n"
 class Cors:
     """Builds the CORS headers for the origins that --cors allows (v2 contract 1.3)."""
 
-    def __init__(self, origins: Iterable[str]) -> None:
+    def __init__(self, origins: Iterable[str] = ()) -> None:
         self._origins = frozenset(origin.encode() for origin in origins)
-        self._all = _CORS % b"*" if b"*" in self._origins else None
+        self.allows_all = b"*" in self._origins
+        self._otherwise = _CORS % b"*" if self.allows_all else b""
 
     def names(self, origin: bytes) -> bool:
         """Returns whether `origin` is listed itself, rather than allowed by the wildcard."""
-        return origin in self._origins
+        default_port = b":443" if origin.startswith(b"https:") else b":80"
+        return origin != b"*" and origin.removesuffix(default_port) in self._origins
 
     def header_lines(self, origin: bytes) -> bytes:
         """Returns the header lines for a request's Origin, which is empty if it has none."""
-        if self._all is not None:
-            return self._all
-        return _CORS % origin if origin in self._origins else b""
+        return _CORS % origin if origin and self.names(origin) else self._otherwise
 
 
 class DateClock:

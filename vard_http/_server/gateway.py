@@ -12,6 +12,7 @@ from vard_http._api.common.request import CONTENT_JSON, Request, Response, not_f
 from vard_http._api.common.route_table import Route
 from vard_http._api.http.handler import serve_clients
 from vard_http._api.http.service import Service
+from vard_http._api.http.sites import client_policy
 from vard_http._api.v2.execution import ClientLimits
 from vard_http._api.v2_gateway.backend import GatewayBackend
 from vard_http._api.v2_gateway.remote import RemoteUpstream
@@ -107,11 +108,9 @@ async def serve(
         backend,
         backend,
         None,
-        cors=config.cors,
-        host_whitelist=config.host_whitelist,
+        sites=client_policy(config, client_tls.settings.requires_client_cert),
         v2=True,
         client_cert_auth=client_tls.settings.client_cert_auth,
-        requires_client_cert=client_tls.settings.requires_client_cert,
         limits=ClientLimits(connections=connections, watchers=config.max_watchers),
         memory=memory_budget(config),
     )

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from vard_http._api.common.accounting.recorder import Accounting
 from vard_http._api.common.accounting.slow import SlowLog, Thresholds
 from vard_http._api.http.service import Service
+from vard_http._api.http.sites import auxiliary_policy, client_policy
 from vard_http._api.v2.backend import MemberBackend
 from vard_http._api.v2.execution import ClientLimits
 from vard_http._api.v2.keys import MAX_FORM_BYTES
@@ -35,14 +36,17 @@ def make_service(
     form_bytes = MAX_FORM_BYTES
     if config.max_request_bytes != MAX_REQUEST_BYTES:
         form_bytes = min(config.max_request_bytes, MAX_FORM_BYTES)
+
+    def get_client_urls() -> list[str]:
+        return [url for member in replica.cluster.members.values() for url in member.client_urls]
+
     make = partial(Service, MemberBackend(replica)) if v2_on_v3 is None else v2_on_v3.make_service
     return make(
         replica,
-        cors=config.cors,
-        host_whitelist=config.host_whitelist,
+        sites=client_policy(config, tls.settings.requires_client_cert, get_client_urls),
+        monitoring_sites=auxiliary_policy(config),
         v2=config.enable_v2,
         client_cert_auth=tls.settings.client_cert_auth,
-        requires_client_cert=tls.settings.requires_client_cert,
         caller_of_token=tokens.caller,
         limits=ClientLimits(
             form_bytes=form_bytes,

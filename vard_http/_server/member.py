@@ -49,7 +49,7 @@ from vard_http._server.first_start import (
     restore_as_only_member,
 )
 from vard_http._server.http_service import make_service
-from vard_http._server.peer_port import PeerHttpConnection
+from vard_http._server.peer_port import PeerHttpConnection, make_peer_handler
 from vard_http._server.ports import VARD_CONNECTION_DIVISOR as VARD_CONNECTION_DIVISOR
 from vard_http._server.ports import (
     divide_connections,
@@ -268,7 +268,7 @@ class Member:
         self.on_stop(self._peer_cleanup.close)
         self._cleanup.push_async_callback(self.replica.stop)
         self._is_loaded = True
-        self.peers = PeerHandler(self.replica)
+        self.peers = make_peer_handler(self.config, self.replica, self.sockets["peer"])
         self._build_apis()
         self._add_features()
 

@@ -1,14 +1,31 @@
-"""Lets a connection to the peer port change from HTTP to the Raft protocol at any request."""
+"""Serves HTTP on the peer port, where any request may change to the Raft protocol."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, cast
 
-from vard_http._listener import BrokenBody, RequestHandler
+from vard_http._api.http.peers import PeerHandler
+from vard_http._api.http.sites import Reach, auxiliary_policy, plain_reach
+from vard_http._config import Config
+from vard_http._listener import BoundSocket, BrokenBody, RequestHandler
 from vard_http._listener.connection import Http1Connection
 from vard_http._listener.limits import ConnectionLimiter, UpgradedProtocol
 from vard_http._peer import PeerListener, handshake
+from vard_http._replica import ServerReplica
 
 _RAFT_PATH: Final = handshake.PATH.encode()
+
+
+def make_peer_handler(
+    config: Config, replica: ServerReplica, sockets: Iterable[BoundSocket]
+) -> PeerHandler:
+    """Returns the handler of all peer ports. It counts as on loopback if they all are."""
+
+    def get_peer_urls() -> list[str]:
+        return [url for member in replica.cluster.members.values() for url in member.peer_urls]
+
+    reaches = {plain_reach(bound.socket.getsockname()) for bound in sockets if bound.plain}
+    reach = Reach.NETWORK if Reach.NETWORK in reaches else Reach.LOOPBACK
+    return PeerHandler(replica, auxiliary_policy(config, get_peer_urls), reach)
 
 
 class PeerHttpConnection(Http1Connection):

@@ -105,7 +105,7 @@ def v3_routes(v3: V3Api) -> list[Route]:
 
 
 def ui_routes(ui: WebUi) -> list[Route]:
-    """Returns the web UI. `ui.route` adds its checks of the host and the origin to each handler."""
+    """Returns the web UI. `ui.route` adds its CORS headers to each handler."""
     return [
         Route(ANY_METHOD, "/", redirect_browser),
         ui.route("GET", "/ui/account", account),

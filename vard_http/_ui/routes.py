@@ -1,8 +1,7 @@
-"""Checks the host and origin of requests below /ui. _server/routes.py lists them."""
+"""Serves the requests below /ui. _server/routes.py lists them, and `SitePolicy` guards them."""
 
 import asyncio
 import importlib
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
@@ -11,6 +10,7 @@ import msgspec
 
 from vard_http._api.common.request import (
     CONTENT_JSON,
+    Headers,
     Request,
     Response,
     message_response,
@@ -28,7 +28,6 @@ from vard_http._gocompat.urls import escape_path
 from vard_http._listener.tls import TlsContexts
 from vard_http._monitoring.reports.statistics import ApiStatistics
 from vard_http._replica import ReplicaError
-from vard_http._ui.origins import CSRF_HEADER, OriginPolicy
 from vard_http._ui.peer_relay import PeerRelay, transfer_leadership
 from vard_http._ui.static_files import FILES, index_page
 from vard_http._ui.status import MetricsSampler
@@ -38,15 +37,18 @@ if TYPE_CHECKING:
 
 PREFIX: Final = b"/ui"
 
-_PolicyHandler = Callable[[Service, Request, OriginPolicy], Awaitable[Response]]
-
 _FORWARD_TIMEOUT_SECONDS: Final = 10.0
 
 _READ_METHODS: Final = (b"GET", b"HEAD")
 
-_FORBIDDEN: Final = (
-    "Origin not allowed: open the page at a client URL of the cluster, or add its host to"
-    " --host-whitelist"
+_CSRF_HEADER: Final = b"x-vard-ui"
+"""A form cannot send this header, and a script from another origin needs a preflight for it."""
+
+_ALLOWED_HEADERS: Final = (b"authorization", b"content-type", b"grpc-metadata-token", _CSRF_HEADER)
+_PREFLIGHT: Final[Headers] = (
+    (b"Access-Control-Allow-Headers", b", ".join(_ALLOWED_HEADERS)),
+    (b"Access-Control-Allow-Methods", b"GET, PUT, POST, DELETE"),
+    (b"Access-Control-Max-Age", b"600"),
 )
 
 
@@ -60,7 +62,6 @@ class WebUi:
         self, service: Service, tls: TlsContexts | None, statistics: ApiStatistics, peers: PeerRelay
     ) -> None:
         self.peers = peers
-        self._hosts = frozenset(service.hosts)
         self._service = service
         self._tls = tls
         self._statistics = statistics
@@ -97,52 +98,48 @@ class WebUi:
         return self.poller
 
     def route(self, methods: str, path: str, handler: Handler, *, v2: bool = False) -> Route:
-        """Returns a route to `handler` that only the UI's own pages and non-browsers can use."""
-        protected = partial(self._apply_policy, partial(_call_if_trusted, handler))
+        """Returns a route to `handler` for the page of any member."""
+        protected = partial(_with_cors, partial(_call_unless_form, handler))
         return Route(methods, path, protected, max_body=MAX_FORM_BYTES, cors=False, v2=v2)
 
     async def page(self, service: Service, request: Request) -> Response:
         """Handles what has no other route below PREFIX: the page, its files and preflights."""
-        return await self._apply_policy(_serve_file, service, request)
-
-    async def _apply_policy(
-        self, handler: _PolicyHandler, service: Service, request: Request
-    ) -> Response:
-        """Checks the host, and replaces the API's CORS headers with the UI's stricter ones."""
-        origins = OriginPolicy(service.backend.cluster.members.values(), self._hosts)
-        if request.method == b"OPTIONS":
-            return Response(204, origins.preflight(request.headers), cors=False)
-        if origins.accepts_host(request.headers):
-            response = await handler(service, request, origins)
-        else:
-            response = message_response(403, _FORBIDDEN)
-        headers = (*response.pairs, *origins.cors(request.headers))
-        fields: dict[str, Any] = msgspec.structs.asdict(response)
-        fields |= {"headers": headers, "cors": False}
-        # Build a plain Response, because a SuccessResponse would get the headers of /v2/keys.
-        return Response(**fields)
+        return await _with_cors(_serve_file, service, request)
 
 
-async def _call_if_trusted(
-    handler: Handler, service: Service, request: Request, origins: OriginPolicy
-) -> Response:
-    """Calls `handler` unless the request comes from a foreign page."""
-    # A foreign page can make the browser send a form with the user's credentials (CSRF).
-    if request.method != b"GET" and CSRF_HEADER not in request.headers:
-        return message_response(403, f"The header {CSRF_HEADER.decode()} is missing")
-    is_allowed = origins.may_read if request.method == b"GET" else origins.may_write
-    if not is_allowed(request.headers):
-        return message_response(403, _FORBIDDEN)
+async def _with_cors(handler: Handler, service: Service, request: Request) -> Response:
+    """Lets the page of another member read the response. No other origin gets this far."""
+    cors: Headers = ((b"Vary", b"Origin"),)
+    if origin := request.headers.get(b"origin"):
+        cors = (
+            # A browser sends its client certificate to another origin only with credentials.
+            (b"Access-Control-Allow-Credentials", b"true"),
+            (b"Access-Control-Allow-Origin", origin),
+            (b"Access-Control-Expose-Headers", b"X-Etcd-Index"),
+            *cors,
+        )
+    if request.method == b"OPTIONS":
+        return Response(204, (*_PREFLIGHT, *cors), cors=False)
+    response = await handler(service, request)
+    fields: dict[str, Any] = msgspec.structs.asdict(response)
+    fields |= {"headers": (*response.pairs, *cors), "cors": False}
+    # Build a plain Response, because a SuccessResponse would get the headers of /v2/keys.
+    return Response(**fields)
+
+
+async def _call_unless_form(handler: Handler, service: Service, request: Request) -> Response:
+    if request.method != b"GET" and _CSRF_HEADER not in request.headers:
+        return message_response(403, f"The header {_CSRF_HEADER.decode()} is missing")
     return await handler(service, request)
 
 
-async def _serve_file(service: Service, request: Request, origins: OriginPolicy) -> Response:
+async def _serve_file(service: Service, request: Request) -> Response:
     """Returns the page or one of its files, or else a 404 or 405."""
     name = request.path[len(PREFIX) + 1 :]
     if name in FILES or not name:
         if request.method not in _READ_METHODS:
             return _not_allowed(_READ_METHODS)
-        return FILES[name] if name else index_page(origins.connectable, request.prefix)
+        return FILES[name] if name else index_page(service.backend.cluster, request.prefix)
     route = service.routes.closest(request.path)
     if route is None or route.allows(request.method):
         return not_found()

@@ -1,6 +1,6 @@
 """Loads the web UI's files from `static/` and adds their security headers."""
 
-from collections.abc import Iterable
+import re
 from html import escape
 from importlib.resources import files
 from typing import Final
@@ -10,6 +10,7 @@ from vard_http._api.common.request import (
     Response,
 )
 from vard_http._gocompat.urls import escape_path
+from vard_http._statemachine import Cluster
 
 _CONTENT_TYPES: Final = {
     ".html": b"text/html; charset=utf-8",
@@ -17,6 +18,7 @@ _CONTENT_TYPES: Final = {
     ".js": b"text/javascript; charset=utf-8",
     ".svg": b"image/svg+xml",
 }
+_BROWSABLE_URL: Final = re.compile(r"https?://([A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\]):[0-9]+")
 _INDEX: Final = b"index.html"
 _MEMBERS_PLACEHOLDER: Final = b"{{members}}"
 
@@ -27,12 +29,13 @@ _CONTENT_SECURITY_POLICY: Final = (
 )
 
 
-def index_page(members: Iterable[str], prefix: bytes = b"") -> Response:
-    """Returns index.html with a policy that lets it connect to its origin and to `members`.
+def index_page(cluster: Cluster, prefix: bytes = b"") -> Response:
+    """Returns index.html with a policy that lets it connect to its origin and to the members.
 
     `prefix` is the path at which the API is mounted in another application.
     """
-    urls = " ".join(members)
+    listed = {url for member in cluster.members.values() for url in member.client_urls}
+    urls = " ".join(sorted(filter(_BROWSABLE_URL.fullmatch, listed)))
     policy = _CONTENT_SECURITY_POLICY.format(f"'self' {urls}".strip())
     body = _SOURCES[_INDEX].replace(_MEMBERS_PLACEHOLDER, escape(urls).encode())
     body = body.replace(b'="/ui/', b'="%b/ui/' % escape(escape_path(prefix).decode()).encode())

@@ -296,7 +296,7 @@ def garbage() -> list[bytes]:
     tls_client_hello = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(200)
     largest_length = b"\xff" * 4
     return [
-        b"GET / HTTP/1.1\r\nHost: h\r\n\r\n",
+        b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n",
         tls_client_hello,
         largest_length * 25_000,
         client_id + largest_length,

@@ -220,7 +220,7 @@ def test_a_backup_allows_no_cors_and_requires_root_once_users_exist(server: Serv
     with server.connect() as connection:
 
         def backup_status(**headers: str) -> int:
-            response = connection.request("GET", "/vard/backup", {"Origin": "http://a", **headers})
+            response = connection.request("GET", "/vard/backup", headers)
             assert response.head.get("Access-Control-Allow-Origin") is None
             return response.status
 

@@ -1,4 +1,4 @@
-"""Lists where vard_http differs on purpose from the v3 exchanges recorded from etcd 3.4 and 3.7."""
+"""Lists where vard_http differs on purpose from the exchanges recorded from etcd 3.4 and 3.7."""
 
 from __future__ import annotations
 
@@ -8,10 +8,18 @@ SKIPPED_SCENARIOS = {"v2v3": "--v2-data replaces this mode, with another key lay
 """Maps the scenarios that are not replayed to the reason."""
 
 
+V2_DEPARTURES: Mapping[str, Mapping[int, str]] = {
+    "cors": dict.fromkeys((2, 6), "a site that --cors does not list is refused"),
+}
+
+CORS_AS_IN_ETCD = "--cors=*"
+"""Gives both servers etcd's default, for comparisons that include the headers."""
+
 NEEDS_AUTH = "as in 3.4.42, an unauthenticated client is rejected"
 LATER_RPC = "the RPCs and paths of later versions are served under every claim"
 V3_DEPARTURES: Mapping[str, Mapping[int, str]] = {
     "auth-tokens": dict.fromkeys((21, 23), "as in 3.5.32, a token may follow the word Bearer"),
+    "gw-headers": dict.fromkeys((0, 1), "a site that --cors does not list is refused"),
     "gw-paths": dict.fromkeys((11, 12, 13), LATER_RPC),
     "grpc-layer": dict.fromkeys((2, 3, 4), LATER_RPC),
     "cluster-learner": {10: "as in 3.5.31, a learner stays a learner when its URLs change"},

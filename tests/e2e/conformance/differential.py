@@ -13,6 +13,7 @@ import argparse
 import sys
 from collections.abc import Iterator, Sequence
 
+from tests.e2e.conformance.departures import CORS_AS_IN_ETCD
 from tests.e2e.conformance.runner import Difference, Runner, format_difference
 from tests.e2e.conformance.shrink import SHRINK_TIMEOUT_SECONDS, shrink
 from tests.e2e.conformance.side import Side
@@ -55,9 +56,9 @@ def _shrink_on_fresh_servers(found: Difference, left: Kind, right: Kind) -> Diff
 def _start_pair(
     left: Kind, right: Kind, skip: frozenset[str], timeout: float = TIMEOUT_SECONDS
 ) -> Runner:
-    first: Server = start_server(left)
+    first: Server = start_server(left, [CORS_AS_IN_ETCD])
     try:
-        second = start_server(right)
+        second = start_server(right, [CORS_AS_IN_ETCD])
     except BaseException:
         first.close()
         raise

@@ -15,6 +15,7 @@ from functools import cache
 import msgspec
 
 from tests.e2e.conformance.comparison import Placeholders, describe_difference
+from tests.e2e.conformance.departures import V2_DEPARTURES
 from tests.harness.clients.http1 import Head, MalformedResponse, Response
 from tests.harness.clients.wire import (
     Connection,
@@ -116,9 +117,10 @@ class Mismatch:
 
 @cache
 def load() -> dict[str, Scenario]:
-    """Returns all scenarios by name, in the order of the file."""
+    """Returns all scenarios by name, in the order of the file, without the departures."""
     lines = GOLDEN_FILE.read_bytes().splitlines()
     steps = [msgspec.json.decode(line, type=Step) for line in lines]
+    steps = [step for step in steps if step.step not in V2_DEPARTURES.get(step.scenario, ())]
     names = dict.fromkeys(step.scenario for step in steps)
     return {
         name: Scenario(name, tuple(step for step in steps if step.scenario == name))

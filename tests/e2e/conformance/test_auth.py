@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 import pytest
 
+from tests.e2e.conformance.departures import CORS_AS_IN_ETCD
 from tests.e2e.conformance.normaliser import response_difference
 from tests.harness.clients.http1 import Response
 from tests.harness.clients.wire import FORM, ConnectionEnded, request_bytes
@@ -192,7 +193,7 @@ def _basic(name: str, password: str) -> str:
 
 def _first_difference(seed: int, steps: int) -> str | None:
     chooser = Chooser(seed)
-    with start_server("etcd") as etcd, start_server("vard") as vard:
+    with start_server("etcd") as etcd, start_server("vard", [CORS_AS_IN_ETCD]) as vard:
         pair = Pair(etcd, vard)
         done: list[Step] = []
         # Auth is enabled after the first fifth of the steps.
@@ -235,7 +236,7 @@ def test_no_password_and_no_hash_is_logged() -> None:
 @pytest.mark.etcd
 def test_requests_that_crash_etcds_handler_get_a_401() -> None:
     """etcd's handler panics on an empty permission pattern and on an empty user name."""
-    with start_server("etcd") as etcd, start_server("vard") as vard:
+    with start_server("etcd") as etcd, start_server("vard", [CORS_AS_IN_ETCD]) as vard:
         pair = Pair(etcd, vard)
         for name, body in (
             ("users/root", '{"user":"root","password":"rp"}'),

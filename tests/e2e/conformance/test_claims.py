@@ -60,7 +60,7 @@ def test_the_code_of_a_deadline_changes(server: Server, minor: int, method: str)
     http2 = h2.connection.H2Connection()
     http2.initiate_connection()
     target = {":method": "POST", ":scheme": "http", ":path": f"/etcdserverpb.{method}"}
-    fields = {":authority": "a", "content-type": "application/grpc", "grpc-timeout": "1m"}
+    fields = {":authority": "localhost", "content-type": "application/grpc", "grpc-timeout": "1m"}
     http2.send_headers(1, list((target | fields).items()))
     received = {}
     with server.connect() as connection:

@@ -8,9 +8,10 @@ from dataclasses import dataclass
 
 import pytest
 
+from tests.e2e.conformance.departures import CORS_AS_IN_ETCD
 from tests.e2e.conformance.runner import Runner, format_difference
 from tests.e2e.conformance.side import Side
-from tests.e2e.conformance.steps import MalformedRequest, SingleRequest, Step
+from tests.e2e.conformance.steps import SingleRequest, Step
 from tests.harness.clients.wire import FORM, ConnectionEnded, request_bytes
 from tests.harness.servers.processes import Server
 from tests.harness.waiting import wait_until
@@ -36,25 +37,11 @@ def put(form: str) -> SingleRequest:
     return SingleRequest("flag", data, "PUT")
 
 
-def http_1_0_request(target: str) -> MalformedRequest:
-    """Returns an HTTP/1.0 request without a Host header."""
-    return MalformedRequest("flag", f"GET {target} HTTP/1.0\r\n\r\n".encode())
-
-
 TARGETS = ("/v2/keys/none", "/version", "/nope", "/v2/keys//a", "/v2/stats/self/")
-ORIGINS = ("http://a:1", "http://b:2", "http://c:3", "http://A:1", "http://a:1/", "http://a", "")
-HOSTS = (
-    "good",
-    "Good",
-    "good:99",
-    "127.0.0.1",
-    "127.0.0.1:1",
-    "[::1]",
-    "[::1]:2",
-    "x.good",
-    "::1",
-    "",
-)
+# A site that is not listed is refused, and a listener on loopback serves every address. etcd does
+# neither, so those cases are left to tests/unit/_api/http/test_sites.py.
+ORIGINS = ("http://a:1", "http://b:2")
+HOSTS = ("good", "good:99", "127.0.0.1", "127.0.0.1:1", "[::1]", "[::1]:2", "x.good")
 
 CASES = {
     "cors": Case(
@@ -63,7 +50,6 @@ CASES = {
             *(request("GET", "/v2/keys/none", origin=origin) for origin in ORIGINS),
             *(request("GET", target, origin="http://a:1") for target in TARGETS),
             *(request("OPTIONS", target, origin="http://b:2") for target in TARGETS),
-            request("OPTIONS", "/v2/keys", origin="http://c:3"),
             request("POST", "/version", origin="http://a:1"),
             request("GET", "/v2/keys/none"),
         ),
@@ -75,7 +61,6 @@ CASES = {
             *(request("GET", target, host="evil<b>%22") for target in TARGETS),
             *(request("OPTIONS", target, host="bad:1") for target in TARGETS),
             request("PUT", "/v2/keys/none", host="bad"),
-            http_1_0_request("/v2/keys/none"),
         ),
     ),
     "enable-v2": Case(
@@ -106,7 +91,7 @@ CASES = {
 def started_pair(flags: Sequence[str]) -> Iterator[Runner]:
     with (
         Server("etcd", extra_flags=flags) as left,
-        Server("vard", extra_flags=[*flags]) as right,
+        Server("vard", extra_flags=[CORS_AS_IN_ETCD, *flags]) as right,
     ):
         for server in (left, right):
             server.spawn()
@@ -119,8 +104,7 @@ def is_ready(server: Server) -> bool:
     """Returns whether the cluster version is known, which is the last of the initial entries."""
     try:
         with server.connect() as connection:
-            headers = {"Host": "good"}
-            return b"not_decided" not in connection.request("GET", "/version", headers).body
+            return b"not_decided" not in connection.request("GET", "/version").body
     except (OSError, ConnectionEnded):
         return False
 

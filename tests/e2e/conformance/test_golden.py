@@ -8,6 +8,7 @@ import pytest
 
 from tests.e2e.conformance.aiohttp_replay import running_member
 from tests.e2e.conformance.clock import driven_clock
+from tests.e2e.conformance.departures import V2_DEPARTURES
 from tests.e2e.conformance.golden import load, replay
 from tests.harness.servers.processes import Kind, start_server
 
@@ -17,9 +18,10 @@ pytestmark = pytest.mark.smoke
 def test_the_golden_file_is_complete() -> None:
     scenarios = load().values()
     assert len(scenarios) == 45
-    assert sum(len(scenario.steps) for scenario in scenarios) == 1325
+    assert sum(len(scenario.steps) for scenario in scenarios) == 1323
     for scenario in scenarios:
-        assert [step.step for step in scenario.steps] == list(range(len(scenario.steps)))
+        numbers = [*(step.step for step in scenario.steps), *V2_DEPARTURES.get(scenario.name, ())]
+        assert sorted(numbers) == list(range(len(numbers)))
 
 
 @pytest.mark.parametrize("name", [name for name, each in load().items() if not each.is_timed])

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.e2e.conformance.departures import CORS_AS_IN_ETCD
 from tests.e2e.conformance.runner import Runner, format_difference
 from tests.e2e.conformance.side import Side
 from tests.e2e.conformance.steps import MalformedRequest, OwnConnection, SingleRequest, Step
@@ -58,7 +59,7 @@ STEPS: tuple[Step, ...] = (
 
 @pytest.fixture(scope="module")
 def pair() -> Iterator[Runner]:
-    with start_server("etcd") as left, start_server("vard") as right:
+    with start_server("etcd") as left, start_server("vard", [CORS_AS_IN_ETCD]) as right:
         yield Runner(Side("etcd", left), Side("vard", right))
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.e2e.conformance.departures import CORS_AS_IN_ETCD
 from tests.harness.servers.processes import Server, start_server
 
 pytestmark = [pytest.mark.etcd, pytest.mark.ci]
@@ -171,7 +172,7 @@ PATHS = (
 
 @pytest.fixture(scope="module")
 def servers() -> Iterator[tuple[Server, Server]]:
-    with start_server("vard") as vard, start_server("etcd") as etcd:
+    with start_server("vard", [CORS_AS_IN_ETCD]) as vard, start_server("etcd") as etcd:
         yield vard, etcd
 
 

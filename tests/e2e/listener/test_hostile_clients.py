@@ -64,24 +64,29 @@ PUT = b"PUT /v2/keys/a HTTP/1.1"
         b"\x00\xff\xfe\r\n\r\n",
         b"GET\r\n\r\n",
         b"GET  /v2/keys HTTP/1.1\r\n\r\n",
-        head(b"GET /v2/keys HTTP/3.0", b"Host: h"),
-        head(b"GET /v2/keys HTTP/1.x", b"Host: h"),
+        head(b"GET /v2/keys HTTP/3.0", b"Host: localhost"),
+        head(b"GET /v2/keys HTTP/1.x", b"Host: localhost"),
         b"a" * 10_000,
         head(GET),
-        head(GET, b"Host: h", b"Host: i"),
-        head(GET, b"Host: h", b"no colon"),
-        head(GET, b"Host: h", b"a b: c"),
-        head(GET, b"Host: h", b"a: \x00"),
+        head(GET, b"Host: localhost", b"Host: i"),
+        head(GET, b"Host: localhost", b"no colon"),
+        head(GET, b"Host: localhost", b"a b: c"),
+        head(GET, b"Host: localhost", b"a: \x00"),
         head(GET, b" folded: first"),
-        head(PUT, b"Host: h", b"Content-Length: -1"),
-        head(PUT, b"Host: h", b"Content-Length: 1", b"Content-Length: 2"),
-        head(PUT, b"Host: h", b"Content-Length: 99999999999999999999"),
-        head(PUT, b"Host: h", b"Transfer-Encoding: gzip"),
-        head(PUT, b"Host: h", b"Transfer-Encoding: chunked", b"Content-Type: " + FORM.encode())
+        head(PUT, b"Host: localhost", b"Content-Length: -1"),
+        head(PUT, b"Host: localhost", b"Content-Length: 1", b"Content-Length: 2"),
+        head(PUT, b"Host: localhost", b"Content-Length: 99999999999999999999"),
+        head(PUT, b"Host: localhost", b"Transfer-Encoding: gzip"),
+        head(
+            PUT,
+            b"Host: localhost",
+            b"Transfer-Encoding: chunked",
+            b"Content-Type: " + FORM.encode(),
+        )
         + b"zz\r\n",
-        head(b"GET /v2/keys/%zz HTTP/1.1", b"Host: h"),
-        head(b"GET /v2/keys/\x01 HTTP/1.1", b"Host: h"),
-        head(b"GET nothing HTTP/1.1", b"Host: h"),
+        head(b"GET /v2/keys/%zz HTTP/1.1", b"Host: localhost"),
+        head(b"GET /v2/keys/\x01 HTTP/1.1", b"Host: localhost"),
+        head(b"GET nothing HTTP/1.1", b"Host: localhost"),
         bytes.fromhex("16030100c8010000c40303") + bytes(range(193)),  # a TLS ClientHello
     ],
     ids=repr,
@@ -141,7 +146,9 @@ def test_a_body_that_is_too_large_is_rejected(server: Server, size: int) -> None
 @pytest.mark.ci
 def test_headers_of_2_mib_are_rejected(server: Server) -> None:
     with server.connect() as connection:
-        connection.send(GET + b"\r\nHost: h\r\n" + b"a: %b\r\n" % (b"v" * 8000) * 260 + b"\r\n")
+        connection.send(
+            GET + b"\r\nHost: localhost\r\n" + b"a: %b\r\n" % (b"v" * 8000) * 260 + b"\r\n"
+        )
         assert connection.read_to_end()[9:12] in (b"431", b"")
 
 
@@ -159,7 +166,7 @@ def test_a_half_closed_client_gets_its_response_and_a_partial_request_is_dropped
     server: Server,
 ) -> None:
     with server.connect() as half, server.connect() as closing:
-        half.send(b"PUT /v2/keys/half HTTP/1.1\r\nHost: h\r\nContent-Len")
+        half.send(b"PUT /v2/keys/half HTTP/1.1\r\nHost: localhost\r\nContent-Len")
         closing.send(request_bytes("PUT", "/v2/keys/b", {"Content-Type": FORM}, b"value=1"))
         closing.half_close()
         assert closing.read("PUT").status in (200, 201)

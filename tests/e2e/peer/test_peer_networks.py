@@ -16,7 +16,7 @@ from vard_http._server.member import MAX_AUXILIARY_CONNECTIONS
 
 pytestmark = pytest.mark.ci
 
-VERSION = b"GET /version HTTP/1.1\r\nHost: peer\r\n\r\n"
+VERSION = b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n"
 UPGRADE = f"GET {handshake.PATH} ".encode()
 
 

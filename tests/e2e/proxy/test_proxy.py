@@ -104,7 +104,7 @@ def test_responses_match_those_of_etcds_proxy(mode: str, member: Server) -> None
     write(member, "long", "z" * 3000)
     with (
         running_proxy("etcd", member, f"--proxy={mode}") as theirs,
-        running_proxy("vard", member, f"--proxy={mode}") as ours,
+        running_proxy("vard", member, f"--proxy={mode}", "--cors=*") as ours,
     ):
         for request in REQUESTS:
             assert exchange(ours, request) == exchange(theirs, request), request

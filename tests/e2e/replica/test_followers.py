@@ -56,7 +56,7 @@ def test_a_watch_on_a_follower_sees_a_write_on_the_leader(cluster: Cluster) -> N
     with follower.connect() as connection:
         since = write(leader, "seen", "before")
         target = f"/v2/keys/seen?wait=true&waitIndex={since + 1}"
-        connection.send(f"GET {target} HTTP/1.1\r\nHost: h\r\n\r\n".encode())
+        connection.send(f"GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
         index = write(leader, "seen", "after")
         event = json.loads(connection.read("GET").body)
     assert (event["node"]["value"], event["node"]["modifiedIndex"]) == ("after", index)

@@ -19,6 +19,7 @@ from tests.harness.in_process.replicas import (
 from tests.harness.waiting import until
 from vard_http._api.http.handler import ClientHandler
 from vard_http._api.http.service import Service
+from vard_http._api.http.sites import SitePolicy
 from vard_http._api.v2.backend import MemberBackend
 from vard_http._listener import ConnectionLimiter, Http1Connection, RequestHandler
 from vard_http._replica import ServerReplica
@@ -50,8 +51,7 @@ def make_service(
     service = Service(
         MemberBackend(replica),
         replica,
-        cors=cors,
-        host_whitelist=hosts,
+        sites=SitePolicy(cors, hosts),
         v2=v2,
         client_cert_auth=False,
     )

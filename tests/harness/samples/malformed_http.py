@@ -6,7 +6,7 @@ requests are compared as raw bytes, so they must not contain times or unordered 
 
 from __future__ import annotations
 
-_HOST = b"Host: h\r\n"
+_HOST = b"Host: localhost\r\n"
 _GET = b"GET /v2/keys/raw HTTP/1.1\r\n"
 
 
@@ -36,7 +36,7 @@ UNUSUAL: tuple[tuple[bytes, tuple[str, ...]], ...] = (
     (_get(b"http://other"), ("GET",)),
     (_get(b"http://other?x"), ("GET",)),
     (_get(b"/v2/keys/raw", b"host: h\r\nACCEPT: */*\r\nx-Y: z\r\n"), ("GET",)),
-    (_get(b"/v2/keys/raw", b"Host:h\r\nX:\r\nY: \t z \t\r\n"), ("GET",)),
+    (_get(b"/v2/keys/raw", b"Host:localhost\r\nX:\r\nY: \t z \t\r\n"), ("GET",)),
     (_get(b"/v2/keys/raw", b"Host:\r\n"), ("GET",)),
     (_get(b"/v2/keys/raw", _HOST + b"Origin: http://o:1\r\nAccept-Encoding: gzip\r\n"), ("GET",)),
     (_get(b"/v2/keys/raw", _HOST + b"If-None-Match: *\r\nRange: bytes=0-1\r\n"), ("GET",)),
@@ -112,18 +112,18 @@ BROKEN: tuple[bytes, ...] = (
     _get(b"/v2/keys/raw", b"Host: a/b\r\n"),
     _get(b"/v2/keys/raw", b"Host: a\x01\r\n"),
     _get(b"/v2/keys/raw", b"Host: \xff\r\n"),
-    _get(b"/v2/keys/raw", b"Host: h\r\nnocolon\r\n"),
-    _get(b"/v2/keys/raw", b"Host: h\r\nX : y\r\n"),
-    _get(b"/v2/keys/raw", b"Host: h\r\n X: y\r\n"),
-    _get(b"/v2/keys/raw", b" Host: h\r\n"),
-    _get(b"/v2/keys/raw", b"Host: h\r\nX: y\r\n folded\r\n"),
-    _get(b"/v2/keys/raw", b"Host: h\r\nX: y\x00z\r\n"),
-    _get(b"/v2/keys/raw", b"Host: h\r\nX: y\x01z\r\n"),
-    _get(b"/v2/keys/raw", b"Host: h\r\nX: y\xffz\r\n"),
-    _get(b"/v2/keys/raw", b"Host: h\r\nA@B: y\r\n"),
-    _get(b"/v2/keys/raw", b"Host: h\r\nA B: y\r\n"),
-    _get(b"/v2/keys/raw", b"Host: h\r\n: y\r\n"),
-    _get(b"/v2/keys/raw", b"Host: h\r\n\xc3\xbc: y\r\n"),
+    _get(b"/v2/keys/raw", b"Host: localhost\r\nnocolon\r\n"),
+    _get(b"/v2/keys/raw", b"Host: localhost\r\nX : y\r\n"),
+    _get(b"/v2/keys/raw", b"Host: localhost\r\n X: y\r\n"),
+    _get(b"/v2/keys/raw", b" Host: localhost\r\n"),
+    _get(b"/v2/keys/raw", b"Host: localhost\r\nX: y\r\n folded\r\n"),
+    _get(b"/v2/keys/raw", b"Host: localhost\r\nX: y\x00z\r\n"),
+    _get(b"/v2/keys/raw", b"Host: localhost\r\nX: y\x01z\r\n"),
+    _get(b"/v2/keys/raw", b"Host: localhost\r\nX: y\xffz\r\n"),
+    _get(b"/v2/keys/raw", b"Host: localhost\r\nA@B: y\r\n"),
+    _get(b"/v2/keys/raw", b"Host: localhost\r\nA B: y\r\n"),
+    _get(b"/v2/keys/raw", b"Host: localhost\r\n: y\r\n"),
+    _get(b"/v2/keys/raw", b"Host: localhost\r\n\xc3\xbc: y\r\n"),
     _get(b"/v2/keys/raw", _HOST + b"Expect: something\r\n"),
     _get(b"/v2/keys/raw", _HOST + b"Transfer-Encoding: gzip\r\n"),
     _get(b"/v2/keys/raw", _HOST + b"Transfer-Encoding: identity\r\n"),
@@ -143,7 +143,7 @@ BROKEN: tuple[bytes, ...] = (
     _put(b"Transfer-Encoding: chunked\r\n", b"7\r\nvalue=1xx0\r\n\r\n"),
     _put(b"Transfer-Encoding: chunked\r\n", b"-1\r\nvalue=1\r\n0\r\n\r\n"),
     b"GET /v2/keys/raw HTTP/1.1\nHost: h\n\n",
-    b"GET /v2/keys/raw HTTP/1.1\rHost: h\r\r",
+    b"GET /v2/keys/raw HTTP/1.1\rHost: localhost\r\r",
     b"G@T /v2/keys/raw HTTP/1.1\r\n" + _HOST + b"\r\n",
     b"\xff\xfe\xfd\r\n\r\n",
     b"PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n",

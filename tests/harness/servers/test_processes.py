@@ -55,7 +55,7 @@ def test_data_survives_a_kill() -> None:
 def test_a_paused_server_keeps_silent_until_it_is_resumed() -> None:
     with start_server("etcd") as server, server.connect() as connection:
         server.pause()
-        connection.send(b"GET /v2/keys HTTP/1.1\r\nHost: h\r\n\r\n")
+        connection.send(b"GET /v2/keys HTTP/1.1\r\nHost: localhost\r\n\r\n")
         with pytest.raises(ReadTimeout):
             connection.read("GET", timeout=0.2)
         server.resume()

@@ -55,7 +55,7 @@ _FIELDS = (
 def _request(draw: st.DrawFn) -> bytes:
     method = draw(st.sampled_from(_METHODS[:2]) | st.sampled_from(_METHODS))
     version = draw(st.sampled_from(("HTTP/1.1",) * 3 + ("HTTP/1.0\r\nConnection: keep-alive",)))
-    fields = ["Host: h", "Content-Type: application/x-www-form-urlencoded"]
+    fields = ["Host: localhost", "Content-Type: application/x-www-form-urlencoded"]
     fields += draw(st.lists(st.sampled_from(_FIELDS), max_size=1))
     size = draw(st.sampled_from((0, 1, 1, 3000, 600_000)))
     body = b"value=" + b"v" * size if size else b""

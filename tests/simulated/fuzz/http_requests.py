@@ -82,7 +82,7 @@ _TOKENS = (
     b"0\r\n\r\n",
     b"ffffffffffffffff\r\n",
     b"10000000000000000\r\n",
-    b"GET /v2/keys/smuggled HTTP/1.1\r\nHost: h\r\n\r\n",
+    b"GET /v2/keys/smuggled HTTP/1.1\r\nHost: localhost\r\n\r\n",
     b"Content-Length: 5\r\n",
     b"Transfer-Encoding: chunked\r\n",
 )
@@ -113,7 +113,7 @@ def _chunked(draw: st.DrawFn, body: bytes) -> bytes:
 def _request(draw: st.DrawFn) -> bytes:
     method = draw(st.sampled_from(_METHODS[:4]) | st.sampled_from(_METHODS))
     line = f"{method} {draw(st.sampled_from(_TARGETS))} {draw(st.sampled_from(_VERSIONS))}"
-    fields = ["Host: h"] if draw(st.integers(0, 9)) else []
+    fields = ["Host: localhost"] if draw(st.integers(0, 9)) else []
     fields += draw(st.lists(st.sampled_from(_FIELDS), max_size=2))
     body = draw(st.sampled_from((b"", b"", b"value=1", b"value=%zz", b"ttl=5&value=x", b"abc")))
     if body:

@@ -8,6 +8,7 @@ from typing import cast
 from vard_http._api.common.request import Response
 from vard_http._api.http.handler import ClientHandler
 from vard_http._api.http.service import Service, serve_keys
+from vard_http._api.http.sites import SitePolicy
 from vard_http._api.v2.backend import MemberBackend
 from vard_http._listener.render import DateClock
 from vard_http._replica import ServerReplica
@@ -108,8 +109,7 @@ def service_of(member: Member) -> Service:
     service = Service(
         MemberBackend(replica),
         replica,
-        cors=("*",),
-        host_whitelist=("*",),
+        sites=SitePolicy(["*"]),
         v2=True,
         client_cert_auth=False,
     )

@@ -28,7 +28,7 @@ async def send_raw(port: int, data: bytes) -> bytes:
     return response
 
 
-GET = b"GET /v2/keys/%b HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
+GET = b"GET /v2/keys/%b HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
 
 
 @asynccontextmanager

@@ -35,7 +35,6 @@ COMMAND_LINES = """
     --discovery-fallback=
     --initial-cluster-state=x
     --debug=x
-    --cors=
     --cors=http://a:1,*
     --listen-metrics-urls=http://foo:1
     --listen-metrics-urls=http://127.0.0.1:1/x
@@ -65,10 +64,12 @@ COMMAND_LINES = """
     --ca-file=x
 """.strip().splitlines()
 DIFFERENT_DEFAULTS = {
+    "cors": "",
     "data-dir": "${name}.vard",
     "enable-v2": "true",
     "experimental-backend-bbolt-freelist-type": "map",
     "experimental-initial-corrupt-check": "true",
+    "host-whitelist": "",
     "pre-vote": "true",
 }
 # etcd's help spells these defaults differently: (etcd's spelling, ours).

@@ -121,10 +121,10 @@ def test_double_dash_ends_the_flags() -> None:
             " (claim-version takes 3.4.N to 3.7.N)",
         ),
         (
-            ["--cors=http://a"],
-            'invalid value "http://a" for --cors: URL address does not have the form'
-            ' "host:port": http://a (cors takes "*" or a comma-separated list of'
-            " scheme://host:port)",
+            ["--cors=app.example"],
+            'invalid value "app.example" for --cors: app.example is not the origin of a site, such'
+            ' as https://app.example (cors takes "*" or a comma-separated list of'
+            " scheme://host[:port])",
         ),
     ],
 )

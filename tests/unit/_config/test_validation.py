@@ -226,7 +226,7 @@ def test_zero_and_empty_select_the_default() -> None:
     config = load(["--snapshot-count=0", "--host-whitelist="], {"ETCD_DATA_DIR": ""})
     assert config.snapshot_count == 100000
     assert config.data_dir == "default.vard"
-    assert config.host_whitelist == ("*",)
+    assert config.host_whitelist == ()
 
 
 @pytest.mark.parametrize(

@@ -38,6 +38,7 @@ from vard_http._api.common.request import Request, Response
 from vard_http._api.common.route_table import Route
 from vard_http._api.http import routing
 from vard_http._api.http.service import Service, serve_keys
+from vard_http._api.http.sites import Reach, plain_reach
 from vard_http._api.v2.keys import Watch, parse_keys_head
 from vard_http._api.v2.keys_handler import watch_response
 from vard_http._gocompat.urls import UrlError
@@ -189,12 +190,14 @@ async def _apply_on_another_server(request: web.Request, handler: Handler) -> we
     service = app[SERVICE]
     # As in Go, the first value of a repeated header counts.
     headers = {name.lower(): value for name, value in reversed(request.raw_headers)}
-    request[CORS_HEADERS] = cors_pairs(service.cors.header_lines(headers.get(b"origin", b"")))
+    request[CORS_HEADERS] = cors_pairs(service.sites.cors.header_lines(headers.get(b"origin", b"")))
     method = request.method.encode()
     target = encode(request.raw_path)
     prefix = mount_prefix(app)
+    # The other server's socket is unknown here, so the address that the client has used decides.
+    reach = Reach.TLS if request.secure else plain_reach(request.get_extra_info("sockname"))
     try:
-        match = routing.resolve_client(service, method, target, headers, request.secure, prefix)
+        match = routing.resolve_client(service, method, target, headers, reach, prefix)
     except UrlError:
         match = BAD_REQUEST
     if isinstance(match, Response):

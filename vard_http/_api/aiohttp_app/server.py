@@ -19,6 +19,7 @@ from aiohttp import web
 from vard_http._api.aiohttp_app.app import HANDLER_ARGS, HasService, create_app
 from vard_http._api.http.handler import ClientHandler
 from vard_http._api.http.routing import Match
+from vard_http._api.http.sites import plain_reach
 from vard_http._api.v2.keys import KeysRequest
 from vard_http._listener import (
     BoundSocket,
@@ -65,10 +66,12 @@ async def serve_with_aiohttp(
     stack = AsyncExitStack()
     stack.push_async_callback(runner.cleanup)
     stack.callback(limiter.close)
-    handler = HandoverHandler(member.service, http2_factory=http2_factory)
     make_protocol = partial(AiohttpProtocol, runner.server)
-    make_connection = partial(Http1Handover, handler, limiter, make_protocol)
-    for listener in await serve(listening, make_connection, security):
+    for bound in listening:
+        reach = plain_reach(bound.socket.getsockname())
+        handler = HandoverHandler(member.service, reach, http2_factory=http2_factory)
+        make_connection = partial(Http1Handover, handler, limiter, make_protocol)
+        (listener,) = await serve([bound], make_connection, security)
         stack.callback(listener.close)
     return stack
 

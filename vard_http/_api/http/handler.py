@@ -12,8 +12,9 @@ from functools import partial
 from vard_http._api.common.request import Credentials, Request, Response, message_response
 from vard_http._api.common.route_table import Route
 from vard_http._api.http import routing
-from vard_http._api.http.routing import Match, Resolver
+from vard_http._api.http.routing import Match
 from vard_http._api.http.service import Service, serve_keys
+from vard_http._api.http.sites import Reach, plain_reach
 from vard_http._api.http.streaming import is_streamed, send_stream
 from vard_http._api.v2.execution import StartWatch
 from vard_http._api.v2.keys import Get, KeysRequest, Watch, parse_keys_head
@@ -23,7 +24,6 @@ from vard_http._listener import (
     BadRequest,
     BrokenBody,
     ConnectionLimiter,
-    Cors,
     Head,
     Http1Connection,
     RequestHandler,
@@ -52,29 +52,30 @@ class ClientHandler(RequestHandler):
     def __init__(
         self,
         service: Service,
+        plain: Reach = Reach.NETWORK,
         *,
         monitoring: bool = False,
         http2_factory: Http2Factory | None = None,
     ) -> None:
+        """Serves one socket, whose requests without TLS have the reach `plain`."""
         super().__init__(
-            Cors(()) if monitoring else service.cors,
+            (service.monitoring_sites if monitoring else service.sites).cors,
             service.clock,
             client_cert_auth=service.client_cert_auth,
             http2_factory=http2_factory,
         )
         self._service = service
-        self._resolve: Resolver = routing.resolve_monitoring if monitoring else routing.resolve
+        self._plain = plain
+        self._resolve = routing.resolve_monitoring if monitoring else routing.resolve_client
 
     def find_route(self, head: Head, *, secure: bool) -> Response | KeysRequest | Match:
-        # --host-whitelist does not apply to TLS connections.
-        host = None if secure else head.fields.get(b"host")
+        reach = Reach.TLS if secure else self._plain
         try:
-            match = self._resolve(self._service, head.method, head.target, host)
+            match = self._resolve(
+                self._service, head.method, head.target, head.fields.headers, reach
+            )
         except UrlError as error:
             raise BadRequest("400 Bad Request") from error
-        if secure and self._service.requires_client_cert:
-            path = match.path if type(match) is Match else head.target
-            match = routing.check_site(self._service.cors, path, head.fields.headers) or match
         if type(match) is Match and match.route.handler is serve_keys:
             return parse_keys_head(head.method, match.path, match.query, head.fields.content_type)
         return match
@@ -243,12 +244,14 @@ async def serve_clients(
     HTTP/2 connections go to `http2_factory` and still count towards `limiter`. Closing the returned
     stack closes the listeners and aborts all connections, even open watches (v2 contract 1.5).
     """
-    handler = ClientHandler(service, monitoring=monitoring, http2_factory=http2_factory)
     stack = AsyncExitStack()
     stack.callback(limiter.close)
-    make_protocol = partial(Http1Connection, handler, limiter)
-    for listener in await serve(
-        listening, make_protocol, security, one_at_a_time=limiter.evict_oldest
-    ):
+    for bound in listening:
+        reach = plain_reach(bound.socket.getsockname())
+        handler = ClientHandler(service, reach, monitoring=monitoring, http2_factory=http2_factory)
+        make_protocol = partial(Http1Connection, handler, limiter)
+        (listener,) = await serve(
+            [bound], make_protocol, security, one_at_a_time=limiter.evict_oldest
+        )
         stack.callback(listener.close)
     return stack

@@ -17,8 +17,9 @@ from vard_http._api.common.request import (
 )
 from vard_http._api.common.scans import scan
 from vard_http._api.http.diagnostics import version_response
+from vard_http._api.http.sites import Reach, SitePolicy
 from vard_http._config.identity import format_id
-from vard_http._listener import BrokenBody, Cors, Head, RequestHandler, ResponseWriter
+from vard_http._listener import BrokenBody, Head, RequestHandler, ResponseWriter
 from vard_http._replica import ServerReplica
 from vard_http._replica.cluster.quorum_check import CHECK_CHANGE, CheckReply
 from vard_http._replica.peer_calls import (
@@ -51,8 +52,10 @@ async def check_change(replica: ServerReplica, body: bytes) -> Response:
 class PeerHandler(RequestHandler):
     """Serves /members, /version, /vard/state and mounted POST handlers. A route is a path."""
 
-    def __init__(self, replica: ServerReplica) -> None:
-        super().__init__(Cors(()))
+    def __init__(self, replica: ServerReplica, sites: SitePolicy, plain: Reach) -> None:
+        super().__init__(sites.cors)
+        self._sites = sites
+        self._plain = plain
         self._replica = replica
         self._digest_lock = asyncio.Lock()
         self._get_handlers = {
@@ -72,11 +75,15 @@ class PeerHandler(RequestHandler):
     def find_route(self, head: Head, *, secure: bool) -> Response | bytes:
         path = head.target.partition(b"?")[0]
         if path in self._post_handlers:
-            if head.fields.get(b"origin"):  # Any page can make a browser send a POST.
+            # A browser's POST always has this. So a proxy between members may send any Host.
+            if head.fields.origin:
                 return plain_error(403, b"the peer port does not serve web pages")
             if not self._replica.calls.is_addressee(head.fields.headers):
                 return plain_error(421, b"this is another member")
             return path if head.method == b"POST" else method_not_allowed(b"POST")
+        reach = Reach.TLS if secure else self._plain
+        if refusal := self._sites.refusal(head.method, b"", head.fields.headers, reach):
+            return refusal
         if path not in self._get_handlers:
             return not_found()
         return path if head.method in (b"GET", b"HEAD") else method_not_allowed(b"GET")

@@ -5,7 +5,7 @@ applies them, for the built-in listener and for the aiohttp application alike.
 """
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from html import escape
 from typing import Final
 
@@ -23,17 +23,16 @@ from vard_http._api.common.request import (
 )
 from vard_http._api.common.route_table import Route
 from vard_http._api.http.service import Service, serve_keys
+from vard_http._api.http.sites import Reach
 from vard_http._api.v2.keys import METHODS as KEYS_METHODS
 from vard_http._api.v2.keys import wants_form
-from vard_http._gocompat.govalues import quote
 from vard_http._gocompat.urls import (
     clean_path,
     escape_non_ascii,
     escape_path,
     split_target,
-    without_port,
 )
-from vard_http._listener import Cors, websocket
+from vard_http._listener import websocket
 from vard_http._util.logger import Logger
 
 log = Logger("api")
@@ -46,20 +45,6 @@ class Match(msgspec.Struct, frozen=True):
     path: bytes
     query: bytes
 
-
-Resolver = Callable[[Service, bytes, bytes, bytes | None], Match | Response]
-"""Has the signature of `resolve`: service, method, target and Host header."""
-
-_MISDIRECTED = b"""
-etcd received your request, but the Host header was unrecognized.
-
-To fix this, choose one of the following options:
-- Enable TLS, then any HTTPS request will be allowed.
-- Add the hostname you want to use to the whitelist in settings.
-  - e.g. etcd --host-whitelist %b
-
-This requirement has been added to help prevent "DNS Rebinding" attacks (CVE-2018-5702).
-"""
 
 _PLAIN_KEY = re.compile(rb"/v2/keys(?:/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)+")
 """Matches key targets that have no query and need neither decoding nor cleaning."""
@@ -76,28 +61,30 @@ def resolve_client(
     method: bytes,
     target: bytes,
     headers: Mapping[bytes, bytes],
-    is_secure: bool,
+    reach: Reach,
     prefix: bytes = b"",
 ) -> Match | Response:
     """Applies all rules of a client port, whose API is mounted at `prefix`. Raises UrlError."""
-    host = None if is_secure else headers.get(b"host", b"")
-    match = resolve(service, method, target, host, prefix)
-    if is_secure and service.requires_client_cert:
-        path = match.path if type(match) is Match else target.removeprefix(prefix)
-        return check_site(service.cors, path, headers) or match
-    return match
+    match = resolve(service, method, target, prefix)
+    path = match.path if type(match) is Match else target.removeprefix(prefix)
+    return service.sites.refusal(method, path, headers, reach) or match
+
+
+def resolve_monitoring(
+    service: Service, method: bytes, target: bytes, headers: Mapping[bytes, bytes], reach: Reach
+) -> Match | Response:
+    """Routes requests on --listen-metrics-urls, which serves only /metrics and the probes."""
+    # Without CORS there are no preflights, so OPTIONS is treated like any other unsupported method.
+    match = resolve(service, b"POST" if method == b"OPTIONS" else method, target)
+    if isinstance(match, Match) and not match.route.monitoring:
+        match = not_found()
+    return service.monitoring_sites.refusal(method, b"", headers, reach) or match
 
 
 def resolve(
-    service: Service, method: bytes, target: bytes, host: bytes | None, prefix: bytes = b""
+    service: Service, method: bytes, target: bytes, prefix: bytes = b""
 ) -> Match | Response:
-    """Returns the route of a request, or its response if no handler is needed.
-
-    `host` is None on TLS connections, which skip the host whitelist. Raises UrlError if the target
-    is invalid.
-    """
-    if host is not None and (rejection := check_host(service, host)):
-        return rejection
+    """Returns the route of a request, or its response if no handler is needed. Raises UrlError."""
     keys_route = None if prefix else service.keys_route
     if keys_route and method in KEYS_METHODS and _PLAIN_KEY.fullmatch(target):
         # Fast path for the most common requests.
@@ -111,48 +98,6 @@ def resolve(
         return response
     route = service.routes.find(method, path)
     return no_route(service, path) if route is None else Match(route, path, query)
-
-
-def resolve_monitoring(
-    service: Service, method: bytes, target: bytes, host: bytes | None
-) -> Match | Response:
-    """Routes requests on --listen-metrics-urls, which serves only /metrics and the probes.
-
-    Unlike the client port, it accepts any Host and knows no CORS.
-    """
-    # Without CORS there are no preflights, so OPTIONS is treated like any other unsupported method.
-    resolved = resolve(service, b"POST" if method == b"OPTIONS" else method, target, None)
-    if isinstance(resolved, Match) and not resolved.route.monitoring:
-        return not_found()
-    return resolved
-
-
-def check_host(service: Service, host: bytes) -> Response | None:
-    """Rejects a request without TLS whose Host header is not in --host-whitelist."""
-    if not service.is_misdirected(host):
-        return None
-    quoted_host = quote(without_port(host).decode("utf-8", "replace")).encode()
-    return without_cors(plain_error(421, _MISDIRECTED % quoted_host))
-
-
-def check_site(cors: Cors, path: bytes, headers: Mapping[bytes, bytes]) -> Response | None:
-    """Rejects a request over mutual TLS from another site's page, unless --cors names that site.
-
-    A browser presents its certificate whichever page causes the request, and a form or a WebSocket
-    needs no preflight. Preflights must fail too, because gRPC calls do not pass this check.
-    Links may lead to the web UI, which has its own rules.
-    """
-    if path in (b"/", b"/ui") or path.startswith(b"/ui/"):
-        return None
-    origin = headers.get(b"origin")
-    if site := headers.get(b"sec-fetch-site"):
-        is_own = site in (b"none", b"same-origin")
-    else:  # an older browser, a WebSocket, or no browser
-        is_own = origin in (None, b"https://" + headers.get(b"host", b""))
-    if is_own or (origin and cors.names(origin)):
-        return None
-    text = "Another site's page may not use a client certificate, unless --cors names its origin"
-    return without_cors(message_response(403, text))
 
 
 def check_target(method: bytes, target: bytes) -> Response | None:
@@ -216,22 +161,14 @@ def check_body(route: Route, method: bytes, body: bytes) -> Response | None:
 async def check_websocket(service: Service, route: Route, request: Request) -> Response | None:
     """Runs the route's guard on a request for a WebSocket, and then checks the handshake."""
     rejection = await route.guard(service, request) if route.guard is not None else None
-    return rejection or check_upgrade(service, request.headers)
+    return rejection or check_upgrade(request.headers)
 
 
-def check_upgrade(service: Service, headers: Mapping[bytes, bytes]) -> Response | None:
-    """Rejects an invalid WebSocket handshake, or one from a page that --cors does not allow.
-
-    Browsers do not apply CORS to WebSockets, so only this check keeps such a page from reading.
-    """
+def check_upgrade(headers: Mapping[bytes, bytes]) -> Response | None:
+    """Rejects an invalid WebSocket handshake."""
     if reason := websocket.handshake_error(headers):
         return plain_error(400, reason, (b"Sec-WebSocket-Version", websocket.VERSION))
-    origin = headers.get(b"origin")
-    if origin is None or origin.partition(b"://")[2] == headers.get(b"host"):
-        return None
-    if service.cors.header_lines(origin):
-        return None
-    return plain_error(403, b"websocket: the Origin is not allowed by --cors")
+    return None
 
 
 def subprotocol_of(headers: Mapping[bytes, bytes]) -> bytes | None:

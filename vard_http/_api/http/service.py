@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from vard_http._api.common.accounting.recorder import Accounting
 from vard_http._api.common.request import Request, Response
 from vard_http._api.common.route_table import Route, RouteTable
+from vard_http._api.http.sites import SitePolicy
 from vard_http._api.v2.backend import Backend
 from vard_http._api.v2.execution import ClientLimits
 from vard_http._api.v2.keys import PREFIX as KEYS_PREFIX
 from vard_http._api.v2.keys_handler import keys
 from vard_http._api.v2.service import TokenResolver, V2Service
-from vard_http._gocompat.urls import without_port
-from vard_http._listener import Cors, DateClock, MemoryBudget
+from vard_http._listener import DateClock, MemoryBudget
 from vard_http._listener.fairness.scheduler import FairScheduler
 from vard_http._listener.fairness.shares import ScanLock
 from vard_http._listener.handler import TIMED_OUT
@@ -42,11 +42,10 @@ class Service:
         backend: Backend,
         replica: ServerReplica | None,
         *,
-        cors: Iterable[str],
-        host_whitelist: Iterable[str],
+        sites: SitePolicy,
         v2: bool,
         client_cert_auth: bool,
-        requires_client_cert: bool = False,
+        monitoring_sites: SitePolicy | None = None,
         limits: ClientLimits = NO_LIMITS,
         memory: MemoryBudget | None = None,
         accounting: Accounting | None = None,
@@ -78,12 +77,11 @@ class Service:
         """Only one search of the v2 keys and one query of the key history run at a time."""
         self.last_history_time: tuple[object, int | None] = (None, None)
         """The last query for pages of the history at a time, and the revision that it stood for."""
-        self.cors = Cors(cors)
+        self.sites = sites
+        self.monitoring_sites = monitoring_sites or SitePolicy()
         self.clock = DateClock()
-        self.hosts = frozenset(host.encode() for host in host_whitelist)
         self.v2 = v2
         self.client_cert_auth = client_cert_auth
-        self.requires_client_cert = requires_client_cert
         self.routes = RouteTable()
         """Holds the routes that clients can reach."""
         self.internal_routes = RouteTable()
@@ -118,10 +116,6 @@ class Service:
         if route is self.keys_route:
             return self.v2_api.timeout_response()
         return route.timeout_response() if route and route.timeout_response else TIMED_OUT
-
-    def is_misdirected(self, host: bytes) -> bool:
-        """Returns whether --host-whitelist rejects plain HTTP requests with this Host header."""
-        return b"*" not in self.hosts and without_port(host) not in self.hosts
 
 
 def on_v2(

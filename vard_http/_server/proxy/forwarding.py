@@ -18,7 +18,8 @@ from vard_http._api.common.request import (
     without_cors,
 )
 from vard_http._api.http.metrics import exposition, family
-from vard_http._api.http.routing import BAD_ASTERISK, GENERAL_OPTIONS, check_site, redirect
+from vard_http._api.http.routing import BAD_ASTERISK, GENERAL_OPTIONS, redirect
+from vard_http._api.http.sites import Reach, client_policy
 from vard_http._config import Config
 from vard_http._config.model import client_tls_settings
 from vard_http._dial.http import HttpClient, Request
@@ -32,7 +33,6 @@ from vard_http._gocompat.urls import (
 from vard_http._listener import (
     BadRequest,
     BrokenBody,
-    Cors,
     Head,
     RequestHandler,
     ResponseWriter,
@@ -87,13 +87,22 @@ class ProxyMetrics:
 class ProxyHandler(RequestHandler):
     """Forwards requests. With --proxy=readonly it rejects all methods but GET."""
 
-    def __init__(self, config: Config, endpoints: Upstreams, client: HttpClient) -> None:
-        super().__init__(Cors(config.cors))
+    def __init__(
+        self,
+        config: Config,
+        endpoints: Upstreams,
+        client: HttpClient,
+        metrics: ProxyMetrics,
+        plain: Reach,
+    ) -> None:
+        """Serves one socket, whose requests without TLS have the reach `plain`."""
+        self._sites = client_policy(config, client_tls_settings(config).requires_client_cert)
+        super().__init__(self._sites.cors)
+        self._plain = plain
         self._endpoints = endpoints
         self._client = client
-        self._metrics = ProxyMetrics()
+        self._metrics = metrics
         self._readonly = config.proxy == "readonly"
-        self._requires_client_cert = client_tls_settings(config).requires_client_cert
 
     def find_route(self, head: Head, *, secure: bool) -> Response | bytes:
         """Returns the request's path, or a response if the proxy handles the request itself."""
@@ -110,9 +119,9 @@ class ProxyHandler(RequestHandler):
         cleaned = clean_path(path)
         if cleaned != path and method != b"CONNECT":
             return without_cors(redirect(method, cleaned, query))
-        is_mutual = secure and self._requires_client_cert
-        if is_mutual and (rejection := check_site(self.cors, path, head.fields.headers)):
-            return rejection
+        reach = Reach.TLS if secure else self._plain
+        if refusal := self._sites.refusal(method, cleaned, head.fields.headers, reach):
+            return refusal
         if path == METRICS_PATH:
             return path
         if self._readonly and method != b"GET":

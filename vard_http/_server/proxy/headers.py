@@ -13,6 +13,9 @@ HOP_BY_HOP_HEADERS: Final = frozenset(
 )
 """These headers apply to a single connection and are never forwarded."""
 
+_SITE_HEADERS: Final = frozenset((b"origin", b"sec-fetch-site"))
+"""The proxy has judged the page by its own settings. A member would take any page for foreign."""
+
 _FORWARDED_FOR: Final = b"x-forwarded-for"
 
 
@@ -23,7 +26,7 @@ def request_headers(received: Pairs, client: str) -> list[tuple[str, str]]:
     address is empty for a client on a Unix socket.
     """
     pairs = [(name, value.decode("latin-1")) for name, value in received]
-    dropped = HOP_BY_HOP_HEADERS | {_FORWARDED_FOR, b"content-length", b"expect"}
+    dropped = HOP_BY_HOP_HEADERS | _SITE_HEADERS | {_FORWARDED_FOR, b"content-length", b"expect"}
     headers = [(name.decode(), value) for name, value in pairs if name.lower() not in dropped]
     addresses = [value for name, value in pairs if name.lower() == _FORWARDED_FOR]
     addresses += [client] if client else []

@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from vard_http._api.http.sites import plain_reach
 from vard_http._config import Config
 from vard_http._dial.http import HttpClient, Timeouts
 from vard_http._listener import (
@@ -29,7 +30,7 @@ from vard_http._server.process import (
 )
 from vard_http._server.proxy import PROXY_DIRECTORY
 from vard_http._server.proxy.endpoints import Upstreams, read_peer_urls
-from vard_http._server.proxy.forwarding import ProxyHandler
+from vard_http._server.proxy.forwarding import ProxyHandler, ProxyMetrics
 from vard_http._util.files import create_directory
 from vard_http._util.logger import Logger
 
@@ -60,16 +61,17 @@ async def run_proxy(config: Config) -> signal.Signals:
         await unless_stopped(endpoints.refresh())
         refreshing = asyncio.ensure_future(endpoints.refresh_periodically())
         stack.callback(refreshing.cancel)
-        handler = ProxyHandler(config, endpoints, client)
+        metrics = ProxyMetrics()
         # Each request also needs a connection to a member.
         connections = min(config.max_connections or sys.maxsize, max_connections() // 2)
         limiter = ConnectionLimiter(
             connections, memory=memory_budget(config), max_streams=stream_limit(config)
         )
         stack.callback(limiter.close)
-        for server in await serve(
-            listening, partial(Http1Connection, handler, limiter), client_tls
-        ):
+        for bound in listening:
+            reach = plain_reach(bound.socket.getsockname())
+            handler = ProxyHandler(config, endpoints, client, metrics, reach)
+            (server,) = await serve([bound], partial(Http1Connection, handler, limiter), client_tls)
             stack.callback(server.close)
         for url in bound_urls(listening):
             log.info(f"v2 proxy started listening on client requests on {url}")

@@ -142,7 +142,7 @@ def _frame(kind, flags, stream, payload):
 
 @functools.lru_cache(1000)
 def _encode_headers(path, token, variant):
-    fields = {":method": "POST", ":scheme": "http", ":authority": "member", ":path": path}
+    fields = {":method": "POST", ":scheme": "http", ":authority": "localhost", ":path": path}
     fields["content-type"] = "application/grpc"
     if token:
         fields["token"] = token

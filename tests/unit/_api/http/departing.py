@@ -48,7 +48,7 @@ def as_http2(api, requests):
     client.initiate_connection()
     for method, target, body in requests:
         stream = client.get_next_available_stream_id()
-        pseudo = {":method": method, ":scheme": "http", ":path": target, ":authority": "h"}
+        pseudo = {":method": method, ":scheme": "http", ":path": target, ":authority": "localhost"}
         client.send_headers(stream, [*pseudo.items(), ("content-type", FORM)])
         client.send_data(stream, body[:16_000], end_stream=True)
     return client.data_to_send()

@@ -9,6 +9,7 @@ from tests.harness.clients.wire import FORM, request_bytes
 from tests.harness.in_process.http_api import Client
 from vard_http._api.http.handler import ClientHandler
 from vard_http._api.http.peers import PeerHandler
+from vard_http._api.http.sites import Reach, SitePolicy
 from vard_http._replica.peer_calls import CONFIRM_PATH
 from vard_http.embed import Server
 
@@ -56,7 +57,7 @@ async def test_every_endpoint_that_reads_a_body_rejects_a_broken_one(framing, bo
 
 @every_broken_body
 async def test_the_peer_port_rejects_a_broken_body(service, framing, body, error):
-    handler = PeerHandler(service.replica)
+    handler = PeerHandler(service.replica, SitePolicy(), Reach.NETWORK)
     response = await send(handler, "POST", CONFIRM_PATH.decode(), framing, body, error)
     assert response.status == 400
     assert error in response.body.decode()

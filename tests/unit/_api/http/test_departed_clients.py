@@ -22,12 +22,13 @@ from tests.unit._api.http.departing import (
 )
 from tests.unit._api.http.serving import AIOHTTP, BUILTIN, MOUNTED, serving
 from vard_http._api.aiohttp_app import requests as aiohttp_requests
+from vard_http._api.http.sites import Reach
 from vard_http._api.v3.services.catalog import WAITING_PATHS
 from vard_http._config import load
 from vard_http._listener import connection, memory
 from vard_http._listener.departure import is_write
 from vard_http._listener.fairness.lanes import QUORUM_READ, WRITE
-from vard_http._server.proxy.forwarding import ProxyHandler
+from vard_http._server.proxy.forwarding import ProxyHandler, ProxyMetrics
 from vard_http._util import system
 
 READ = ("GET", "/v2/keys/?quorum=true", b"")
@@ -121,7 +122,9 @@ def hung_proxy():
             forwarded.remove(request.target)
 
     endpoints = mock.Mock(available=lambda: ["http://member"])
-    return Client(ProxyHandler(load([], {}), endpoints, mock.Mock(send=hang))), forwarded
+    client = mock.Mock(send=hang)
+    handler = ProxyHandler(load([], {}), endpoints, client, ProxyMetrics(), Reach.NETWORK)
+    return Client(handler), forwarded
 
 
 async def test_a_proxy_forwards_the_write_of_a_client_that_has_left_until_the_deadline(

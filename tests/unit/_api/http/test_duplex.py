@@ -85,7 +85,7 @@ class Http2(Stream):
     async def start(self, path):
         self._h2 = h2.connection.H2Connection()
         self._h2.initiate_connection()
-        pseudo = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "h"}
+        pseudo = {":method": "POST", ":scheme": "http", ":path": path, ":authority": "localhost"}
         self._h2.send_headers(1, list(pseudo.items()))
 
     async def send(self, data):

@@ -10,8 +10,9 @@ from hypothesis import strategies as st
 
 from vard_http._api.common.request import Request, Response
 from vard_http._api.common.route_table import ANY_METHOD, Route, RouteTable
-from vard_http._api.http.routing import Match, resolve
+from vard_http._api.http.routing import Match, resolve_client
 from vard_http._api.http.service import Service, serve_keys
+from vard_http._api.http.sites import Reach, SitePolicy
 from vard_http._gocompat.urls import UrlError, without_port
 from vard_http._server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 
@@ -30,21 +31,20 @@ ROUTES = (*V2_ROUTES, *V2_AUTH_ROUTES, *PROCESS_ROUTES, *REPLICA_ROUTES, SUBTREE
 class FakeService:
     """Provides the parts of a Service that `resolve` uses."""
 
-    def __init__(self, *, v2: bool = True, hosts: tuple[bytes, ...] = ()) -> None:
+    def __init__(self, *, v2: bool = True, hosts: tuple[str, ...] = ()) -> None:
         self.v2 = v2
-        self._hosts = hosts
+        self.sites = SitePolicy((), hosts)
         self.routes = RouteTable()
         self.internal_routes = RouteTable()
         Service.mount(cast(Service, self), *ROUTES)
-
-    def is_misdirected(self, host: bytes) -> bool:
-        return bool(self._hosts) and without_port(host) not in self._hosts
 
 
 def routed(
     method: bytes, target: bytes, host: bytes | None = b"h", service: FakeService | None = None
 ) -> Match | Response:
-    return resolve(cast(Service, service or FakeService()), method, target, host)
+    reach = Reach.TLS if host is None else Reach.NETWORK
+    headers = {b"host": host or b""}
+    return resolve_client(cast(Service, service or FakeService()), method, target, headers, reach)
 
 
 def direct_response(
@@ -171,7 +171,7 @@ def test_without_v2_its_paths_are_not_found() -> None:
     ],
 )
 def test_hosts_outside_the_whitelist_get_a_421(host: bytes, status: int) -> None:
-    service = FakeService(hosts=(b"good", b"::1"))
+    service = FakeService(hosts=("good", "::1"))
     response = direct_response(b"OPTIONS", b"/", host, service)
     assert response.status == status
     if status == 421:

@@ -32,7 +32,7 @@ class H2Client:
         """Starts a call with one request, and returns its stream id."""
         stream = self.h2.get_next_available_stream_id()
         self.bodies[stream] = bytearray()
-        self.h2.send_headers(stream, [(b":authority", b"test"), *headers(method)])
+        self.h2.send_headers(stream, [(b":authority", b"localhost"), *headers(method)])
         self.send(stream, request, end=end)
         return stream
 

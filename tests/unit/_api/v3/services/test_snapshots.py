@@ -30,6 +30,7 @@ from tests.harness.waiting import until
 from tests.unit._api.v3.replicas import command_of, put, stored_replica, write
 from vard_http._api.common.scans import flush_history, read_when_storage_idle
 from vard_http._api.http.peers import PeerHandler
+from vard_http._api.http.sites import Reach, SitePolicy
 from vard_http._api.v3.backend.backend import V3Backend
 from vard_http._api.v3.backend.compaction_hash import CompactionHasher
 from vard_http._api.v3.rpc.calls import LocalCall, ServerStream
@@ -321,7 +322,7 @@ async def test_the_digest_can_be_read_while_a_write_hangs(
     await read_when_storage_idle(
         replica, lambda: replica.v3.store.revisions.rows.flush_excess() or True
     )
-    handler = PeerHandler(replica)
+    handler = PeerHandler(replica, SitePolicy(), Reach.NETWORK)
     expected = orjson.loads((await handler._state()).body)["digest"]
     rows = replica.v3.store.revisions.rows
     # Emptying the cache forces the digest to read from disk.
