@@ -202,8 +202,9 @@ pre-vote: true
 # history-deleted-bytes: -1
 # history-retention: 720h
 
-# No history is recorded for keys with one of these prefixes.
-# history-exclude: /registry/secrets/,/registry/events/,/registry/leases/,/registry/masterleases/
+# No history is recorded for keys with one of these prefixes. Unless the list is empty, Kubernetes'
+# Secrets, Events and Leases are excluded too.
+# history-exclude: /registry/secrets/
 
 # Queue the requests of a client that floods the member, and keep a part of each shared limit for others.
 # enable-fairness: true
@@ -221,6 +222,9 @@ pre-vote: true
 
 # New passwords are hashed with this bcrypt cost, from 4 to 31.
 # bcrypt-cost: 10
+
+# While only one API has authentication, the other admits only its root, unless it is named here.
+# unauthenticated-api: none
 
 # For client TLS, use https in listen-client-urls and advertise-client-urls, and set these files.
 # client-cert-auth requires clients to present a certificate signed by trusted-ca-file.

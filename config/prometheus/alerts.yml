@@ -177,14 +177,14 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook: docs/troubleshooting.md#out-of-space
-          summary: "{{ $labels.client }} fills the {{ $labels.limit }} of {{ $labels.instance }} in {{ $labels.prefix }}. Time left: {{ $value | humanizeDuration }}."
+          summary: "A client fills the {{ $labels.limit }} of {{ $labels.instance }}. Time left: {{ $value | humanizeDuration }}. Run `vardctl check` to see where."
 
       - alert: VardGrowthRejected
         expr: vard_live_data_seconds_left{job="vard-http"} == 0
         labels: {severity: critical}
         annotations:
           runbook: docs/troubleshooting.md#out-of-space
-          summary: "{{ $labels.instance }} rejects growth in {{ $labels.prefix }}, where {{ $labels.client }} has filled its {{ $labels.limit }}."
+          summary: "{{ $labels.instance }} rejects growth in a prefix that has filled its {{ $labels.limit }}. Run `vardctl check` to see which."
 
       # It has no `for`, because one client can fill the rest within a minute.
       - alert: VardKeyMemoryLow
@@ -301,7 +301,7 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook: docs/troubleshooting.md#a-client-has-reached-its-share
-          summary: "The client at {{ $labels.address }} has reached its share of {{ $labels.budget }} on {{ $labels.instance }}."
+          summary: "A client has reached its share of {{ $labels.budget }} on {{ $labels.instance }}. Run `vardctl check` to see which."
 
       - alert: VardMixedVersions
         expr: count without (instance, version) (count without (instance) (vard_build_info{job="vard-http"})) > 1

@@ -77,7 +77,7 @@ def _claimed_version(flags: Flags, variables: Mapping[str, str]) -> str:
 def _last_values(flags: Flags) -> dict[str, RawValue]:
     """Returns the value in force of each flag. The values of a repeatable flag add up."""
     raw_values = {name: values[-1] for name, values in flags.items()}
-    for name in ("feature-gates", "backup-recipient"):
+    for name in ("feature-gates", "backup-recipient", "history-exclude"):
         if values := flags.get(name):
             raw_values[name] = replace(values[0], text=",".join(raw.text for raw in values))
     return raw_values

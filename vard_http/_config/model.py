@@ -157,6 +157,7 @@ class Config:
     cors: tuple[str, ...] = _setting("cors")
     host_whitelist: tuple[str, ...] = _setting("host-whitelist")
     bcrypt_cost: int = _setting("bcrypt-cost")
+    unauthenticated_api: str = _setting("unauthenticated-api")
     listen_metrics_urls: tuple[str, ...] = _setting("listen-metrics-urls")
     metrics: str = _setting("metrics")
     warning_apply_duration: int = _setting("warning-apply-duration")

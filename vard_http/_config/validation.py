@@ -225,9 +225,6 @@ def _first_start_violations(config: Config) -> Iterator[Violation]:
         shlex.split(config.initial_restore)
     except ValueError as error:
         yield str(error).lower(), "initial-restore"
-    if config.initial_root_password_file and (config.enable_v2 or config.listen_vard_urls):
-        reason = "v3's root protects no other API; set --enable-v2=false and no --listen-vard-urls"
-        yield reason, "initial-root-password-file"
 
 
 def _standby_violations(config: Config) -> Iterator[Violation]:

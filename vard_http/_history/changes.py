@@ -7,6 +7,7 @@ import msgspec
 
 from vard_http._api.http.service import Service
 from vard_http._gocompat.encoding import KEYS_PREFIX
+from vard_http._history.old_values import shown_values
 from vard_http._history.queries import (
     order_of_change,
     stored_changes,
@@ -46,6 +47,8 @@ class KeyState(NamedTuple):
     by: str = ""
     action: str = ""
     version: int = 0
+    is_withheld: bool = False
+    """True if only root may see the value, which is then None."""
 
 
 async def list_changes(service: Service, query: HistoryQuery) -> dict[str, Any]:
@@ -81,6 +84,8 @@ def _state_to_json(state: KeyState, max_value_bytes: int) -> dict[str, Any]:
         "by": state.by,
         "action": state.action,
     }
+    if state.is_withheld:
+        return {**change, "version": state.version, "withheld": True}
     if state.value is None:
         return {**change, "deleted": True}
     value = state.value[:max_value_bytes]
@@ -88,6 +93,20 @@ def _state_to_json(state: KeyState, max_value_bytes: int) -> dict[str, Any]:
 
 
 async def _key_states(service: Service, query: HistoryQuery) -> AsyncIterator[KeyState]:
+    """Yields the states of a key, newest first, without the values that the client may not see."""
+    is_shown = shown_values(service, query)
+    replaced_at = None
+    async for state in _all_key_states(service, query):
+        if query.api == V2:  # A refresh hides when a value began, but not when it ended.
+            may_see = replaced_at is None or is_shown(query.key, replaced_at - 1)
+        else:
+            may_see = is_shown(query.key, state.revision)
+        replaced_at = state.revision
+        is_withheld = state.value is not None and not may_see
+        yield state._replace(value=None, is_withheld=True) if is_withheld else state
+
+
+async def _all_key_states(service: Service, query: HistoryQuery) -> AsyncIterator[KeyState]:
     """Yields the states of a key, newest first.
 
     A change in the history table has the author of the state after it, but the value of the state

@@ -1,9 +1,10 @@
 """Serves POST /vard/history and /ui/history: who changed a key, when, and to what.
 
-Once a request is parsed and authorized, history_queries.py or history_changes.py reads the history.
+Once a request is parsed and authorized, queries.py or changes.py reads the history.
 """
 
 from functools import partial
+from itertools import repeat
 from typing import Any, Final
 
 import msgspec
@@ -20,6 +21,7 @@ from vard_http._api.http.service import Service
 from vard_http._api.v2.admin_access import require_administrator
 from vard_http._history.changes import list_changes
 from vard_http._history.kubernetes import list_object_changes, render_revisions
+from vard_http._history.old_values import ValuesWithheld, is_restricted, require_shown
 from vard_http._history.queries import read_past
 from vard_http._history.request import (
     HistoryQuery,
@@ -33,7 +35,7 @@ from vard_http._history.undo_plan import undo_plan
 from vard_http._history.undo_space import check_space
 from vard_http._replica import ReplicaError, await_callback
 from vard_http._statemachine.key_history import V2, V3
-from vard_http._statemachine.v2 import StoreError, errors
+from vard_http._statemachine.v2 import StoreError
 from vard_http._undo.moments import States
 from vard_http._undo.plan import OldKey
 from vard_http._util.units import NANOSECONDS_PER_MILLISECOND
@@ -60,7 +62,7 @@ async def history(service: Service, request: Request) -> Response:
          "more": false, "compacted": 0}
 
     - `by` may also be just an address, or empty.
-    - A deletion has "deleted": true instead of a value.
+    - A deletion has "deleted": true instead of a value, and one that only root may see "withheld".
     - `value` is cut to 160 bytes unless the query has `whole`. `bytes` is its full length.
     - Of the oldest change, only the value may be known. Its `at` is then 0.
     - `version` is the v3 version, or 0. v3 itself cannot read revisions before `compacted`.
@@ -71,7 +73,8 @@ async def history(service: Service, request: Request) -> Response:
 
     With `leases`, each also has "lease", the "ttl" that would be left by now, and "recreated".
     Keys whose history is excluded or purged are omitted, and "unknown" lists their prefixes. The
-    status is 404 if the history does not go back far enough. With `undo`, the response is a plan
+    status is 404 if the history does not go back far enough, and 403 if only root may see one of
+    the values. With `undo`, the response is a plan
     (undo_plan.py), and nothing is written. With `start`, it has a Past's gaps and next key, as
     "expired", "deletions_start" and "next". With `partial`, it has the first two of these.
 
@@ -109,6 +112,10 @@ async def history(service: Service, request: Request) -> Response:
         rejection = await _check_v3_read(service, request, query)
     if rejection is not None:
         return rejection
+    try:
+        query.is_restricted = await is_restricted(service, request, query.api)
+    except StoreError as error:
+        return service.v2_api.error_response(error)
     if query.api == V2 and query.below and query.hidden:
         # As in the UI's tree: a hidden name can be a secret, and only a backup reveals it.
         denial = await require_administrator(service.v2_api, request, even_with_auth_off=True)
@@ -121,7 +128,7 @@ async def history(service: Service, request: Request) -> Response:
         try:
             result = await _run_query(service, query)
         except HistoryUnavailable as error:
-            return message_response(404, str(error))
+            return message_response(403 if isinstance(error, ValuesWithheld) else 404, str(error))
     # orjson cannot encode bytes. msgspec writes them in base64.
     return Response(200, _HEADERS, msgspec.json.encode(result), cors=False)
 
@@ -148,9 +155,14 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
     if query.then is None and query.at is not None:
         query = await _at_revision(service, query)
     if query.scan:
-        return scan_history(service.replica, query, query.scan)
+        page = scan_history(service.replica, query, query.scan)
+        puts = (each for each in page["versions"] if each["value"] is not None)
+        require_shown(service, query, ((each["key"], each["revision"]) for each in puts))
+        return page
     if query.space:
         return await check_space(service, query, query.space)
+    if query.render or query.then is None:
+        query.below = False  # These list one key, and only its values are checked.
     if query.render:
         return await render_revisions(service, query)
     if query.then is None:
@@ -159,6 +171,8 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
     if query.api == V2 and service.v2_api.store is not replica.store:
         raise HistoryUnavailable(_STORED_IN_V3)
     past = await read_past(replica, query)
+    existing = (key for key, old in past.keys.items() if old.value is not None)
+    require_shown(service, query, zip(existing, repeat(query.then)))
     latest = replica.store.index if query.api == V2 else replica.mvcc.revisions.revision
     if query.undo:
         if query.then > latest:
@@ -210,20 +224,16 @@ async def _check_v2_read(
     service: Service, request: Request, key: bytes, *, recursive: bool
 ) -> Response | None:
     """Returns the error that a v2 GET of the same keys would get, or None if it is allowed."""
-    if not service.v2_api.authorizer.accounts.enabled_uncounted:
+    if not service.v2_api.authorizer.is_required:
         return None
     authorize = partial(service.v2_api.authorizer.authorize, b"GET", key, recursive=recursive)
     try:
-        allowed = await await_callback(
+        client = await await_callback(
             lambda callback: authorize(credentials=request.credentials, on_decision=callback)
         )
     except StoreError as error:
         return service.v2_api.error_response(error)
-    if allowed:
-        return None
-    return service.v2_api.error_response(
-        StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0)
-    )
+    return service.v2_api.unauthorized() if client is None else None
 
 
 async def _check_v3_read(

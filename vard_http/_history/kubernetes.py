@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from vard_http._api.http.service import Service
 from vard_http._history.changes import VALUE_PREVIEW_BYTES, list_changes, state_before
+from vard_http._history.old_values import ValuesWithheld
 from vard_http._history.request import HistoryQuery, HistoryUnavailable
 from vard_http._protobuf.kubernetes import describe, is_owned
 
@@ -48,6 +49,8 @@ async def render_revisions(service: Service, query: HistoryQuery) -> dict[str, A
         state = await state_before(service, query, revision + 1) if revision else None
         if revision and (state is None or state.revision != revision):
             raise HistoryUnavailable(f"This member does not have revision {revision} of the key")
+        if state and state.is_withheld:
+            raise ValuesWithheld
         values.append(state.value if state else None)
     return {"texts": await asyncio.to_thread(_render, query, values)}
 

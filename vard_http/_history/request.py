@@ -88,6 +88,8 @@ class HistoryQuery(msgspec.Struct):
     """
     hidden: bool = True
     """Includes v2's hidden keys below `key`. The member clears it unless the client is root."""
+    is_restricted: bool = False
+    """The member sets this unless the client may see all old values (old_values.py)."""
     states: bool = False
     """Requests the first and the last revision that `at` can stand for, instead of values."""
     rough: bool = False

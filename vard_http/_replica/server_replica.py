@@ -15,6 +15,7 @@ from vard_http._statemachine import (
 )
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.store import MvccStore
+from vard_http._statemachine.protection import Protection
 from vard_http._statemachine.v2 import Store
 from vard_http._statemachine.vard_sessions import ClientCache
 from vard_http._storage.history.store import SqliteKeyHistory
@@ -36,6 +37,10 @@ class ServerReplica(Replica[ServerMachine]):
             applier for applier in self.machine.appliers if isinstance(applier, V3Applier)
         )
         return applier
+
+    @cached_property
+    def protection(self) -> Protection:
+        return Protection(self.store, self.v3, self.settings.unauthenticated_api)
 
     @property
     def mvcc(self) -> MvccStore:

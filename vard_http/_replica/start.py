@@ -39,6 +39,7 @@ from vard_http._statemachine import (
     encode_change_context,
     incarnation,
 )
+from vard_http._statemachine.key_history import with_default_exclusions
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.v2_history import KeyHistoryApplier, has_changes_after
 from vard_http._storage import Durable, Identity, Storage, StorageError, exists, open_storage
@@ -122,7 +123,8 @@ def _load_opened(
     storage.history.deletion_limits = deletion_limits(config)
     limit = memory_limit_bytes(config.memory_limit_bytes)
     storage.history.max_rows = max_history_rows(config, limit)
-    storage.history.set_excluded(map(os.fsencode, config.history_exclude))
+    excluded = [os.fsencode(prefix) for prefix in config.history_exclude]
+    storage.history.set_excluded(with_default_exclusions(excluded))
     if limit:
         storage.limit_cache(limit // CACHE_DIVISOR)
     identity = storage.identity
@@ -143,6 +145,7 @@ def _load_opened(
             compacted_read_timeout=config.compacted_read_timeout / 1e9,
             download_timeout=config.download_timeout / 1e9,
             claimed_version=config.claim_version,
+            unauthenticated_api=config.unauthenticated_api,
             starts_as_standby=bool(config.standby_of),
             recovers_from_quota=config.quota_mode == "recover",
             memory_limit_bytes=limit,

@@ -180,7 +180,7 @@ class ClusterFairness:
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(load))
 
     def metrics(self) -> Iterator["Metric"]:
-        """Yields who is held back. It names no users, because /metrics needs no credentials."""
+        """Yields the addresses that are held back."""
         waiting: defaultdict[tuple[str, ...], float] = defaultdict(float)
         for client, requests in self._scheduler.held_back():
             waiting[(client.address,)] += requests

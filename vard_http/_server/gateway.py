@@ -115,6 +115,8 @@ async def serve(
         memory=memory_budget(config),
     )
     stack.callback(service.close)
+    rechecks = service.users.recheck_watches(service.v2_api.open_watches)
+    stack.callback(asyncio.ensure_future(rechecks).cancel)
     service.mount(
         *V2_ROUTES,
         *PROCESS_ROUTES,

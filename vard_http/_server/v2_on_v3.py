@@ -7,7 +7,7 @@ from vard_http._api.v2.backend import MemberBackend, OutcomeCallback
 from vard_http._api.v2_gateway.backend import GatewayBackend
 from vard_http._api.v2_gateway.protocol import Upstream
 from vard_http._api.v2_gateway.upstream import UpstreamWatcher
-from vard_http._api.v2_gateway.users import ONLY_V2_AUTH, GatewayService, has_only_v2_auth
+from vard_http._api.v2_gateway.users import GatewayService
 from vard_http._replica import ServerReplica
 from vard_http._statemachine.v2 import Command
 from vard_http._util.logger import Logger
@@ -56,9 +56,7 @@ class V2OnV3:
 
     async def start(self) -> None:
         """Starts the background tasks and waits until the mirror is up to date."""
-        if has_only_v2_auth(self._replica):
-            log.error(ONLY_V2_AUTH)
-        elif self._replica.store.auth_enabled():
+        if self._replica.store.auth_enabled():
             log.warning("with --v2-data, v3's users and its role guest apply in place of v2's")
         self._tasks.append(asyncio.ensure_future(self._upstream.run()))
         self._tasks.append(asyncio.ensure_future(self._keys.run_expiry()))

@@ -13,7 +13,6 @@ from typing import Final
 from vard_http._backup.etcd.apply_rules import OPEN_RPCS_WARNING, has_open_rpcs
 from vard_http._dial.grpc import CallFailed, Code
 from vard_http._protobuf import messages as pb
-from vard_http._standby.errors import Refused
 from vard_http._standby.local import LocalCopy
 from vard_http._standby.member_settings import MemberSettings
 from vard_http._standby.source import ALL_KEYS, SourceConnection, uses_tls
@@ -73,13 +72,7 @@ async def learn_settings(
 
 
 def compare_settings(source: SourceSettings, members: Sequence[MemberSettings]) -> list[str]:
-    """Returns warnings. Raises Refused if the takeover would admit clients without a login."""
-    open_members = [each.name for each in members if each.serves_v2]
-    if open_members and source.has_auth and source.serves_v2 is False:
-        raise Refused(
-            "anonymous clients could write through v2, which the source has off and its users do"
-            f" not protect: set --enable-v2=false on {', '.join(open_members)}"
-        )
+    """Returns warnings."""
     affected: dict[str, list[str]] = {}
     for member in members:
         for text in _differences(source, member):
@@ -102,7 +95,7 @@ def compare_settings(source: SourceSettings, members: Sequence[MemberSettings]) 
 
 
 def _differences(source: SourceSettings, own: MemberSettings) -> Iterator[str]:
-    if own.serves_v2 and not source.serves_v2:
+    if own.serves_v2 and not (source.serves_v2 or source.has_auth):
         yield "anonymous clients will be able to write through v2: set --enable-v2=false"
     if source.serves_v2 and not own.serves_v2:
         yield "the source serves v2, and its v2 clients will fail: set --enable-v2"

@@ -8,7 +8,7 @@ turned compacted rows into records, which are still read.
 A row is the stored form of one change of one v3 key (rows.py).
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, Protocol
 
 import msgspec
@@ -22,19 +22,23 @@ V2_DIRECTORY: Final = 1
 Its `key` ends with a slash, `since` is the index that created it, and `expires` is 0 without a TTL.
 """
 
-DEFAULT_EXCLUDED_PREFIXES: Final = (
-    b"/registry/secrets/",
-    b"/registry/events/",
-    b"/registry/leases/",
-    b"/registry/masterleases/",
+DEFAULT_EXCLUDED_PREFIXES: Final = tuple(
+    b"/%b/%b/" % (root, kind)
+    for root in (b"registry", b"kubernetes.io")
+    for kind in (b"secrets", b"events", b"leases", b"masterleases")
 )
-"""The default of --history-exclude: Kubernetes' Secrets, and what would displace all else."""
+"""Has Kubernetes' Secrets, and what would displace all else. OpenShift uses the second root."""
 
 PERMANENT: Final = -1
 """The `Change.expires` of a value that is known to have had no TTL."""
 
 MAX_AUTHOR_NAME_BYTES: Final = 256
 """Every change repeats its author, and no quota counts that, so a longer name is cut off."""
+
+
+def with_default_exclusions(prefixes: Collection[bytes]) -> list[bytes]:
+    """Returns what a value of --history-exclude excludes. It adds to the defaults, unless empty."""
+    return sorted({*prefixes, *DEFAULT_EXCLUDED_PREFIXES}) if prefixes else []
 
 
 def author_of(user: bytes, address: str) -> str:

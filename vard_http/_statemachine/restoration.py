@@ -63,9 +63,10 @@ class ServerRestoration:
 
     def adopt(self) -> None:
         assert self._v2_content is not None
-        self._adopt_v2(self._v2_content)
         for section in self._sections.values():
             section.adopt()
+        # v2 sends its missed events at once, and v3's accounts may decide who gets them.
+        self._adopt_v2(self._v2_content)
         for history in self._histories:
             history.resume(self._v2_content.index)
 

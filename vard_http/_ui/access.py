@@ -12,8 +12,9 @@ import msgspec
 
 from vard_http._api.common.request import CONTENT_JSON, Request, Response, message_response
 from vard_http._api.http.service import Service
-from vard_http._statemachine.v2 import StoreError, errors
-from vard_http._statemachine.v2.auth_model import GUEST, Role, allows
+from vard_http._statemachine.protection import V2Rights
+from vard_http._statemachine.v2 import StoreError
+from vard_http._statemachine.v2.auth_model import Role, allows
 
 _KEYS_ROOT: Final = b"/1"
 
@@ -70,7 +71,7 @@ async def read_access_for(
     service: Service, request: Request, key: bytes, *, recursive: bool
 ) -> ReadAccess | Response:
     """Returns the client's access to the clean path `key`, or an error response if it has none."""
-    if not service.v2_api.authorizer.accounts.enabled_uncounted:
+    if not service.v2_api.authorizer.is_required:
         return ReadAccess(unrestricted=True)
     authorizer = service.v2_api.authorizer
     credentials = request.credentials
@@ -78,27 +79,16 @@ async def read_access_for(
         user = await authorizer.authenticate(credentials)
     except StoreError as error:
         return service.v2_api.error_response(error)
-    guest = user is None and not credentials.authorization
-    names: tuple[bytes, ...] = ()
-    if guest:
-        names = (GUEST,)
-    elif user:
-        names = user.roles or ()
-    roles = tuple(role for name in names if (role := authorizer.accounts.role(name)) is not None)
-    # As in etcd, `recursive` is ignored when the guest's permissions are checked.
-    recursive = recursive and not guest
-    unrestricted = any(allows(role, key, write=False, recursive=recursive) for role in roles)
-    access = ReadAccess(unrestricted, roles)
+    if user is None and not credentials.authorization:
+        rights = authorizer.guest_rights()
+    else:
+        names = user.roles if user else None
+        rights = V2Rights(tuple(filter(None, map(authorizer.accounts.role, names or ()))))
+    unrestricted = rights.allows(key, recursive=recursive)
+    access = ReadAccess(unrestricted, rights.roles)
     if unrestricted or access.has_readable_below(key):
         return access
-    return unauthorized(service)
-
-
-def unauthorized(service: Service) -> Response:
-    """Returns v2's response to a client that lacks a permission."""
-    return service.v2_api.error_response(
-        StoreError(errors.UNAUTHORIZED, b"Insufficient credentials", 0)
-    )
+    return service.v2_api.unauthorized()
 
 
 async def account(service: Service, request: Request) -> Response:

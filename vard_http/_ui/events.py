@@ -51,6 +51,10 @@ async def events(service: Service, request: Request) -> Response:
         async with asyncio.timeout(LONG_POLL_SECONDS):
             while not batch and after + 1 >= store.history.start_index:
                 await _wait_for_event(store, store_path(key))
+                # The permissions may have changed meanwhile.
+                access = await read_access_for(service, request, key, recursive=True)
+                if isinstance(access, Response):
+                    return access
                 batch, index = _visible_events(store, store_path(key), after, access)
     node_format = requested_format(form)
     rendered = [node_format.event(event) for event in batch]

@@ -15,6 +15,7 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
+from vard_http._api.common.accounting.model import HIDDEN
 from vard_http._api.common.request import Request, Response, message_response
 from vard_http._api.http.service import Service
 from vard_http._api.v2.admin_access import require_administrator
@@ -26,7 +27,7 @@ from vard_http._monitoring.diagnosis.rules import run_checks
 from vard_http._monitoring.diagnosis.snapshot import Observation, PollResult, Sample
 from vard_http._monitoring.reports.statistics import ApiStatistics
 from vard_http._ui.access import key_of, uncached_json
-from vard_http._ui.peer_relay import PeerRelay, read_locally
+from vard_http._ui.peer_relay import METRICS_PATH, PeerRelay, read_locally
 from vard_http._ui.status import status
 from vard_http._util import clocks
 from vard_http.client import AsyncClient, ClientError
@@ -41,9 +42,6 @@ _ROUTE_TIMEOUT_SECONDS: Final = 1.5
 """Leaves time to try a member's other port before the page gives up."""
 
 _STATUS_PATH: Final = "/ui/status"
-
-_SOME_PREFIX: Final = "a prefix"
-_SOME_CLIENT: Final = "an address that only root can see"
 
 _Result = TypeVar("_Result")
 
@@ -181,8 +179,8 @@ def _without_clients(result: PollResult) -> PollResult:
     if not isinstance(result, Sample):
         return result
     metrics = result.metrics
-    filling = (replace(each, prefix=_SOME_PREFIX, client=_SOME_CLIENT) for each in metrics.filling)
-    shares = {(budget, _SOME_CLIENT): None for budget, _ in metrics.reached_shares}
+    filling = (replace(each, prefix=HIDDEN, client=HIDDEN) for each in metrics.filling)
+    shares = {(budget, HIDDEN): None for budget, _ in metrics.reached_shares}
     metrics = replace(metrics, filling=tuple(filling), reached_shares=tuple(shares))
     return replace(result, metrics=metrics)
 
@@ -218,7 +216,7 @@ class MemberRequester:
             for id, member in replica.cluster.members.items():
                 if id != replica.me and endpoint in (url.rstrip("/") for url in member.client_urls):
                     return await self._request_from(id, endpoint, method, path)
-        response = await read_locally(self._service, path)
+        response = await read_locally(self._service, path, for_member=True)
         # Clients are served between rendering the metrics and parsing them, which both take long.
         await asyncio.sleep(0)
         headers = {
@@ -228,7 +226,9 @@ class MemberRequester:
         return ClientResponse(response.status, headers, bytes(response.body))
 
     async def _request_from(self, id: int, url: str, method: str, path: str) -> ClientResponse:
-        if _prefers_peer_port(url) and (response := await _read_peer_port(self._peers, id, path)):
+        needs_root = path == METRICS_PATH and self._service.replica.protection.has_auth
+        by_peer_port = needs_root or _prefers_peer_port(url)
+        if by_peer_port and (response := await _read_peer_port(self._peers, id, path)):
             return response
         assert self._client is not None
         return await self._client.request(method, path, endpoint=url)

@@ -4,9 +4,9 @@ A member may lack a certificate that their client ports accept, but it can alway
 
     POST /vard/ui   PeerQuery as JSON  ->  the response to that path on the client port
 
-No credentials are passed on, so only paths that need none can be read. A leadership transfer is
-authorized by the member that the browser has called. The peer port may be open to clients, so the
-leader asks that member to confirm it.
+No credentials are passed on, so only paths that need none can be read. A leadership transfer, and
+what the metrics show only to root, are authorized by the member that the browser has called. The
+peer port may be open to clients, so that member is asked to confirm its query.
 """
 
 from http import HTTPStatus
@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 
 from vard_http._api.common.request import Request, Response, message_response, not_found
+from vard_http._api.http import metrics
 from vard_http._api.http.service import Service
 from vard_http._config.identity import format_id
 from vard_http._dial import http
@@ -31,9 +32,10 @@ log = Logger("ui")
 
 PATH: Final = b"/vard/ui"
 LEADER_PATH: Final = "/ui/leader"
+METRICS_PATH: Final = "/metrics"
 
 _READABLE: Final = frozenset(
-    {"/ui/status", "/ui/figures", "/debug/vars", "/metrics", "/health", "/v2/members"}
+    {"/ui/status", "/ui/figures", "/debug/vars", METRICS_PATH, "/health", "/v2/members"}
 )
 _MAX_RESPONSE_BYTES: Final = 4 << 20
 
@@ -45,7 +47,7 @@ class PeerQuery(msgspec.Struct, frozen=True):
     new_leader: int | None = None
     sender: int = 0
     nonce: str = ""
-    """These three matter only for LEADER_PATH."""
+    """With `sender`, this lets the query be confirmed."""
 
 
 RELAY: Final = PeerMethod(PATH, PeerQuery, bytes, _MAX_RESPONSE_BYTES, is_confirmed=True)
@@ -84,11 +86,15 @@ class PeerRelay:
             return await transfer_leadership(replica, query.new_leader)
         if query.path not in _READABLE:
             return not_found()
-        return await read_locally(self._service, query.path)
+        has_names = query.path == METRICS_PATH and replica.protection.has_auth
+        for_member = has_names and await replica.calls.is_confirmed_by(query.sender, body)
+        return await read_locally(self._service, query.path, for_member=for_member)
 
 
-async def read_locally(service: Service, path: str) -> Response:
-    """Returns this member's response to a GET without credentials."""
+async def read_locally(service: Service, path: str, *, for_member: bool) -> Response:
+    """Returns this member's response to a GET without credentials. A member gets all metrics."""
+    if for_member and path == METRICS_PATH:
+        return metrics.render(service, is_public=False)
     route = service.internal_routes.find(b"GET", path.encode())
     assert route is not None
     return await route.call(service, Request(b"GET", path.encode(), b"", {}, b""))

@@ -133,8 +133,8 @@ def status(service: Service, statistics: ApiStatistics) -> dict[str, object]:
             "has_keys": isinstance(root, Directory) and bool(root.children),
         },
         "store_v3": _v3_store_status(replica.v3, statistics.v3_quota_bytes),
-        "auth": service.v2_api.authorizer.accounts.enabled_uncounted,
-        "auth_v3": replica.mvcc.auth.enabled,
+        "auth": service.v2_api.authorizer.is_required,
+        "auth_v3": replica.mvcc.auth.enabled or replica.protection.v3_needs_v2_root(),
         "v2": service.v2,
     }
 

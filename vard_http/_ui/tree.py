@@ -20,7 +20,6 @@ from vard_http._ui.access import (
     key_of,
     read_access_for,
     store_path,
-    unauthorized,
     uncached_json,
 )
 from vard_http._ui.nodes import NodeFormat, requested_format
@@ -115,7 +114,7 @@ async def _subtree(
     if not access.can_see(key, directory=False) or (
         isinstance(found, Directory) and not access.unrestricted
     ):
-        return unauthorized(service)
+        return service.v2_api.unauthorized()
     entries = [top]
     for path, node in entries:  # The list grows while it is read.
         if isinstance(node, Directory):

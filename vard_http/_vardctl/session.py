@@ -167,6 +167,13 @@ class Session:
         session.tls = self.tls
         return session
 
+    def log_in(self, name: str, password: str) -> None:
+        """Replaces the credentials, and the clients that have used the earlier ones."""
+        self.close()
+        for client in ("client", "cluster", "v3"):
+            vars(self).pop(client, None)
+        self.credentials = (name, password)
+
     def close(self) -> None:
         """Closes the connections of the clients that have been used."""
         for name in ("client", "v3"):

@@ -25,7 +25,6 @@ class ErrorText(Enum):
     OVERLOADED = ("too many requests",)
 
     NO_USER = ("user name is empty",)
-    V2_NOT_SERVED = ("v2 is not served",)
     PERMISSION_DENIED = ("permission denied",)
     STALE_TOKEN = (
         "invalid auth token",

@@ -23,6 +23,8 @@ class Change(NamedTuple):
     by: str
     action: str
     value: bytes | None
+    withheld: bool = False
+    """True if the key had a value that only root may see. `value` is then None too."""
 
 
 def changes(key: str | bytes, *, before: int | None = None, api: int = 2) -> Call[list[Change]]:
@@ -85,7 +87,14 @@ def _history_call(key: str | bytes, api: int, read: Any, **more: object) -> Call
 
 def _read_changes(document: Any) -> list[Change]:
     return [
-        Change(entry["revision"], entry["at"] / 1000, entry["by"], entry["action"], _value(entry))
+        Change(
+            entry["revision"],
+            entry["at"] / 1000,
+            entry["by"],
+            entry["action"],
+            _value(entry),
+            "withheld" in entry,
+        )
         for entry in document["changes"]
     ]
 
@@ -111,4 +120,4 @@ def _read_old_key(entry: Any) -> OldKey:
 
 
 def _value(entry: Any) -> bytes | None:
-    return None if "deleted" in entry or entry["value"] is None else b64decode(entry["value"])
+    return None if entry.get("value") is None else b64decode(entry["value"])

@@ -132,6 +132,7 @@ class Settings(TypedDict, total=False):
     cors: str | Sequence[str]
     host_whitelist: str | Sequence[str]
     bcrypt_cost: int
+    unauthenticated_api: str
     listen_metrics_urls: str | Sequence[str]
     metrics: str
     warning_apply_duration: str | timedelta

@@ -35,15 +35,15 @@ pytestmark = pytest.mark.ci
 
 
 class Access(enum.Enum):
-    """States what a caller needs in order to use a route or an RPC."""
+    """States what a caller needs in order to use a route or an RPC, once either API has auth."""
 
     PUBLIC = "is open even with auth on"
-    V2_USER = "needs a valid v2 password, even while auth is off"
-    V2_RIGHTS = "with v2 auth on, needs a permission or role root of v2"
-    V3_USER = "with v3 auth on, needs a login"
-    V3_RIGHTS = "with v3 auth on, needs a permission or role root of v3"
-    V3_LOGIN = "with v3 auth on, needs a token or password, and shows what that user may read"
-    ANY_LOGIN = "needs a user of either API, unless an API that is served has auth off"
+    V2_USER = "needs a valid v2 password"
+    V2_RIGHTS = "needs a permission or role root of v2"
+    V3_USER = "needs a login to v3"
+    V3_RIGHTS = "needs a permission or role root of v3"
+    V3_LOGIN = "needs a token or password, and shows what that user may read"
+    ANY_LOGIN = "needs a user of an API that has auth on and is served"
     ADMINISTRATOR = "needs role root in each API whose auth is on"
 
 
@@ -70,18 +70,17 @@ def history_probes(target: str) -> list[Probe]:
 
 
 ROUTES = {
-    # Open in etcd, too. So is /config/local/log, although it changes the log level.
+    # Open in etcd, too.
     "/version": probes("GET", "/version", Access.PUBLIC),
     "/health": probes("GET", "/health", Access.PUBLIC),
     **{path.decode(): probes("GET", path.decode(), Access.PUBLIC) for path in PROBE_PATHS},
     "/metrics": probes("GET", "/metrics", Access.PUBLIC),
     "/debug/vars": probes("GET", "/debug/vars", Access.PUBLIC),
-    "/config/local/log": probes("PUT", "/config/local/log", Access.PUBLIC),
+    "/config/local/log": probes("PUT", "/config/local/log", Access.ADMINISTRATOR),
     "/v2/machines": probes("GET HEAD", "/v2/machines", Access.PUBLIC),
     "/v2/stats/self": probes("GET", "/v2/stats/self", Access.PUBLIC),
     "/v2/stats/leader": probes("GET", "/v2/stats/leader", Access.PUBLIC),
     "/v2/stats/store": probes("GET", "/v2/stats/store", Access.PUBLIC),
-    # As in etcd, v3 auth does not protect v2's keys and users.
     "/v2/keys": probes("GET HEAD PUT POST DELETE", "/v2/keys/k", Access.V2_RIGHTS),
     **{
         top: [
@@ -221,7 +220,7 @@ RPCS = {
     for allowed, requests in _REQUESTS.items()
     for name, request in requests.items()
 }
-"""Maps "Service/Method" to its rule and a request. As in etcd, v2 auth protects no RPC."""
+"""Maps "Service/Method" to its rule and a request."""
 
 
 def short_name(rpc: str) -> str:
@@ -267,13 +266,11 @@ def enable_v2_auth(server: Server) -> None:
         ("roles/guest", {"role": "guest"}),
         ("enable", {}),
     ):
-        assert send(server, "PUT", f"/v2/auth/{target}", json.dumps(body), "")[0] in (200, 201)
+        assert send(server, "PUT", f"/v2/auth/{target}", json.dumps(body), basic("root"))[0] < 300
 
 
 def enable_v3_auth(server: Server) -> None:
     """Enables v3 auth. `v3admin` is root in v3 only."""
-    post_v3(server, "lease/grant", ID=LEASE, TTL=3600)
-    put(server, KEY.decode(), "v", lease=LEASE)
     for user in ("root", "norole", "v3admin"):
         post_v3(server, "auth/user/add", name=user, password=user)
     for user in ("root", "v3admin"):
@@ -298,13 +295,15 @@ def server(setup: Setup) -> Iterator[Server]:
     with start_server(
         "vard", with_v2 if setup.v2_served or setup.v2_auth else without_v2
     ) as server:
+        post_v3(server, "lease/grant", ID=LEASE, TTL=3600)
+        put(server, KEY.decode(), "v", lease=LEASE)
+        if setup.v3_auth:
+            enable_v3_auth(server)
         if setup.v2_auth:
             enable_v2_auth(server)
             if not setup.v2_served:
                 server.extra_flags = without_v2
                 server.restart()
-        if setup.v3_auth:
-            enable_v3_auth(server)
         yield server
 
 
@@ -319,16 +318,18 @@ def test_every_route_and_rpc_has_an_expectation() -> None:
 
 def is_allowed(allowed: Access, setup: Setup, logged_in_to: str) -> bool:
     """Returns whether a user without roles is accepted. `logged_in_to` is "v2", "v3" or ""."""
-    has_open_v2 = setup.v2_served and not setup.v2_auth
+    is_open = not (setup.v2_auth or setup.v3_auth)
+    is_v2_user = logged_in_to == "v2" and setup.v2_auth
+    is_v3_user = logged_in_to != "" and setup.v3_auth  # Both have the same name and password.
     return {
         Access.PUBLIC: True,
-        Access.V2_USER: logged_in_to == "v2" and setup.v2_auth,
-        Access.V2_RIGHTS: not setup.v2_auth,
-        Access.V3_USER: not setup.v3_auth or logged_in_to == "v3",
-        Access.V3_RIGHTS: not setup.v3_auth,
-        Access.V3_LOGIN: not setup.v3_auth or logged_in_to != "",
-        Access.ANY_LOGIN: not setup.v3_auth or logged_in_to != "" or has_open_v2,
-        Access.ADMINISTRATOR: not setup.v2_auth and not setup.v3_auth,
+        Access.V2_USER: is_v2_user,
+        Access.V2_RIGHTS: is_open,
+        Access.V3_USER: is_open or logged_in_to == "v3",
+        Access.V3_RIGHTS: is_open,
+        Access.V3_LOGIN: is_open or is_v3_user,
+        Access.ANY_LOGIN: is_open or is_v3_user or (is_v2_user and setup.v2_served),
+        Access.ADMINISTRATOR: is_open,
     }[allowed]
 
 
@@ -402,7 +403,7 @@ def test_rpcs_reject_callers_without_permission(server: Server, setup: Setup) ->
     callers = {"": ""}
     if setup.v3_auth:
         callers["v3"] = log_in(server, "norole")
-    else:
+    elif not setup.v2_auth:
         # All RPCs are open and many would change the member, so two samples must suffice.
         rpcs = [rpc for rpc in rpcs if short_name(rpc) in ("KV/Range", "Cluster/MemberRemove")]
     mismatches = []
@@ -422,9 +423,11 @@ def test_rpcs_reject_callers_without_permission(server: Server, setup: Setup) ->
 
 
 async def test_websockets_reject_callers_without_permission(server: Server, setup: Setup) -> None:
-    if not setup.v3_auth:
-        pytest.skip("all RPCs are open without v3 auth")
-    callers = {"": (), "v3": ("Bearer", log_in(server, "norole"))}
+    if not (setup.v2_auth or setup.v3_auth):
+        pytest.skip("all RPCs are open without auth")
+    callers = {"": ()}
+    if setup.v3_auth:
+        callers["v3"] = ("Bearer", log_in(server, "norole"))
     _, _, json_paths, _, websocket_paths, *_ = await asyncio.to_thread(tables)
     assert websocket_paths
     async with aiohttp.ClientSession(f"http://127.0.0.1:{server.port}") as session:

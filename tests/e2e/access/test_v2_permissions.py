@@ -40,21 +40,20 @@ def restart(server, flag):
 def moved():
     """A member that has got --v2-data while only v2's auth was enabled."""
     with start_server("vard", ["--bcrypt-cost=4"]) as server:
-        enable_v2_auth(server, [])
         v3.put(server, f"{PREFIX}/key", "1")
+        enable_v2_auth(server, [])
         restart(server, V2_DATA)
         yield server
 
 
-def test_v2_is_not_served_until_v3_has_auth_too(moved):
-    assert "vardctl auth setup" in moved.log()
+def test_only_root_is_served_until_v3_has_auth_too(moved):
     for target in ("/v2/keys/key", "/v2/keys/key?wait=true", "/ui/v2/keys/key", "/ui/tree/"):
         assert get(moved, target).status == 401
     with moved.connect() as connection:
         assert b"vardctl auth setup" in put(connection, "key", "2").body
     assert get(moved, "/vard/backup").status == 401
     assert send(moved, "GET", "/vard/backup", headers=ROOT).status == 200
-    assert v3.get(moved, f"{PREFIX}/key") == "1"
+    assert b'"value":"1"' in send(moved, "GET", "/v2/keys/key", headers=ROOT).body
 
     result = run(moved, AS_ROOT, "auth", "setup")
     assert result.status == 0, result.err
@@ -62,18 +61,10 @@ def test_v2_is_not_served_until_v3_has_auth_too(moved):
     assert send(moved, "GET", "/v2/keys/key", headers=ROOT).status == 200
 
 
-def test_disabling_v3s_auth_says_that_it_stops_v2(moved):
-    assert run(moved, AS_ROOT, "auth", "setup").status == 0
-    assert send(moved, "GET", "/v2/keys/key", headers=ROOT).status == 200
-    assert not run(moved, AS_ROOT, "auth", "status").err
-    logged = moved.log().count("v2 is not served")
-    for command in (("disable", "--v3"), ("status", "--v3"), ("status", "--v2")):
-        result = run(moved, AS_ROOT, "auth", *command)
-        assert result.status == 0, result.err
-        assert "v2 is not served" in result.err
-    for _ in range(2):
-        assert get(moved, "/v2/keys/key").status == 401
-    assert moved.log().count("v2 is not served") == logged + 1
+def test_disabling_v3s_auth_opens_nothing(moved):
+    for command in (("setup",), ("disable", "--v3")):
+        assert run(moved, AS_ROOT, "auth", *command).status == 0
+    assert get(moved, "/v2/keys/key").status == 401
 
 
 def test_v2_is_served_to_everybody_once_its_auth_is_disabled(moved):

@@ -279,6 +279,9 @@ AUTH: list[Step] = [
     ctl("user get bob"),
     ctl("user revoke bob --roles none"),
     ctl("set /r/x 1"),
+    # Without this role, only etcdctl would give guests all keys.
+    ctl("role add guest"),
+    ctl("role grant guest --path '/*' --read"),
     ctl("--debug auth enable"),
     ctl("auth enable"),
     ctl("-u root:pw auth enable"),

@@ -76,9 +76,10 @@ def replay_through_gateway(scenario: Scenario, kind: Kind) -> list[Mismatch]:
     The gateway sees every write to that server. It therefore never needs a write of its own to
     learn the current revision, and the indexes have no gaps.
     """
+    cors = scenario.flags if scenario.name == "cors" else ()
     with (
         start_server(kind, ["--enable-v2=false", "--bcrypt-cost=4"]) as etcd,
-        Gateway([etcd.endpoint.client_url]) as gateway,
+        Gateway([etcd.endpoint.client_url], cors) as gateway,
         patch.multiple(
             upstream, SYNC_PUT_DELAY_SECONDS=TIMEOUT_SECONDS, PROBE_INTERVAL_SECONDS=0.2
         ),

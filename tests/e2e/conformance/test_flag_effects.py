@@ -41,7 +41,7 @@ TARGETS = ("/v2/keys/none", "/version", "/nope", "/v2/keys//a", "/v2/stats/self/
 # A site that is not listed is refused, and a listener on loopback serves every address. etcd does
 # neither, so those cases are left to tests/unit/_api/http/test_sites.py.
 ORIGINS = ("http://a:1", "http://b:2")
-HOSTS = ("good", "good:99", "127.0.0.1", "127.0.0.1:1", "[::1]", "[::1]:2", "x.good")
+HOSTS = ("good", "good:99", "127.0.0.1", "127.0.0.1:1", "[::1]:2", "x.good")
 
 CASES = {
     "cors": Case(

@@ -85,7 +85,7 @@ def test_any_member_finds_the_flooding_and_the_listing_client_and_names_a_dead_m
 def test_a_user_sees_only_own_requests_and_root_sees_all():
     with Server(bcrypt_cost=4, **EVERYTHING_IS_SLOW) as server:
         enable_v3_auth(server)
-        assert report(server, "traffic")["scope"] == {"v2": "all", "v3": "none"}
+        assert report(server, "traffic", user="ann")["scope"] == {"v2": "none", "v3": "own"}
         assert send(server, "POST", "/vard/traffic", user="nobody")[0] == 401
         enable_v2_auth(server)
         for user in ("ann", "root"):

@@ -492,7 +492,7 @@ OLD_VERSION = {r"^vard_(recent|nospace_cause).*\n": ""}
         ),
         ("term.elections", None, OLD_VERSION | metric("etcd_server_leader_changes_seen_total", 9)),
         ("space.alarm", "VardNoSpace", OLD_VERSION | metric("vard_nospace_alarm", 1)),
-        ("space.quota", None, OLD_VERSION | metric("vard_quota_used_bytes", 2e9)),
+        ("space.quota", None, OLD_VERSION | metric("etcd_mvcc_db_total_size_in_bytes", 2e9)),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )

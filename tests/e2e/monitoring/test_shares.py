@@ -22,6 +22,7 @@ from tests.e2e.monitoring.greedy_client import (
 from tests.harness.clients.reports import send, v3_client
 from tests.harness.paths import DOCS
 from tests.harness.waiting import wait_until
+from vard_http._api.common.accounting.model import HIDDEN
 from vard_http._listener.fairness import shares
 from vard_http._listener.fairness.shares import Budget, SharePolicy, Shares
 from vard_http._statemachine.mvcc.keys.readers import Pause
@@ -125,7 +126,8 @@ def test_no_client_can_use_up_a_budget(budget, monkeypatch):
     for name, value in case.patches.items():
         monkeypatch.setattr(f"vard_http.{name}", value)
     monkeypatch.setattr(shares, "log", mock.Mock())
-    sample = f'vard_client_share_reached{{address="{GREEDY}",budget="{budget}"}} 1'
+    shown = HIDDEN if case.prepare is enable_auth else GREEDY
+    sample = f'vard_client_share_reached{{address="{shown}",budget="{budget}"}} 1'
     with Server(**case.settings) as server:
         case.prepare(server)
         with be_greedy(server, case.greedy):

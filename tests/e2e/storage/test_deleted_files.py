@@ -53,7 +53,8 @@ def keys_of(server):
 @pytest.mark.parametrize("slip", [empty, shutil.rmtree, replace_by_copy])
 def test_the_only_member_rejects_writes_and_gives_a_backup(slip, tmp_path):
     large = "x" * 600_000
-    with start_server("vard", ["--bcrypt-cost=4", "--snapshot-count=5"]) as server:
+    flags = ["--bcrypt-cost=4", "--snapshot-count=5", "--unauthenticated-api=v2"]
+    with start_server("vard", flags) as server:
         for key in "abc":
             v3.put(server, key, large)
         v3.enable_auth(server)
@@ -74,7 +75,8 @@ def test_the_only_member_rejects_writes_and_gives_a_backup(slip, tmp_path):
         assert saved.status == 0, saved.err
     with cluster_created_by(1, "restore", tmp_path / "last.backup") as cluster:
         restored = only(cluster)
-        assert keys_of(restored) == acknowledged
+        listed = run(restored, "--user", "root:root", "--v2", "ls").out
+        assert {key.lstrip("/") for key in listed.split()} == acknowledged
         assert v3.get(restored, "a", token=v3.log_in(restored, "root")) == large
 
 

@@ -93,7 +93,7 @@ def shop() -> Iterator[tuple[Server, int]]:
 
     Yields the member and the index of ann's write.
     """
-    with start_server("vard") as server:
+    with start_server("vard", ["--unauthenticated-api=v3"]) as server:
         url = server.endpoint.client_url
         with Client(url) as client:
             client.add_role("staff", read=["/*"], write=["/*"])

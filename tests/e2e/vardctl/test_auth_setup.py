@@ -7,11 +7,10 @@ import pytest
 
 from tests.harness.clients import vardctl
 from tests.harness.clients.vardctl import run_with_environment
-from tests.harness.servers.processes import Endpoint, start_server
+from tests.harness.servers.processes import Endpoint
 from tests.harness.servers.processes import Server as Process
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http._vardctl.commands.cluster import auth_setup, auth_survey
 from vard_http._vardctl.session import locate
 from vard_http.client import v3
 from vard_http.client.v3 import maintenance
@@ -127,12 +126,26 @@ def test_taking_access_away_names_what_the_other_api_grants(api, other, command)
 
 
 @pytest.mark.parametrize(("api", "other"), [("v2", "v3"), ("v3", "v2")])
-def test_enabling_one_api_names_the_open_one(api, other):
+def test_enabling_one_api_leaves_nothing_open(api, other):
     with Server(bcrypt_cost=4) as server:
         assert run(server, f"--{api} user add root:").status == 1
         assert run(server, f"--{api} user add root:pw").status == 0
-        note = run(server, f"-u root:pw --{api} auth enable").err
-        assert f"In {other}, authentication is disabled" in note
+        assert run(server, f"--{api} auth enable").err == ""
+        for each in (api, other):
+            assert run(server, f"-u root:pw --{each} put /k v").status == 0
+            assert run(server, f"-u root:typo --{each} get /k").status != 0
+            assert run(server, f"--{each} get /k").status != 0
+        assert f"{other} admits only {api}'s root" in run(server, f"--{other} put /k v").err
+        assert run(server, f"-u root:pw --{other} auth status").out == "Authentication Disabled\n"
+
+
+@pytest.mark.parametrize(("api", "other"), [("v2", "v3"), ("v3", "v2")])
+def test_an_api_can_be_left_open_on_purpose(api, other):
+    with Server(bcrypt_cost=4, unauthenticated_api=other) as server:
+        for command in ("user add root:pw", "auth enable"):
+            assert run(server, f"--{api} {command}").status == 0
+        assert run(server, f"--{other} put /k v").status == 0
+        assert run(server, f"--{api} put /k v").status != 0
 
 
 @pytest.mark.parametrize("api", ["--v2", "--v3"])
@@ -169,58 +182,13 @@ def test_v2_is_protected_although_the_endpoint_does_not_serve_it(only_the_second
 
 
 @pytest.mark.ci
-def test_a_member_that_may_still_serve_v2_is_an_error(only_the_second_serves_v2):
+def test_v2_is_protected_on_a_member_that_was_down(only_the_second_serves_v2):
     first, second, _ = only_the_second_serves_v2
     second.kill()
     wait_until(lambda: vardctl.run(first, "put", "--v3", "k", "v").status == 0, "a leader serves")
-    result = vardctl.run(first, "-u", "root:pw", "auth", "setup")
-    assert (result.status, "not tried without a login: n2" in result.err) == (5, True)
-
-
-def test_a_member_that_is_still_open_is_an_error(monkeypatch):
-    monkeypatch.setattr(auth_setup, "_revoke_guest_access", lambda _: None)
-    monkeypatch.setattr(auth_survey, "_CATCH_UP_SECONDS", 0)
-    with Server(bcrypt_cost=4) as server:
-        result = run(server, "-u root:pw auth setup")
-        assert (result.status, "still accepts v2 requests" in result.err) == (5, True)
-
-
-@pytest.mark.parametrize(
-    ("kind", "has_v2", "state", "status"),
-    [
-        ("vard", True, "unstarted", 0),
-        ("vard", True, "running", 0),
-        ("vard", False, "unstarted", 0),
-        ("vard", False, "unreachable", 5),
-        # A learner of etcd does not show its cluster ID.
-        pytest.param("etcd", False, "running", 5, marks=pytest.mark.etcd),
-    ],
-)
-def test_a_learner_is_tried_like_any_member(kind, has_v2, state, status):
-    endpoint = Endpoint("learner")
-    flags = ["--bcrypt-cost=4", f"--enable-v2={has_v2}"]
-    with start_server(kind, flags) as first:
-        added = vardctl.run(first, "member", "add", "--learner", "learner", endpoint.peer_url)
-        assert added.status == 0
-        members = f"{first.endpoint.name}={first.endpoint.peer_url},learner={endpoint.peer_url}"
-        with Process(
-            kind,
-            endpoint,
-            initial_cluster=members,
-            initial_cluster_state="existing",
-            extra_flags=flags,
-        ) as learner:
-            if state != "unstarted":
-                learner.spawn()
-                wait_until(
-                    lambda: endpoint.client_url in vardctl.run(first, "member", "list").out,
-                    "the learner has published its URL",
-                )
-            if state == "unreachable":
-                learner.kill()
-            result = vardctl.run(first, "-u", "root:pw", "auth", "setup")
-            assert result.status == status
-            assert "not tried without a login: learner" in result.err if status else not result.err
+    assert vardctl.run(first, "-u", "root:pw", "auth", "setup").status == 0
+    second.spawn()
+    wait_until(lambda: "only v3's root" in vardctl.run(second, "get", "/k").err, "it has caught up")
 
 
 def test_a_member_that_has_not_started_leaves_the_endpoint_in_use():
@@ -263,6 +231,7 @@ def test_what_the_guest_role_allows_is_named(api):
         for each in ("--v2", "--v3"):
             for command in ("user add root:pw", "auth enable", "role add shop"):
                 assert run(server, f"-u root:pw {each} {command}").status == 0
+        assert run(server, "-u root:pw --v2 role grant guest --path /* --rw").status == 0
         result = run(server, f"-u root:pw {api} role remove shop")
         assert (result.status, "the role guest may read /*, and write /*" in result.err) == (
             0,

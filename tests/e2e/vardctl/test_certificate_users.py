@@ -164,6 +164,7 @@ def test_only_a_site_that_cors_names_may_use_a_browsers_certificate(authority, k
         for request in ("POST /v2/keys/q", "POST /v3/lease/leases", "GET /vard/backup", preflight):
             assert {status(request, headers) for headers in foreign} == {403}
             assert {status(request, headers) for headers in allowed} <= {200, 201}
-        assert status("GET /ui", {"Sec-Fetch-Site": "cross-site"}) == 200
+        link = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "document"}
+        assert status("GET /ui", link) == 200
         without_tls = {"Origin": f"http://{address}", "Sec-Fetch-Site": "cross-site"}
         assert status("POST /ui/v3/lease/leases", {**without_tls, "X-Vard-Ui": "1"}) == 403

@@ -67,7 +67,7 @@ def auth_server() -> Iterator[Server]:
     """Yields a member with auth enabled in both APIs."""
     with start_server("vard") as running:
         url = running.endpoint.client_url
-        with Client(url) as client, v3.Client(url) as v3_client:
+        with Client(url) as client, v3.Client(url, username="root", password="pw") as v3_client:
             client.add_user("root", "pw")
             client.add_user("ann", "pw")
             client.add_role("ops", read=["/app/*", "/all"], write=["/app/port"])

@@ -161,7 +161,7 @@ def test_a_queue_displaces_other_keys_until_the_advice_of_du_is_followed(tmp_pat
         assert json.loads(vardctl(server, "-o json du").out)["deleted"]["prefix"] == "/queue/"
     assert re.search(r"and reach back to .*\nMost of that is in /queue/", report)
     excluded = re.search("--history-exclude=(.*)", report)[1]
-    assert "/registry/secrets/" in excluded.split(",")
+    assert excluded == "/queue/"
     with Server(history_exclude=excluded, **settings) as server:
         keys, revision = fill_and_delete(server, ["/app/"])
         run_queue(server, 30, 50_000)

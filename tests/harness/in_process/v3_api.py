@@ -29,6 +29,8 @@ from vard_http._replica.slices import SliceScheduler
 from vard_http._statemachine.mvcc.keys.revisions import WriteInProgress
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.log.commands import KIND_V3, encode_command
+from vard_http._statemachine.protection import Protection
+from vard_http._statemachine.v2 import Store
 
 
 class FakeMember(V3Backend):
@@ -40,6 +42,7 @@ class FakeMember(V3Backend):
     def __init__(self):
         self.applier = V3Applier(MemoryRows())
         self.applier.set_work_listener(self.catch_up)
+        self.protection = Protection(Store(), self.applier)
         self._loop = asyncio.get_running_loop()
         self.shares = SharePolicy()
         self.slices = SliceScheduler(self.read_rows, time.monotonic, self.offload)

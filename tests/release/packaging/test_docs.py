@@ -78,7 +78,7 @@ def test_the_readme_writes_deletes_and_restores_a_key() -> None:
 @pytest.mark.ci
 def test_only_the_documented_endpoints_are_open_without_credentials() -> None:
     text = (DOCS / "reference/security.md").read_text()
-    listed = re.search(r"^\| (.*) \| open, as in etcd \| open, as in etcd \|$", text, re.MULTILINE)
+    listed = re.search(r"^It can read (.*)$", text, re.MULTILINE)
     assert listed is not None
     with start_server("vard") as server:
         with server.connect() as connection:

@@ -8,7 +8,16 @@ from vard_http._config.table import ETCD_SETTINGS
 
 CRITICAL = [name for name, setting in ETCD_SETTINGS.items() if setting.critical]
 SAMPLES = ("true", "false", "7", "7s", "TLS1.3", "https://10.0.0.7:7", "tcp://10.0.0.7:7", "v3:/a")
-SAMPLES += ("a=http://a:7", "existing", "revision", "exit", "gone", "on", "TLS_AES_128_GCM_SHA256")
+SAMPLES += (
+    "a=http://a:7",
+    "existing",
+    "revision",
+    "exit",
+    "gone",
+    "on",
+    "v2",
+    "TLS_AES_128_GCM_SHA256",
+)
 
 TLS_TUNING = (
     *("cipher-suites", "tls-min-version", "tls-max-version", "self-signed-cert-validity"),

@@ -35,7 +35,6 @@ CLEAN_BY_NAME = {
 }
 COMPANIONS = [
     ("initial-restore", "auto-resize", "auto-rejoin"),
-    ("initial-root-password-file", "enable-v2"),
     ("discovery-token", "discovery-endpoints"),
     ("discovery-cert", "discovery-key"),
     ("discovery-user", "discovery-password"),

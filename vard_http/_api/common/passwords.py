@@ -148,10 +148,11 @@ class PasswordChecker:
         `address` is the client's. Raises StoreError (300) if too many checks are queued for that
         address or this user.
         """
-        digest = self._digest(user, password)
-        if hmac.compare_digest(self._verified.get(user.name[:MAX_USER_NAME_BYTES], b""), digest):
+        if self.is_verified(user, password):
             callback(True)
-        elif digest in self._rejected:
+            return
+        digest = self._digest(user, password)
+        if digest in self._rejected:
             asyncio.get_running_loop().call_later(self._last_check_seconds, callback, False)
         elif digest in self._checking:
             # The same check is already queued or running, so share its result.
@@ -168,6 +169,11 @@ class PasswordChecker:
                 raise StoreError(errors.RAFT_INTERNAL, b"etcdserver: too many requests", 0)
             self._checking[digest] = [callback]
             self._start_next_check()
+
+    def is_verified(self, user: User, password: bytes) -> bool:
+        """Returns whether the cache says that `password` is the user's."""
+        verified = self._verified.get(user.name[:MAX_USER_NAME_BYTES], b"")
+        return hmac.compare_digest(verified, self._digest(user, password))
 
     async def verify(self, user: User, password: bytes, address: str = "") -> bool:
         """Awaits the result of `check`."""

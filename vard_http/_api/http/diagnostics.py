@@ -15,6 +15,7 @@ from vard_http._api.common.request import (
     message_response,
 )
 from vard_http._api.http.service import Service
+from vard_http._api.v2.admin_access import require_administrator
 from vard_http._config.claim import Claim, claim_of
 from vard_http._config.identity import format_id
 from vard_http._config.log.setup import Level, set_level
@@ -81,10 +82,21 @@ def read_level(body: bytes) -> str:
     return level.decode()
 
 
-async def debug_vars(service: Service, _: Request) -> Response:
-    """Serves GET /debug/vars, with one variable per line as in Go's expvar."""
+async def is_stranger(service: Service, request: Request) -> bool:
+    """Returns whether either API has auth, and the client of an open route is not root."""
+    if not service.replica.protection.has_auth:
+        return False
+    return await require_administrator(service.v2_api, request) is not None
+
+
+async def debug_vars(service: Service, request: Request) -> Response:
+    """Serves GET /debug/vars, with one variable per line as in Go's expvar.
+
+    With auth, only root sees the arguments, which may have prefixes and a discovery token.
+    """
+    words = sys.argv[:1] if await is_stranger(service, request) else sys.argv
     variables = {
-        "cmdline": without_secrets(sys.argv),
+        "cmdline": without_secrets(words),
         "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         "memstats": _memory_stats(),
         "raft.status": raft_status(service.replica.raft) | {"applied": service.replica.applied},

@@ -16,7 +16,9 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from vard_http import __version__
+from vard_http._api.common.accounting.model import HIDDEN
 from vard_http._api.common.request import Request, Response
+from vard_http._api.http.diagnostics import is_stranger
 from vard_http._api.http.service import Service
 from vard_http._config import Config
 from vard_http._config.identity import format_id
@@ -32,6 +34,7 @@ from vard_http.raft import NOBODY
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
+    from prometheus_client.samples import Sample
 
 Value = float | Histogram
 Labelled = Mapping[Any, Value]
@@ -53,9 +56,21 @@ _DEFINITIONS: Final = {
 _BETA_GATES: Final = ("FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer")
 """etcd labels its other feature gates as ALPHA."""
 
+_NAMING_LABELS: Final = frozenset(("prefix", "client", "address"))
+_NAMING_METRICS: Final = {
+    "vard_client_share_reached": max,
+    "vard_held_back_requests": max,
+    "vard_live_data_seconds_left": min,
+}
+
 
 async def metrics(service: Service, request: Request) -> Response:
-    """Serves /metrics, for any HTTP method."""
+    """Serves /metrics, for any HTTP method. With auth, it names keys and clients only to root."""
+    is_public = await is_stranger(service, request)
+    return render(service, request.headers.get(b"accept-encoding", b""), is_public=is_public)
+
+
+def render(service: Service, accepted_codings: bytes = b"", *, is_public: bool) -> Response:
     replica = service.replica
     parts = [
         _store_metrics(replica.store),
@@ -68,7 +83,21 @@ async def metrics(service: Service, request: Request) -> Response:
     families = chain(
         *parts, vard_metrics(replica), *(source() for source in service.metric_sources)
     )
-    return exposition(families, request.headers.get(b"accept-encoding", b""))
+    return exposition(map(_without_names, families) if is_public else families, accepted_codings)
+
+
+def _without_names(metric: Metric) -> Metric:
+    """Replaces the labels that name keys or clients. Of equal samples, the most urgent remains."""
+    if (most_urgent := _NAMING_METRICS.get(metric.name)) is None:
+        return metric
+    merged: dict[tuple[str, ...], Sample] = {}
+    for sample in metric.samples:
+        labels = sample.labels | dict.fromkeys(sample.labels.keys() & _NAMING_LABELS, HIDDEN)
+        other = merged.get(tuple(labels.values()), sample)
+        value = most_urgent(sample.value, other.value)
+        merged[tuple(labels.values())] = sample._replace(labels=labels, value=value)
+    metric.samples = list(merged.values())
+    return metric
 
 
 def exposition(families: Iterable[Metric], accepted_codings: bytes) -> Response:

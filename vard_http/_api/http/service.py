@@ -10,17 +10,17 @@ from vard_http._api.common.accounting.recorder import Accounting
 from vard_http._api.common.request import Request, Response
 from vard_http._api.common.route_table import Route, RouteTable
 from vard_http._api.http.sites import SitePolicy
+from vard_http._api.v2.authorizer import KeysAuthorizer, TokenResolver
 from vard_http._api.v2.backend import Backend
 from vard_http._api.v2.execution import ClientLimits
 from vard_http._api.v2.keys import PREFIX as KEYS_PREFIX
 from vard_http._api.v2.keys_handler import keys
-from vard_http._api.v2.service import TokenResolver, V2Service
+from vard_http._api.v2.service import V2Service
 from vard_http._listener import DateClock, MemoryBudget
 from vard_http._listener.fairness.scheduler import FairScheduler
 from vard_http._listener.fairness.shares import ScanLock
 from vard_http._listener.handler import TIMED_OUT
 from vard_http._replica import ServerReplica
-from vard_http._statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http._statemachine.mvcc.bulk_writes import BulkWrite, Fit
 
 if TYPE_CHECKING:
@@ -50,6 +50,7 @@ class Service:
         memory: MemoryBudget | None = None,
         accounting: Accounting | None = None,
         caller_of_token: TokenResolver = lambda *_: ("", 0),
+        make_authorizer: Callable[..., KeysAuthorizer] = KeysAuthorizer,
         make_v2_api: Callable[..., V2Service] = V2Service,
     ) -> None:
         """Sets up what the endpoints on `backend` share.
@@ -63,8 +64,10 @@ class Service:
         self.accounting = accounting or Accounting()
         self.memory = memory or MemoryBudget()
         self.fairness = FairScheduler()
+        protection = None if replica is None else replica.protection
+        authorizer = make_authorizer(backend.accounts, protection, caller_of_token)
         self.v2_api = make_v2_api(
-            backend, limits, self.accounting, self.memory, caller_of_token, lambda: self.v3_access
+            backend, limits, self.accounting, self.memory, authorizer, protection
         )
         """It exists even if `v2` is false, because its users also guard other endpoints."""
         self._replica = replica
@@ -94,11 +97,6 @@ class Service:
         """Returns this member. It must not be used on a gateway."""
         assert self._replica is not None
         return self._replica
-
-    @property
-    def v3_access(self) -> AuthStore | None:
-        """Returns the users and roles of this member's v3 store, or None on a gateway."""
-        return None if self._replica is None else self._replica.mvcc.auth
 
     def mount(self, *routes: Route) -> None:
         """Adds routes. All must precede the first request, because the servers cache them."""

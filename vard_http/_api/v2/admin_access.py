@@ -5,14 +5,15 @@ administrator needs the root role in each API that has auth enabled, even if tha
 Each function returns the response that rejects a request, or None if it is allowed.
 """
 
+from functools import partial
 from typing import Final
 
-from vard_http._api.common.basic_auth import parse_basic_auth
-from vard_http._api.common.passwords import NO_HASH, as_v3_user
+from msgspec.structs import replace
+
 from vard_http._api.common.request import Request, Response, message_response
 from vard_http._api.v2.service import V2Service
+from vard_http._replica import await_callback
 from vard_http._statemachine.mvcc.auth.auth_store import ROOT, AuthStore
-from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http._statemachine.v2 import StoreError
 
 TOKEN_HEADER: Final = b"grpc-metadata-token"
@@ -24,18 +25,22 @@ async def require_administrator(
 ) -> Response | None:
     """Rejects a caller that is not root in each API that has auth enabled.
 
-    With `even_with_auth_off`, root is also required in an API that merely has users.
+    With `even_with_auth_off`, if neither has, root is required in an API that merely has users.
     """
     accounts = service.authorizer.accounts
     v3_auth = service.v3_access
-    v2 = accounts.enabled or (even_with_auth_off and accounts.has_users)
-    v3 = v3_auth is not None and (v3_auth.enabled or (even_with_auth_off and bool(v3_auth.users)))
+    v2 = accounts.enabled
+    v3 = v3_auth is not None and v3_auth.enabled
+    if even_with_auth_off and not (v2 or v3):
+        v2 = accounts.has_users
+        v3 = v3_auth is not None and bool(v3_auth.users)
     return await _check_root(service, request, v2=v2, v3=v3_auth if v3 else None)
 
 
 async def require_v2_root(service: V2Service, request: Request) -> Response | None:
     """Rejects a caller that may not manage v2's users and roles."""
-    return await _check_root(service, request, v2=service.authorizer.accounts.enabled, v3=None)
+    v3 = service.v3_access if service.authorizer.needs_v3_root() else None
+    return await _check_root(service, request, v2=service.authorizer.accounts.enabled, v3=v3)
 
 
 async def _check_root(
@@ -49,33 +54,16 @@ async def _check_root(
             allowed = user is not None and ROOT in user.roles
     except StoreError:  # Too many password checks are queued.
         return message_response(500, "Internal Server Error")
-    return None if allowed else message_response(401, "Insufficient credentials")
+    return None if allowed else message_response(401, service.authorizer.denial)
 
 
 async def v3_caller(
     service: V2Service, request: Request, v3_auth: AuthStore, *, for_keys: bool = False
 ) -> str:
-    """Returns the v3 user that a token, password or client certificate identifies, or "".
-
-    With `for_keys`, as for a Range, a JWT from before a change of users or roles is invalid.
-    """
-    credential = request.headers.get(TOKEN_HEADER) or request.credentials.authorization
-    if not credential:
-        return _text(request.peer_names[0]) if request.peer_names else ""
-    if (basic := parse_basic_auth(credential)) is None:
-        token = _text(credential.removeprefix(b"Bearer "))
-        try:
-            owner, revision = service.caller_of_token(v3_auth, token)
-        except StatusError:
-            return ""
-        return "" if for_keys and revision != v3_auth.revision else owner
-    name, password = basic
-    user = v3_auth.users.get(_text(name))
-    # Check an unknown user too, so that timing does not reveal which users exist.
-    candidate = as_v3_user(name, NO_HASH if user is None else user.password)
-    is_valid = await service.authorizer.passwords.verify(candidate, password, request.address)
-    return _text(name) if is_valid else ""
-
-
-def _text(raw: bytes) -> str:
-    return raw.decode("utf-8", "surrogateescape")
+    """Awaits `KeysAuthorizer.identify_v3_user`, preferring a token in its own header."""
+    credentials = request.credentials
+    if token := request.headers.get(TOKEN_HEADER):
+        credentials = replace(credentials, authorization=token)
+    identify = partial(service.authorizer.identify_v3_user, v3_auth, credentials, for_keys=for_keys)
+    name: str = await await_callback(identify)
+    return name

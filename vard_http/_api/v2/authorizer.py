@@ -1,25 +1,61 @@
 """Authenticates v2 clients and checks key permissions (v2 contract 14.1, 14.5)."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import partial
+from typing import Final, Protocol
 
 from vard_http._api.common.basic_auth import parse_basic_auth
-from vard_http._api.common.passwords import NO_HASH, PasswordChecker
+from vard_http._api.common.passwords import NO_HASH, PasswordChecker, as_v3_user
 from vard_http._api.common.request import Credentials
 from vard_http._replica import await_callback
-from vard_http._statemachine.key_history import author_of
+from vard_http._statemachine.mvcc.auth.auth_store import AuthStore
+from vard_http._statemachine.mvcc.errors import StatusError
+from vard_http._statemachine.protection import Identity, Protection, V2Rights
 from vard_http._statemachine.v2.auth_model import GUEST, ROOT, User, allows
 from vard_http._statemachine.v2.auth_store import Accounts
 
-DecisionCallback = Callable[[bool], None]
+DecisionCallback = Callable[[Identity | None], None]
+"""Receives the client if it is allowed, and otherwise None."""
+
+TokenResolver = Callable[[AuthStore, str], tuple[str, int]]
+"""Returns the user of a v3 token and the auth revision for which it holds. Raises StatusError."""
+
+_INSUFFICIENT: Final = "Insufficient credentials"
+_ONLY_V3_ROOT: Final = (
+    f"{_INSUFFICIENT}: only v3 has authentication, so v2 admits only v3's root. Log in as that, or"
+    " give v2 its own users with `vardctl auth setup`, or set --unauthenticated-api=v2"
+)
+
+
+class WatchRights(Protocol):
+    def may_watch(self, key: bytes, *, recursive: bool) -> bool: ...
 
 
 class KeysAuthorizer:
-    """Checks requests against the users and roles in the store. It is used once auth is enabled."""
+    """Checks requests against the users and roles in the store, once auth is required."""
 
-    def __init__(self, accounts: Accounts) -> None:
+    def __init__(
+        self,
+        accounts: Accounts,
+        protection: Protection | None = None,
+        caller_of_token: TokenResolver = lambda *_: ("", 0),
+    ) -> None:
+        """`protection` is None if no v3 root can stand in for `accounts`, as in a gateway."""
         self.accounts = accounts
         self.passwords = PasswordChecker()
+        self._protection = protection
+        self._caller_of_token = caller_of_token
+        self.needs_v3_root = protection.v2_needs_v3_root if protection else lambda: False
+
+    @property
+    def is_required(self) -> bool:
+        """Returns whether clients have to be authorized. It counts no get in the statistics."""
+        return self.accounts.enabled_uncounted or self.needs_v3_root()
+
+    @property
+    def denial(self) -> str:
+        """Returns what a client is told that lacks a permission."""
+        return _ONLY_V3_ROOT if self.needs_v3_root() else _INSUFFICIENT
 
     def authorize(
         self,
@@ -39,30 +75,43 @@ class KeysAuthorizer:
         def decide(user: User | None) -> None:
             role_names = user.roles if user is not None else None
             roles = filter(None, map(self.accounts.role, role_names or ()))
-            on_decision(any(allows(role, key, write=write, recursive=recursive) for role in roles))
+            if user and any(allows(role, key, write=write, recursive=recursive) for role in roles):
+                on_decision(Identity(user.name, "", credentials.peer_names))
+            else:
+                on_decision(None)
 
-        if credentials.authorization:
+        if self.needs_v3_root():
+            self._identify_v3_root(credentials, on_decision)
+        elif credentials.authorization:
             self._check_password(credentials, decide)
-        elif (user := self._user_of_certificate(credentials)) is not None:
+        elif (user := self.accounts.first_user(credentials.peer_names)) is not None:
             decide(user)
         else:
-            # As in etcd, `recursive` is ignored for the guest role.
-            guest = self.accounts.role(GUEST)
-            on_decision(guest is not None and allows(guest, key, write=write, recursive=False))
+            is_allowed = self.guest_rights().allows(key, write=write)
+            on_decision(Identity(b"", "", credentials.peer_names) if is_allowed else None)
 
-    def author(self, credentials: Credentials) -> str:
-        """Names the client of an authorized request for the history: USER@ADDRESS, or ADDRESS."""
-        return author_of(self.user_name(credentials), credentials.address)
+    def guest_rights(self) -> V2Rights:
+        """Returns what a client without credentials may do, if authorization is required."""
+        guest = None if self.needs_v3_root() else self.accounts.role(GUEST)
+        return V2Rights((guest,) if guest else (), is_guest=True)
+
+    def watch_rights(self, client: Hashable) -> WatchRights:
+        """Returns the current rights of a client that has a watch. It checks no password."""
+        assert self._protection is not None
+        assert isinstance(client, Identity)
+        return self._protection.v2_rights(client)
 
     def user_name(self, credentials: Credentials) -> bytes:
         """Returns the user of an authorized request, or an empty name. It checks no password."""
         has_identity = credentials.authorization or credentials.peer_names
-        if not (has_identity and self.accounts.enabled_uncounted):
+        if not (has_identity and self.is_required):
             return b""
         if credentials.authorization:
             basic = parse_basic_auth(credentials.authorization)
             return basic[0] if basic else b""
-        user = self._user_of_certificate(credentials)
+        if self.needs_v3_root():
+            return credentials.peer_names[0]
+        user = self.accounts.first_user(credentials.peer_names)
         return b"" if user is None else user.name
 
     async def is_root(self, credentials: Credentials) -> bool:
@@ -72,8 +121,11 @@ class KeysAuthorizer:
 
     async def authenticate(self, credentials: Credentials) -> User | None:
         """Returns the authenticated user, or None. Raises StoreError (300) when overloaded."""
+        if self.needs_v3_root():
+            root = await await_callback(partial(self._identify_v3_root, credentials))
+            return None if root is None else User(root.name, b"", (ROOT,))
         if not credentials.authorization:
-            return self._user_of_certificate(credentials)
+            return self.accounts.first_user(credentials.peer_names)
         user: User | None = await await_callback(partial(self._check_password, credentials))
         return user
 
@@ -97,6 +149,47 @@ class KeysAuthorizer:
             credentials.address,
         )
 
-    def _user_of_certificate(self, credentials: Credentials) -> User | None:
-        """Returns the first user that a common name in the certificate chain names, or None."""
-        return next(filter(None, map(self.accounts.user, credentials.peer_names)), None)
+    def _identify_v3_root(self, credentials: Credentials, callback: DecisionCallback) -> None:
+        protection = self._protection
+        assert protection is not None
+
+        def identified(name: str) -> None:
+            identity = Identity(v3_user=name)
+            callback(identity if protection.is_v3_root(identity) else None)
+
+        self.identify_v3_user(protection.v3_accounts, credentials, identified, for_keys=True)
+
+    def identify_v3_user(
+        self,
+        v3_accounts: AuthStore,
+        credentials: Credentials,
+        callback: Callable[[str], None],
+        *,
+        for_keys: bool,
+    ) -> None:
+        """Calls `callback` with the v3 user of a token, password or client certificate, or with "".
+
+        With `for_keys`, as for a Range, a JWT from before a change of users or roles is invalid.
+        """
+        if not credentials.authorization:
+            callback(Identity(certificate_names=credentials.peer_names).v3_name)
+        elif basic := parse_basic_auth(credentials.authorization):
+            name, password = basic
+            user = v3_accounts.users.get(_text(name))
+            self.passwords.check(
+                as_v3_user(name, NO_HASH if user is None else user.password),
+                password,
+                lambda is_valid: callback(_text(name) if is_valid else ""),
+                credentials.address,
+            )
+        else:
+            token = _text(credentials.authorization.removeprefix(b"Bearer "))
+            try:
+                owner, revision = self._caller_of_token(v3_accounts, token)
+            except StatusError:
+                owner, revision = "", 0
+            callback("" if for_keys and revision != v3_accounts.revision else owner)
+
+
+def _text(raw: bytes) -> str:
+    return raw.decode("utf-8", "surrogateescape")

@@ -28,6 +28,8 @@ from vard_http._replica import (
     ReplicaError,
     await_callback,
 )
+from vard_http._statemachine.key_history import author_of
+from vard_http._statemachine.protection import Identity
 from vard_http._statemachine.v2 import Event, Listing, StoreError, errors
 from vard_http._util import clocks
 
@@ -40,7 +42,6 @@ RENDER_SLICE_SECONDS: Final = 0.001
 _POSITION_HEADERS: Final = b"X-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n"
 _TOO_MANY_WATCHERS: Final = b"etcdserver: too many watchers"
 _TIMED_OUT: Final = b"etcdserver: request timed out"
-_UNAUTHORIZED: Final = b"Insufficient credentials"
 
 
 class ClientLimits(msgspec.Struct, frozen=True):
@@ -58,10 +59,16 @@ class _AwaitingCaller:
 class KeysService:
     """Serves /v2/keys on a `Backend`, and counts the requests for /metrics."""
 
-    def __init__(self, backend: Backend, limits: ClientLimits, accounting: Accounting) -> None:
+    def __init__(
+        self,
+        backend: Backend,
+        limits: ClientLimits,
+        accounting: Accounting,
+        authorizer: KeysAuthorizer,
+    ) -> None:
         self.backend = backend
         self.limits = limits
-        self.authorizer = KeysAuthorizer(backend.accounts)
+        self.authorizer = authorizer
         self.accounting = accounting
         self.meter = KeysMeter(accounting, self.authorizer)
         self.received = defaultdict[bytes, int](int)
@@ -103,7 +110,7 @@ class KeysService:
             operation = keys_request.read or parse_operation(
                 keys_request, body, clocks.time_ns(), self.limits.form_bytes
             )
-            if self.backend.accounts.is_enabled():
+            if self.backend.accounts.is_enabled() or self.authorizer.needs_v3_root():
                 self._authorize_and_execute(keys_request, operation, credentials, request, watch)
             else:
                 self._execute(keys_request.method, operation, credentials.address, request, watch)
@@ -118,15 +125,17 @@ class KeysService:
         request: MeteredRequest,
         watch: StartWatch,
     ) -> None:
-        def on_decision(allowed: bool) -> None:
-            if allowed:
-                request.authorized_at = clocks.monotonic()
-                author = self.authorizer.author(credentials) if type(operation) is Write else ""
-                self._execute(keys_request.method, operation, author, request, watch)
+        def on_decision(client: Identity | None) -> None:
+            if client is None:
+                request.respond(self.unauthorized())
+                return
+            request.authorized_at = clocks.monotonic()
+            if type(operation) is Watch:
+                self._execute(keys_request.method, operation.of(client), "", request, watch)
             else:
-                request.respond(
-                    self.error_response(StoreError(errors.UNAUTHORIZED, _UNAUTHORIZED, 0))
-                )
+                is_write = type(operation) is Write
+                author = author_of(client.name, credentials.address) if is_write else ""
+                self._execute(keys_request.method, operation, author, request, watch)
 
         key = keys_request.path.removeprefix(keyspace.PREFIX)
         recursive = operation.recursive
@@ -262,6 +271,11 @@ class KeysService:
         """Returns the response to a rejected watch. Watches are counted only when they fail."""
         self.failed[b"GET", error.status] += 1
         return self.error_response(error)
+
+    def unauthorized(self) -> Response:
+        """Returns the response to a client that lacks a permission."""
+        cause = self.authorizer.denial.encode()
+        return self.error_response(StoreError(errors.UNAUTHORIZED, cause, 0))
 
     def too_many_watchers(self) -> Response:
         return self.watch_error_response(StoreError(errors.RAFT_INTERNAL, _TOO_MANY_WATCHERS, 0))

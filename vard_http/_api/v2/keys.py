@@ -1,6 +1,7 @@
 """Translates a /v2/keys request into a Get, Watch or Write (v2 contract 4, 5.1)."""
 
 import contextlib
+from collections.abc import Hashable
 from typing import Final, final
 
 import msgspec
@@ -40,6 +41,11 @@ class Watch(msgspec.Struct, frozen=True):
     recursive: bool
     stream: bool
     since: int
+    client: Hashable = None
+    """Stands for the user who was authorized, if that was required."""
+
+    def of(self, client: Hashable) -> "Watch":
+        return msgspec.structs.replace(self, client=client)
 
 
 @final

@@ -6,16 +6,20 @@ calls `V2Service.handle_keys` and `start_watch` itself.
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Hashable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, Protocol
 
 from vard_http._api.common.request import Credentials, Request, Response
+from vard_http._api.v2.authorizer import WatchRights
 from vard_http._api.v2.keys import Watch
 from vard_http._api.v2.service import V2Service
+from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._listener.memory import LARGE_CALL_BYTES, MemoryBudget, Reservation
+from vard_http._statemachine.protection import Identity
 from vard_http._statemachine.v2 import Event, StoreError
+from vard_http._statemachine.v2.watch import Watcher
 
 MAX_BACKLOG_EVENTS: Final = 100
 """As in etcd, this many events may be buffered for a watcher that does not read."""
@@ -84,6 +88,11 @@ def start_watch(
 ) -> None:
     """Registers a v2 watcher and starts the response that carries its events."""
     service.meter.count_watch(watch.path, credentials, recursive=watch.recursive)
+    client = watch.client or Identity(certificate_names=credentials.peer_names)
+    if not _is_allowed(watch, service.open_watches.rights_of(client)):
+        # The permissions have changed since the request was authorized.
+        writer.respond(service.unauthorized())
+        return
     stream = EventStream(writer, watch.stream, credentials)
     try:
         watcher = service.backend.watch(
@@ -99,15 +108,37 @@ def start_watch(
         return
     if watcher.hub is not None:  # Otherwise an event from the history has ended the watch.
         watcher.owner = stream
-        if service.limits.watchers:
-            if not service.watch_shares.take(credentials.address):
-                watcher.cancel()
-                writer.respond(service.too_many_watchers())
-                return
-            watcher.on_removed = partial(service.watch_shares.give_back, credentials.address)
+        if service.limits.watchers and not service.watch_shares.take(credentials.address):
+            watcher.cancel()
+            writer.respond(service.too_many_watchers())
+            return
+        check = partial(_end_unless_allowed, watch, watcher, writer)
+        service.open_watches.add(client, check)
+        watcher.on_removed = partial(_forget, service, client, check, credentials.address)
     writer.on_disconnect = watcher.cancel
     writer.begin(service.success_headers(service.backend.store.index))
     stream.begin()
+
+
+def _is_allowed(watch: Watch, rights: WatchRights) -> bool:
+    return rights.may_watch(watch.path.removeprefix(KEYS_PREFIX), recursive=watch.recursive)
+
+
+def _end_unless_allowed(
+    watch: Watch, watcher: Watcher, writer: WatchWriter, rights: WatchRights
+) -> None:
+    """Ends a watch without an event. Its client then asks again, and learns the cause."""
+    if not _is_allowed(watch, rights):
+        watcher.cancel()
+        writer.end()
+
+
+def _forget(
+    service: V2Service, client: Hashable, check: Callable[[WatchRights], None], address: str
+) -> None:
+    service.open_watches.remove(client, check)
+    if service.limits.watchers:
+        service.watch_shares.give_back(address)
 
 
 @dataclass(slots=True, eq=False)

@@ -1,17 +1,15 @@
 """What the handlers of the v2 API share."""
 
-from collections.abc import Callable
-
 from vard_http._api.common.accounting.recorder import Accounting
+from vard_http._api.common.open_watches import OpenWatches
 from vard_http._api.v2.administration import AuthAdministration
+from vard_http._api.v2.authorizer import KeysAuthorizer
 from vard_http._api.v2.backend import Backend
 from vard_http._api.v2.execution import ClientLimits, KeysService
 from vard_http._listener import MemoryBudget
 from vard_http._listener.fairness.shares import Budget, Shares
 from vard_http._statemachine.mvcc.auth.auth_store import AuthStore
-
-TokenResolver = Callable[[AuthStore, str], tuple[str, int]]
-"""Returns the user of a v3 token and the auth revision for which it holds. Raises StatusError."""
+from vard_http._statemachine.protection import Protection
 
 
 class V2Service(KeysService):
@@ -23,19 +21,20 @@ class V2Service(KeysService):
         limits: ClientLimits,
         accounting: Accounting,
         memory: MemoryBudget,
-        caller_of_token: TokenResolver,
-        get_v3_access: Callable[[], AuthStore | None] = lambda: None,
+        authorizer: KeysAuthorizer,
+        protection: Protection | None,
     ) -> None:
-        super().__init__(backend, limits, accounting)
+        """`protection` is None in a gateway, which has no accounts of its own."""
+        super().__init__(backend, limits, accounting, authorizer)
         self.store = backend.store
         self.memory = memory
         self.watch_shares = Shares(Budget.V2_WATCHES, limits.watchers, memory.shares)
-        self.authorizer.passwords.shares = memory.shares
-        self.caller_of_token = caller_of_token
-        self._get_v3_access = get_v3_access
-        self.administration = AuthAdministration(
-            backend, backend.accounts, self.authorizer.passwords
-        )
+        authorizer.passwords.shares = memory.shares
+        self._protection = protection
+        self.open_watches = OpenWatches(authorizer.watch_rights)
+        if protection is not None:
+            protection.observe(self.open_watches.recheck)
+        self.administration = AuthAdministration(backend, backend.accounts, authorizer.passwords)
 
     @property
     def v3_access(self) -> AuthStore | None:
@@ -43,4 +42,4 @@ class V2Service(KeysService):
 
         Membership changes need their root too.
         """
-        return self._get_v3_access()
+        return None if self._protection is None else self._protection.v3_accounts

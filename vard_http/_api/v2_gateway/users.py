@@ -4,12 +4,12 @@ A name and password are verified by the upstream once. The resulting token is ca
 password is not. A client without credentials gets the role `guest`, if that exists.
 
 A member with `--v2-data` may still have auth enabled in its separate v2 store. While v3 has none,
-it serves no v2 keys, because everybody would get them.
+it admits only the root of that store.
 """
 
 import asyncio
 from base64 import b64decode
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -17,6 +17,7 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from vard_http._api.common import basic_auth
+from vard_http._api.common.open_watches import OpenWatches
 from vard_http._api.common.passwords import put_bounded
 from vard_http._api.common.request import (
     Credentials,
@@ -29,18 +30,25 @@ from vard_http._api.common.request import (
 from vard_http._api.common.route_table import ANY_METHOD, Route
 from vard_http._api.http.service import Service, on_v2
 from vard_http._api.v2 import auth as endpoints
-from vard_http._api.v2.authorizer import KeysAuthorizer
+from vard_http._api.v2.authorizer import KeysAuthorizer, TokenResolver, WatchRights
 from vard_http._api.v2.backend import Backend
 from vard_http._api.v2.execution import StartWatch
 from vard_http._api.v2.keys import KeysRequest, Operation, Watch
 from vard_http._api.v2.metering import MeteredRequest
 from vard_http._api.v2.service import V2Service
-from vard_http._api.v2_gateway.backend import GatewayBackend, to_v2_error, unauthorized_error
-from vard_http._api.v2_gateway.layout import subtree_end
-from vard_http._api.v2_gateway.upstream import UpstreamWatcher
+from vard_http._api.v2_gateway.backend import GatewayBackend, to_v2_error
+from vard_http._api.v2_gateway.layout import KEYS_ROOT, subtree_end
 from vard_http._protobuf import administration as pb
 from vard_http._replica import ServerReplica
+from vard_http._statemachine.key_history import author_of
 from vard_http._statemachine.mvcc.auth.permissions import RangeSet, UserPermissions
+from vard_http._statemachine.protection import (
+    ALL_V2_KEYS,
+    ALL_V3_KEYS,
+    NO_V2_KEYS,
+    Identity,
+    Protection,
+)
 from vard_http._statemachine.v2 import (
     Store,
     StoreError,
@@ -50,12 +58,9 @@ from vard_http._statemachine.v2 import (
     errors,
 )
 from vard_http._util import clocks
-from vard_http._util.logger import Logger
 from vard_http._util.randomness import secure_rng
 from vard_http.client import ClientError
-from vard_http.client.v3.messages import INVALID_ARGUMENT, Refused
-
-log = Logger("gateway")
+from vard_http.client.v3.messages import AUTH_NOT_ENABLED, INVALID_ARGUMENT, Refused
 
 IDENTITY_CACHE_SECONDS: Final = 5.0
 """A user's cached permissions may be this old."""
@@ -64,16 +69,11 @@ IDENTITY_CACHE_ENTRIES: Final = 4096
 """Limits the cached identities, including the entries for wrong passwords."""
 
 
-ONLY_V2_AUTH: Final = (
-    "v2 is not served: its auth is enabled, but with --v2-data only v3's users apply, and v3's auth"
-    " is disabled. Enable that with `vardctl auth setup`, or start all members with --v2-data=own"
-    " and disable v2's auth before you return to this setting"
+_ONLY_V2_ROOT: Final = (
+    "Insufficient credentials: with --v2-data, v3's users apply. v3 has no authentication, so only"
+    " v2's root is admitted. Log in as that, or run `vardctl auth setup`"
 )
-
-
-def has_only_v2_auth(replica: ServerReplica) -> bool:
-    """Returns whether auth is enabled in a member's separate v2 store, but not in v3."""
-    return not replica.mvcc.auth.enabled and replica.store.auth_enabled()
+_ROOT_ROLES: Final = (auth_model.ROOT.decode(),)
 
 
 class UpstreamIdentity(NamedTuple):
@@ -89,33 +89,53 @@ class UpstreamIdentity(NamedTuple):
     """A client without a password has no token; the gateway then calls in its own name."""
 
 
+class _UpstreamRights(NamedTuple):
+    keys: GatewayBackend
+    permissions: UserPermissions
+
+    def may_watch(self, key: bytes, *, recursive: bool) -> bool:
+        try:
+            restricted = self.keys.restricted_to(self.permissions)
+            restricted.check_access(KEYS_ROOT + key, recursive=recursive)
+        except StoreError:
+            return False
+        return True
+
+
 class UpstreamAuthorizer(KeysAuthorizer):
     """Looks up clients among the upstream's users. `replica` is the member, if there is one."""
 
     def __init__(
         self,
-        upstream: UpstreamWatcher,
+        keys: GatewayBackend,
+        replica: ServerReplica | None,
         accounts: auth_store.Accounts,
-        replica: ServerReplica | None = None,
+        _: Protection | None,
+        caller_of_token: TokenResolver,
     ) -> None:
-        super().__init__(accounts)
+        super().__init__(accounts, None, caller_of_token)
+        self._keys = keys
         self._replica = replica
         self._former = KeysAuthorizer(auth_store.Accounts(replica.store)) if replica else None
         """Knows the users of the separate v2 store."""
-        self._upstream = upstream
+        self._upstream = keys.upstream
         self._digest_key = secure_rng.randbytes(32)
         self._cache: dict[bytes, tuple[float, asyncio.Future[UpstreamIdentity | None]]] = {}
         """Maps a keyed digest of the credentials to an expiry time and the lookup's future."""
 
     @property
-    def refuses_service(self) -> bool:
-        return self._replica is not None and has_only_v2_auth(self._replica)
+    def _has_only_v2_auth(self) -> bool:
+        if self._replica is None:
+            return False
+        protection = self._replica.protection
+        return protection.v2_accounts.enabled and not protection.v3_accounts.enabled
+
+    @property
+    def denial(self) -> str:
+        return _ONLY_V2_ROOT if self._has_only_v2_auth else super().denial
 
     async def authenticate(self, credentials: Credentials) -> auth_model.User | None:
         """Returns the client as a v2 user, or None for a guest or a wrong password."""
-        if self._former is not None and self.refuses_service:
-            # Backups and membership changes remain possible, and reserved for v2's root.
-            return await self._former.authenticate(credentials)
         try:
             identity = await self.identify(credentials)
         except ClientError as error:
@@ -130,6 +150,11 @@ class UpstreamAuthorizer(KeysAuthorizer):
         The result is None for a wrong password, and for an anonymous client if there is no guest
         role.
         """
+        if self._former is not None and self._has_only_v2_auth:
+            user = await self._former.authenticate(credentials)
+            if user is None or auth_model.ROOT not in (user.roles or ()):
+                return None
+            return UpstreamIdentity(user.name, _ROOT_ROLES, None)
         digest = self._digest_of(credentials)
         now = clocks.monotonic()
         until, lookup = self._cache.get(digest, (0.0, None))
@@ -144,6 +169,46 @@ class UpstreamAuthorizer(KeysAuthorizer):
         except ClientError:
             self._cache.pop(digest, None)
             raise
+
+    def watching_client(self, identity: UpstreamIdentity, credentials: Credentials) -> Hashable:
+        """Returns what `watch_rights` or `recheck_watches` needs to know of a watch's client."""
+        if self._replica is None:
+            return Credentials(credentials.authorization, credentials.peer_names)
+        if self._has_only_v2_auth:
+            return Identity(v2_user=identity.name)
+        return Identity(v3_user=identity.name.decode("utf-8", "surrogateescape"))
+
+    def watch_rights(self, client: Hashable) -> WatchRights:
+        """Returns a client's rights on a member. A gateway learns them in `recheck_watches`."""
+        if self._replica is None:
+            return ALL_V2_KEYS
+        assert isinstance(client, Identity)
+        accounts = self._replica.mvcc.auth
+        if self._has_only_v2_auth:
+            return ALL_V2_KEYS if self._replica.protection.is_v2_root(client) else NO_V2_KEYS
+        if not accounts.enabled or client.v3_user or client.v3_name in accounts.users:
+            return _UpstreamRights(self._keys, self._replica.protection.v3_rights(client))
+        guest = accounts.roles.get(auth_model.GUEST.decode())
+        return _UpstreamRights(self._keys, UserPermissions(guest.keyPermission if guest else ()))
+
+    async def recheck_watches(self, watches: OpenWatches[Hashable, WatchRights]) -> None:
+        """Asks for the rights of each watch's client periodically. etcd reports no change."""
+        while True:
+            await asyncio.sleep(IDENTITY_CACHE_SECONDS)
+            for client in watches.clients:
+                with suppress(ClientError):  # Without the upstream, there are no events either.
+                    watches.update(client, await self._fetch_rights(client))
+
+    async def _fetch_rights(self, client: Hashable) -> WatchRights:
+        if not self.accounts.enabled:
+            return ALL_V2_KEYS
+        if isinstance(client, Identity):  # The watch has begun without authentication.
+            client = Credentials(b"", client.certificate_names)
+        assert isinstance(client, Credentials)
+        identity = await self.identify(client)
+        if identity is None:
+            return NO_V2_KEYS
+        return _UpstreamRights(self._keys, identity.rights or ALL_V3_KEYS)
 
     def user_name(self, credentials: Credentials) -> bytes:
         """Returns the user of an authorized request. The cache knows that of a certificate."""
@@ -189,9 +254,11 @@ class UpstreamAuthorizer(KeysAuthorizer):
         except ValueError:  # The header is malformed, or not UTF-8.
             return None
         except Refused as error:
-            if error.code != INVALID_ARGUMENT:
+            if error.code not in (INVALID_ARGUMENT, AUTH_NOT_ENABLED):
                 raise
             return None
+        if token.startswith("Basic "):  # The upstream has only v2's auth, and this is its root.
+            return UpstreamIdentity(name.encode(), _ROOT_ROLES, None, token)
         return await self._load_identity(name.encode(), token)
 
     async def _load_identity(self, name: bytes, token: str | None) -> UpstreamIdentity:
@@ -312,22 +379,26 @@ class GatewayService(Service):
     def __init__(
         self, keys: GatewayBackend, backend: Backend, replica: ServerReplica | None, **options: Any
     ) -> None:
-        self.users = UpstreamAuthorizer(keys.upstream, keys.accounts, replica)
-        make_v2_api = partial(_UpstreamV2Service, keys, self.users)
-        super().__init__(backend, replica, make_v2_api=make_v2_api, **options)
+        super().__init__(
+            backend,
+            replica,
+            make_authorizer=partial(UpstreamAuthorizer, keys, replica),
+            make_v2_api=partial(_UpstreamV2Service, keys),
+            **options,
+        )
+        assert isinstance(self.v2_api, _UpstreamV2Service)
+        self.users = self.v2_api.users
         self.mount(
             Route(ANY_METHOD, "/v2/auth/*", on_v2(_handle_auth), max_body=endpoints.MAX_BODY_BYTES)
         )
 
 
 class _UpstreamV2Service(V2Service):
-    def __init__(self, keys: GatewayBackend, users: UpstreamAuthorizer, *arguments: Any) -> None:
+    def __init__(self, keys: GatewayBackend, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._keys = keys
-        self.users = users
-        self._is_refusing = users.refuses_service
-        self.authorizer = users
-        self.meter.authorizer = users
+        assert isinstance(self.authorizer, UpstreamAuthorizer)
+        self.users = self.authorizer
 
     def _authorize_and_execute(
         self,
@@ -337,18 +408,12 @@ class _UpstreamV2Service(V2Service):
         request: MeteredRequest,
         watch: StartWatch,
     ) -> None:
-        was_refusing = self._is_refusing
-        self._is_refusing = self.users.refuses_service
-        if self._is_refusing:
-            if not was_refusing:
-                log.error(ONLY_V2_AUTH)
-            raise StoreError(errors.UNAUTHORIZED, ONLY_V2_AUTH.encode(), 0)
-
         async def work() -> None:
             try:
                 identity = await self.users.identify(credentials)
                 if identity is None:
-                    raise unauthorized_error()
+                    request.respond(self.unauthorized())
+                    return
                 # Execute on a copy of the service whose backend enforces this user's permissions.
                 allowed = copy(self)
                 if identity.rights is not None:
@@ -356,8 +421,10 @@ class _UpstreamV2Service(V2Service):
                     if isinstance(operation, Watch):
                         limited.check_access(operation.path, recursive=operation.recursive)
                 request.authorized_at = clocks.monotonic()
-                author = self.authorizer.author(credentials)
-                allowed._execute(keys_request.method, operation, author, request, watch)
+                author = author_of(identity.name, credentials.address)
+                client = self.users.watching_client(identity, credentials)
+                granted = operation.of(client) if isinstance(operation, Watch) else operation
+                allowed._execute(keys_request.method, granted, author, request, watch)
             except (ClientError, StoreError) as error:
                 request.respond(self.error_response(to_v2_error(error)))
 
@@ -373,8 +440,6 @@ async def _handle_auth(service: V2Service, request: Request) -> Response:
         if request.method != b"GET":
             return method_not_allowed(b"GET,PUT,DELETE")
         return await endpoints.enable(service, request)
-    if service.users.refuses_service:
-        return message_response(403, ONLY_V2_AUTH)
     kind = request.path[len(PREFIX) :].split(b"/")[1:2]
     if kind not in ([b"users"], [b"roles"]):
         return not_found()

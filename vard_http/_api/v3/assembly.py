@@ -168,7 +168,7 @@ class V3Api:
         )
         election_timeout = config.election_timeout / 1000  # The flag is in milliseconds.
         min_ttl = math.ceil(_MIN_TTL_ELECTION_TIMEOUTS * config.election_timeout / 1000)
-        authorizer = Authorizer(backend, tokens)
+        authorizer = Authorizer(backend, tokens, passwords)
         executor = RequestExecutor(backend, authorizer)
         kv = KvService(backend, authorizer, executor, limits)
         watch = WatchService(backend, authorizer, limits)
@@ -238,7 +238,9 @@ class V3Api:
         return None if self._is_allowed(request) else plain_error(400, _COMMON_NAME_ERROR)
 
     def _is_allowed(self, request: Request) -> bool:
-        return not (request.peer_names and self._backend.store.auth.enabled)
+        if not request.peer_names:
+            return True
+        return not (self._backend.store.auth.enabled or self._backend.protection.v3_needs_v2_root())
 
     def timeout_response(self) -> Response:
         return json_errors.method_error(self._backend.claim, TIMED_OUT.error())
@@ -352,7 +354,6 @@ def _space_metrics(monitors: Sequence[ResourceMonitor]) -> Iterable[Metric]:
         limit = monitor.resource.value
         levels[limit,] = monitor.usage().level
         for prefix, client, seconds_left in monitor.forecasts():
-            # Anyone may read the metrics, so they name no user.
             _, _, address = client.rpartition("@")
             seconds[limit, prefix, host_of(address)] = seconds_left
     yield family("vard_live_data_ratio", levels, "limit")

@@ -13,9 +13,8 @@ import msgspec
 
 from vard_http._api.vard.codec import Request, encode_error, encode_not_leader, encode_response
 from vard_http._replica import NotLeader, ReplicaError, ServerReplica
+from vard_http._statemachine.protection import Identity
 from vard_http._statemachine.v2 import Set
-from vard_http._statemachine.v2.auth_model import GUEST, allows
-from vard_http._statemachine.v2.auth_store import Accounts
 from vard_http._statemachine.vard_sessions import ClientRequest
 from vard_http.raft import NOBODY
 
@@ -39,7 +38,6 @@ class RequestProposer:
 
     def __init__(self, replica: ServerReplica) -> None:
         self._replica = replica
-        self._accounts = Accounts(replica.store)
         self._pending: set[PendingRequest] = set()
         replica.leadership.add_observer(self._leader_changed)
 
@@ -57,14 +55,12 @@ class RequestProposer:
             return
         fields = msgspec.structs.astuple(request)
         command = ClientRequest(replica.change_time_ns(), client, *fields)
-        if replica.store.auth_enabled():
-            # The protocol has no credentials, so every client has the guest role.
-            guest = self._accounts.role(GUEST)
-            key = command.path[len(b"/1") :] or b"/"
-            write = request.operation != "get"
-            if guest is None or not allows(guest, key, write=write, recursive=False):
-                reply(encode_error(request.number, request.key, b"it requires user authentication"))
-                return
+        # The protocol has no credentials, so every client is anonymous.
+        key = command.path[len(b"/1") :] or b"/"
+        rights = replica.protection.v2_rights(Identity())
+        if not rights.allows(key, write=request.operation != "get"):
+            reply(encode_error(request.number, request.key, b"it requires user authentication"))
+            return
         if reason := self._lack_of_room(command):
             reply(encode_error(request.number, request.key, reason))
             return

@@ -276,7 +276,7 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         database=metrics.value("vard_database_size_bytes", "etcd_mvcc_db_total_size_in_bytes"),
         stored=metrics.value("vard_store_size_bytes", "etcd_mvcc_db_total_size_in_bytes"),
         quota=metrics.value("etcd_server_quota_backend_bytes"),
-        quota_used=metrics.value("vard_quota_used_bytes", "etcd_mvcc_db_total_size_in_bytes"),
+        quota_used=metrics.value("etcd_mvcc_db_total_size_in_bytes"),
         disk_stalled_seconds=metrics.value("vard_disk_stalled_seconds"),
         disk_free=metrics.value("vard_disk_free_bytes"),
         no_space=bool(metrics.value("vard_nospace_alarm")),

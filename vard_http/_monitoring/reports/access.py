@@ -1,6 +1,6 @@
 """Decides what the caller of a report may see.
 
-v2 and v3 have separate users, so each API is decided by itself. Without auth, and for root,
+v2 and v3 have separate users, so each API is decided by itself. If it is open, and for root,
 everything is visible. Other users see their own requests, and the keys that they may read.
 """
 
@@ -56,7 +56,7 @@ async def scope_of(service: Service, request: Request) -> Scope:
 async def _v2_visibility(service: Service, request: Request) -> Visibility:
     if not service.v2:
         return _NONE
-    if not service.v2_api.authorizer.accounts.enabled_uncounted:
+    if not service.v2_api.authorizer.is_required:
         return _ALL
     user = await service.v2_api.authorizer.authenticate(request.credentials)
     if user is None:
@@ -67,13 +67,19 @@ async def _v2_visibility(service: Service, request: Request) -> Visibility:
 
 async def _v3_visibility(service: Service, request: Request, auth: AuthStore) -> Visibility:
     if not auth.enabled:
-        return _ALL
+        return _ALL if await _may_use_v3_without_users(service, request) else _NONE
     name = await v3_caller(service.v2_api, request, auth)
     user = auth.users.get(name)
     if user is None:
         return _NONE
     text = name.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
     return Visibility("all" if ROOT in user.roles else "own", text)
+
+
+async def _may_use_v3_without_users(service: Service, request: Request) -> bool:
+    """Returns False if only v2 has auth, and the caller is not its root."""
+    needs_v2_root = service.replica.protection.v3_needs_v2_root()
+    return not needs_v2_root or await service.v2_api.authorizer.is_root(request.credentials)
 
 
 @asynccontextmanager
@@ -89,6 +95,8 @@ async def readable_ranges(
     whole = (prefix or b"\0", end_of(prefix))
     auth = service.replica.mvcc.auth
     name = await v3_caller(service.v2_api, request, auth, for_keys=True) if auth.enabled else ""
+    if not await _may_use_v3_without_users(service, request):
+        raise _unauthorized()
     ranges = _readable_within(service, name, whole)
     yield ranges, ranges != [whole]
     if _readable_within(service, name, whole) != ranges:

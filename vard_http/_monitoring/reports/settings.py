@@ -3,6 +3,7 @@
 With different values, what the cluster does would depend on which member leads or is asked.
 """
 
+import os
 from collections.abc import Iterable, Iterator
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from vard_http._api.http.metrics import family
 from vard_http._config import Config
 from vard_http._config.setting import Nanoseconds
+from vard_http._statemachine.key_history import with_default_exclusions
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 if TYPE_CHECKING:
@@ -44,7 +46,7 @@ def cluster_settings(config: Config) -> dict[str, object]:
         "heartbeat-interval": config.heartbeat_interval,
         "history-bytes": config.history_bytes,
         "history-deleted-bytes": config.history_deleted_bytes,
-        "history-exclude": _digest(config.history_exclude),
+        "history-exclude": _digest(_excluded_prefixes(config)),
         "history-retention": _duration(config.history_retention),
         "max-learners": config.max_learners,
         "max-request-bytes": config.max_request_bytes,
@@ -52,6 +54,7 @@ def cluster_settings(config: Config) -> dict[str, object]:
         "quota-backend-bytes": config.quota_backend_bytes,
         "quota-mode": config.quota_mode,
         "strict-reconfig-check": config.strict_reconfig_check,
+        "unauthenticated-api": config.unauthenticated_api,
         "v2-data": _digest([config.v2_data] if config.v2_data not in ("", "own") else []),
     }
     if config.backup_dir:
@@ -80,6 +83,11 @@ def _text(value: object) -> str:
 
 def _duration(nanoseconds: int) -> str:
     return f"{nanoseconds / NANOSECONDS_PER_SECOND:.15g}s"
+
+
+def _excluded_prefixes(config: Config) -> list[str]:
+    given = [os.fsencode(prefix) for prefix in config.history_exclude]
+    return [os.fsdecode(prefix) for prefix in with_default_exclusions(given)]
 
 
 def _digest(texts: Iterable[str]) -> str:

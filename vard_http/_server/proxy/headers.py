@@ -13,8 +13,8 @@ HOP_BY_HOP_HEADERS: Final = frozenset(
 )
 """These headers apply to a single connection and are never forwarded."""
 
-_SITE_HEADERS: Final = frozenset((b"origin", b"sec-fetch-site"))
-"""The proxy has judged the page by its own settings. A member would take any page for foreign."""
+_SITE_HEADERS: Final = frozenset((b"host", b"origin", b"sec-fetch-site"))
+"""The proxy has judged these by its own settings. A member would take them for foreign."""
 
 _FORWARDED_FOR: Final = b"x-forwarded-for"
 

@@ -1,6 +1,6 @@
 """Reads v2's users and roles from the store, at the paths where etcd has them."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, TypeVar
 
 from vard_http._statemachine.v2 import Directory, Node, Store
@@ -21,12 +21,16 @@ class Accounts:
     """Reads the current users and roles from a store.
 
     Parsed values are cached together with their node. Nodes are immutable, so an entry is valid as
-    long as the store has the same node. Each lookup counts as a get, as in etcd (v2 contract 12.1).
+    long as the store has the same node. With `counts_gets`, each lookup counts as a get, as in etcd
+    (v2 contract 12.1).
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, *, counts_gets: bool = True) -> None:
         self._store = store
-        self.is_enabled: Callable[[], bool] = store.auth_enabled
+        self._lookup = store.lookup if counts_gets else store.peek
+        self.is_enabled: Callable[[], bool] = (
+            store.auth_enabled if counts_gets else store.peek_auth_enabled
+        )
         """Every request asks, and this costs less than the property."""
         self._users: _ParseCache[User] = {}
         self._roles: _ParseCache[Role] = {}
@@ -39,8 +43,7 @@ class Accounts:
     @property
     def enabled_uncounted(self) -> bool:
         """Returns the same as `enabled` without counting a get in the statistics."""
-        flag = self._store.peek(ENABLED_PATH)
-        return isinstance(flag, Node) and flag.value == b"true"
+        return self._store.peek_auth_enabled()
 
     @property
     def has_users(self) -> bool:
@@ -51,6 +54,10 @@ class Accounts:
     def user(self, name: bytes) -> User | None:
         """Returns the user with this name, or None. The root user always has the root role."""
         return self._find(USERS_PATH, name, self._users, parse_user)
+
+    def first_user(self, names: Iterable[bytes]) -> User | None:
+        """Returns the first user that exists, as of the common names in a certificate chain."""
+        return next(filter(None, map(self.user, names)), None)
 
     def role(self, name: bytes) -> Role | None:
         """Returns the role with this name, or None. The root role is built in."""
@@ -81,7 +88,7 @@ class Accounts:
     ) -> T | None:
         node = None
         if name and b"/" not in name:
-            node = self._store.lookup(b"%b/%b" % (directory, name))
+            node = self._lookup(b"%b/%b" % (directory, name))
         if not isinstance(node, Node) or node.value is None:
             cache.pop(name, None)
             return None
@@ -95,7 +102,7 @@ class Accounts:
         return cached[1]
 
     def _names(self, directory: bytes) -> list[bytes]:
-        node = self._store.lookup(directory)
+        node = self._lookup(directory)
         if not isinstance(node, Directory):
             return []
         return sorted(name for name in node.children if not name.startswith(b"_"))

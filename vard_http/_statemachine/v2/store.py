@@ -33,6 +33,8 @@ class Store(Keyspace):
         self.history = EventHistory()
         self.watch_requests = 0
         self._hub = WatcherHub()
+        self.account_observers: list[Callable[[], None]] = []
+        """These are called after each change of users or roles, or of whether auth is enabled."""
 
     @property
     def root(self) -> Directory:
@@ -118,6 +120,13 @@ class Store(Keyspace):
         flag = self.lookup(_AUTH_ENABLED_PATH)
         return isinstance(flag, Node) and flag.value == b"true"
 
+    def peek_auth_enabled(self) -> bool:
+        """Does the same as `auth_enabled` without counting a get."""
+        if _AUTH_DIRECTORY_NAME not in self._tree.root.children:
+            return False
+        flag = self.peek(_AUTH_ENABLED_PATH)
+        return isinstance(flag, Node) and flag.value == b"true"
+
     def cutoff(self, now: int, limit: int) -> int:
         """Returns `now`, or the earlier time by which about `limit` nodes expire."""
         return self._ttl.cutoff(now, limit)
@@ -191,6 +200,7 @@ class Store(Keyspace):
         self.recursive_gets = 0
         self.blocked_creates = 0
         self.history = EventHistory(content.history)
+        self._report_accounts()
         if self._hub.count:
             if self.history.start_index > old_index + 1:
                 self._hub.drop_watchers_with_gap(before=self.history.start_index)
@@ -202,11 +212,17 @@ class Store(Keyspace):
         self.history.add(event)
         if self._recorder is not None:
             self._recorder(event, removed, self.author)
+        if event.path[1:2] == _AUTH_DIRECTORY_NAME:
+            self._report_accounts()
         if self._hub.count and not event.refresh:
             if event.node is None:
                 self._hub.notify_removed(event, removed)
             self._hub.notify(event)
         return event
+
+    def _report_accounts(self) -> None:
+        for observer in self.account_observers:
+            observer()
 
 
 NODES_PER_DIGEST_SLICE: Final = 500

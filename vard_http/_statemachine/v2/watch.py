@@ -85,8 +85,9 @@ class WatcherHub:
         watcher.hub = None
         watcher.deliver = watcher.on_gap = watcher.owner = None
         self.count -= 1
-        if watcher.on_removed is not None:
-            watcher.on_removed()
+        on_removed, watcher.on_removed = watcher.on_removed, None
+        if on_removed is not None:
+            on_removed()
 
     def deliver_from_history(self, watcher: Watcher, event: Event) -> None:
         """Delivers a past event to an unregistered watcher, which receives no other."""

@@ -13,6 +13,7 @@ import { valueFields } from "./text.js";
 const LEASE_REFRESH_INTERVAL_MS = 2000;
 // Limits the reloads of the history of a key that changes constantly.
 const RELOAD_DELAY_MS = 200;
+const ONLY_ROOT = "Only root may see this old value.";
 // Formats a time. The Swedish locale gives the form YYYY-MM-DD HH:MM:SS.
 const moment = (ms) => (ms ? new Date(ms).toLocaleString("sv-SE") : "an earlier time");
 // For the oldest change, only the value may be known.
@@ -123,6 +124,7 @@ export class KeyHistory {
   }
 
   #summary(change) {
+    if (change.withheld) return ONLY_ROOT;
     const raw = atob(change.value ?? "");
     return change.deleted
       ? change.action
@@ -175,7 +177,7 @@ export class KeyHistory {
     const { key } = this;
     const { revision, deleted } = change;
     const node = (record) =>
-      record && !record.deleted
+      record && "value" in record
         ? {
             key,
             ...valueFields(atob(record.value)),
@@ -185,6 +187,11 @@ export class KeyHistory {
         : undefined;
     const page = await this.api.history(key, revision + 1, true).catch(() => null);
     if (!page?.changes.length || key !== this.key || this.chosen !== change) return;
+    const [own, earlier] = page.changes;
+    if (own.withheld || (deleted && earlier?.withheld))
+      return this.change.replaceChildren(h("p", { class: "dim" }, ONLY_ROOT));
+    const hasDiff = !earlier?.withheld;
+    withNow ||= !hasDiff;
     const [after, before] = [node(page.changes[0]), node(page.changes[1])];
     const old = deleted ? before : after;
     const now = this.editor.gone ? undefined : this.editor.node;
@@ -228,7 +235,7 @@ export class KeyHistory {
         h(
           "div",
           { class: "group" },
-          toggle("This change", false),
+          ...(hasDiff ? [toggle("This change", false)] : []),
           toggle("Compare with current", true),
         ),
       ),

@@ -10,9 +10,8 @@ from vard_http._util.shell import shell_word
 from vard_http._vardctl.apis.v3.ranges import KeyRange
 from vard_http._vardctl.output.console import echo_error
 from vard_http._vardctl.session import Session
-from vard_http.client import ApiError, ClientError, v3
+from vard_http.client import ClientError, v3
 from vard_http.client import accounts as v2_accounts
-from vard_http.client._error_texts import ErrorText
 from vard_http.client._tree import path_of, text_of
 from vard_http.client.requests import raw
 from vard_http.client.v3 import accounts
@@ -76,16 +75,6 @@ def v3_auth_hint(session: Session) -> str:
     with suppress(ClientError):
         if session.v3.call(accounts.auth_enabled()):
             return "v3 has authentication enabled: use --v3"
-    return ""
-
-
-def v2_refusal_hint(session: Session) -> str:
-    """Returns a warning if a member with --v2-data serves no v2 keys, or an empty string."""
-    try:
-        session.client.call(v2_accounts.roles())
-    except ClientError as error:
-        if isinstance(error, ApiError) and ErrorText.V2_NOT_SERVED.matches(error.message):
-            return f"Warning: {error.message}"
     return ""
 
 

@@ -2,14 +2,16 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeVar
 
+from vard_http._api.common.accounting.model import HIDDEN
 from vard_http._monitoring.diagnosis.poll import Observer, Prober
 from vard_http._monitoring.diagnosis.snapshot import ClusterSnapshot
 from vard_http._vardctl.output.console import ExitCode, command_error
 from vard_http._vardctl.session import Session
-from vard_http.client import AsyncClient, Response
+from vard_http.client import AsyncClient, ClientError, Response
 
 T = TypeVar("T")
 
@@ -18,16 +20,21 @@ T = TypeVar("T")
 class _Requester:
     """Sends credentials only to the user's endpoints, where a proxy may want them.
 
-    Members need none for what is polled. So `check` can see what responds at an advertised URL,
-    even if that is another cluster.
+    So `check` can see what responds at an advertised URL, even if that is another cluster. Only a
+    member that has hidden a name from it is asked again with credentials.
     """
 
     client: AsyncClient
     anonymous: AsyncClient
 
     async def request(self, method: str, path: str, *, endpoint: str | None = None) -> Response:
-        client = self.client if endpoint in self.client.endpoints else self.anonymous
-        return await client.request(method, path, endpoint=endpoint)
+        if endpoint in self.client.endpoints:
+            return await self.client.request(method, path, endpoint=endpoint)
+        response = await self.anonymous.request(method, path, endpoint=endpoint)
+        if HIDDEN.encode() in response.body:
+            with suppress(ClientError):  # It belongs to another cluster.
+                return await self.client.request(method, path, endpoint=endpoint)
+        return response
 
 
 def run_with_prober(session: Session, function: Callable[[Prober], Awaitable[T]]) -> T:

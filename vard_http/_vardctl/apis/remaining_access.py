@@ -60,7 +60,7 @@ def report_other_api(
         if isinstance(changed, V2Accounts):
             _report_guest(changed)
             _report(changed, V3Accounts(changed.session), role, users, namesake)
-        elif url := _find_v2(changed.session):
+        elif url := find_v2(changed.session):
             with closing(changed.session.at(url)) as session:
                 _report(changed, V2Accounts(session), role, users, namesake)
                 if role != _GUEST:
@@ -74,7 +74,7 @@ def report_other_api(
         )
 
 
-def _find_v2(session: Session) -> str | None:
+def find_v2(session: Session) -> str | None:
     """Returns the URL of a member that serves v2, or None if none does.
 
     Each member has its own flag for that. Raises ClientError or ValueError if the only members
@@ -124,16 +124,12 @@ def _report(
     # A hint is about the other API, so it needs the session that reaches that one.
     if namesake and (hint := type(changed)(other.session).namesake_hint(namesake)):
         echo_error(f"This changed only {changed.name}, and {hint} too")
-    for grant in _grants(changed, other, role, users):
+    for grant in _grants(other, role, users):
         echo_error(f"Note: this changed only {changed.name}. In {other.name}, {grant}")
 
 
-def _grants(changed: Accounts, other: Accounts, role: str, users: Sequence[str]) -> Iterator[str]:
-    if not other.is_enabled():
-        if changed.is_enabled():
-            yield "authentication is disabled, so all clients have full access: see `auth setup`"
-        return
-    if not (role or users):
+def _grants(other: Accounts, role: str, users: Sequence[str]) -> Iterator[str]:
+    if not ((role or users) and other.is_enabled()):
         return
     existing = other.roles()
     holders: dict[str, list[str]] = {role: []} if role else {}

@@ -63,9 +63,11 @@ def normalize_endpoint(url: str, *, tls: bool = False) -> str:
     if "://" not in text and colon and port.isdigit():
         text = f"{'https' if tls else 'http'}://{text}"
     parts = urlsplit(text)
+    if "@" in (parts.netloc or text):  # The message leaves out the URL, which may have a password.
+        raise ValueError("an endpoint has no user or password; give them separately")
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise ValueError(f"an endpoint is host:port or http(s)://host:port, not {url!r}")
-    if "?" in text or "#" in text or "@" in parts.netloc:
-        raise ValueError(f"an endpoint has no query, fragment or user: {url!r}")
+    if "?" in text or "#" in text:
+        raise ValueError(f"an endpoint has no query or fragment: {url!r}")
     _ = parts.port  # raises ValueError for an invalid port
     return text.removesuffix(parts.path) + quote(parts.path, safe="/%:@!$&'()*+,;=")

@@ -14,7 +14,6 @@
 {{- else }}
 --initial-cluster=$(INITIAL_CLUSTER)
 --auto-resize
---enable-v2=false
 {{- end }}
 {{ include "vard.tuningFlags" . }}
 {{ include "vard.securityFlags" . }}

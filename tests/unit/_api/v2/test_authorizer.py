@@ -58,11 +58,11 @@ async def _is_allowed(
     key: bytes,
     recursive: bool = False,
 ) -> bool:
-    decision: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+    decision = asyncio.get_running_loop().create_future()
     authorizer.authorize(
         method, key, recursive=recursive, credentials=credentials, on_decision=decision.set_result
     )
-    return await decision
+    return await decision is not None
 
 
 @pytest.mark.parametrize(

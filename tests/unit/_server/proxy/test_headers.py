@@ -27,10 +27,9 @@ def test_the_client_address_is_appended_to_x_forwarded_for(before: list[bytes], 
     assert request_headers(received, "1.2.3.4") == [("X-Forwarded-For", after)]
 
 
-def test_other_headers_are_forwarded_including_host() -> None:
+def test_other_headers_are_forwarded_except_host() -> None:
     received = [(b"Host", b"a:1"), (b"Authorization", b"Basic x"), (b"Content-Length", b"3")]
     assert request_headers(received, "::1") == [
-        ("Host", "a:1"),
         ("Authorization", "Basic x"),
         ("X-Forwarded-For", "::1"),
     ]

@@ -12,6 +12,9 @@ MAX_NAME_CHARACTERS: Final = 100
 MAX_KEY_BYTES: Final = 256
 """Longer keys are cut in the lists of slow requests and of watchers."""
 
+HIDDEN: Final = "(visible to root)"
+"""Stands for a key prefix or a client's address in the metrics of a member with auth."""
+
 
 class Client(msgspec.Struct, frozen=True, gc=False):
     """Identifies a client. `address` has no port, so that all its connections count together."""

@@ -66,6 +66,7 @@ class V3Backend:
         self._replica = replica
         self._loop = asyncio.get_running_loop()
         self.applier = replica.v3
+        self.protection = replica.protection
         self._starts_as_standby = replica.settings.starts_as_standby
         self._read_group = _ReadGroup()
         self.claim = replica.settings.claim

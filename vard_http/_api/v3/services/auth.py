@@ -5,6 +5,7 @@ a plaintext password. The changes themselves are applied by `AuthStore`.
 """
 
 from base64 import b64decode
+from functools import partial
 from typing import Any, Final
 
 from vard_http._api.common.passwords import NO_HASH, PasswordChecker, as_v3_user
@@ -16,7 +17,9 @@ from vard_http._api.v3.rpc.calls import (
 )
 from vard_http._api.v3.services.declaration import Allow, OnStandby, Rpc, RpcService
 from vard_http._config.claim import Claim
+from vard_http._listener.addresses import host_of
 from vard_http._protobuf import administration as pb
+from vard_http._protobuf.messages import ResponseHeader
 from vard_http._protobuf.protobuf import Message
 from vard_http._statemachine.mvcc.auth.auth_store import (
     ROOT,
@@ -198,6 +201,9 @@ class AuthService(RpcService):
     async def authenticate(self, call: Call, request: pb.AuthenticateRequest) -> Any:
         """Verifies a password, and proposes the login so that all members learn its token."""
         store = await self._executor.current_store()
+        # Clients send a login without a name to learn whether v3 has its own authentication.
+        if request.name and self._authorizer.needs_v2_root():
+            return await self._authenticate_v2_root(call, request)
         if not store.auth.enabled:
             raise AUTH_DISABLED.error()
         user = store.auth.users.get(request.name)
@@ -208,7 +214,7 @@ class AuthService(RpcService):
         account = as_v3_user(_to_bytes(request.name), stored_hash)
         password = _to_bytes(request.password)
         try:
-            is_correct = await self._passwords.verify(account, password, _ip_address(call.peer))
+            is_correct = await self._passwords.verify(account, password, host_of(call.peer))
         except StoreError:
             raise TOO_MANY_REQUESTS.error() from None
         if not is_correct:
@@ -217,19 +223,26 @@ class AuthService(RpcService):
         session = pb.Session(name=request.name, token=token, hashedPassword=stored_hash)
         return await call_locally(call, self._executor.propose, session)
 
+    async def _authenticate_v2_root(self, call: Call, request: pb.AuthenticateRequest) -> Any:
+        name, password = _to_bytes(request.name), _to_bytes(request.password)
+        try:
+            token = await self._authorizer.v2_root.log_in(name, password, host_of(call.peer))
+        except StoreError:
+            raise TOO_MANY_REQUESTS.error() from None
+
+        def query(store: MvccStore) -> pb.Headed:
+            header = ResponseHeader(revision=store.revisions.revision)
+            return pb.AuthenticateResponse(header=header, token=token)
+
+        read = partial(self._executor.read, query=query, serializable=True)
+        return await call_locally(call, read, pb.Session())
+
 
 def _covers_no_key(permission: pb.Permission) -> bool:
     """Returns whether a permission has no key, or a range that does not end after its key."""
     if permission.range_end in (b"", _END_OF_KEYSPACE):
         return not permission.key
     return not permission.key or permission.range_end <= permission.key
-
-
-def _ip_address(peer: str) -> str:
-    """Returns a client's address without its port and without IPv6 brackets."""
-    has_port = peer.startswith("[") or peer.count(":") == 1
-    host = peer.rpartition(":")[0] if has_port else peer
-    return host.strip("[]")
 
 
 def _to_bytes(text: str) -> bytes:

@@ -169,6 +169,6 @@ class RpcService:
             rpc.precheck(request)
         required = AnyUser() if rpc.allow is Allow.USERS else RootUser()
         if rpc.allow is Allow.ROOT_LOCALLY:
-            self._authorizer.authorize_locally(call, required)
+            await self._authorizer.authorize_locally(call, required)
         else:
             await self._authorizer.authorize(call, required)

@@ -98,7 +98,7 @@ class MaintenanceService(RpcService):
     @Rpc("Alarm", AlarmRequest, "maintenance/alarm", Allow.PER_REQUEST, on_standby=OnStandby.SERVE)
     async def alarm(self, call: Call, request: AlarmRequest) -> AlarmResponse:
         """Lists, raises or disarms alarms."""
-        self._authorizer.authorize_locally(call, request)
+        await self._authorizer.authorize_locally(call, request)
         if _disarms_hand_back(call, request):
             raise _FENCED_BY_HAND_BACK.error()
         response: AlarmResponse = await call_locally(call, self._execute_alarm, request)

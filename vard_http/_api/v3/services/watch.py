@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
+from vard_http._api.common.open_watches import OpenWatches
 from vard_http._api.v3.backend.authorizer import Authorizer
 from vard_http._api.v3.backend.backend import V3Backend
 from vard_http._api.v3.rpc.calls import NO_SUFFIXES, Call
@@ -22,10 +23,12 @@ from vard_http._listener.addresses import host_of
 from vard_http._listener.fairness.shares import Budget, Shares
 from vard_http._protobuf.messages import WatchRequest, WatchResponse
 from vard_http._protobuf.protobuf import encode
-from vard_http._statemachine.mvcc.errors import COMPACTED, INTERNAL, StatusError
+from vard_http._statemachine.mvcc.auth.permissions import RangeAccess, UserPermissions
+from vard_http._statemachine.mvcc.errors import COMPACTED, DENIED, INTERNAL, Status, StatusError
 from vard_http._statemachine.mvcc.reads.pending import PendingResponse
 from vard_http._statemachine.mvcc.watch.watch_stream import WatchStream
 from vard_http._statemachine.mvcc.watch.watcher import SharedResponses
+from vard_http._statemachine.protection import Identity
 from vard_http._util.logger import Logger
 from vard_http._util.randomness import rng
 
@@ -76,6 +79,11 @@ class _ClientShare(NamedTuple):
         self.shares.give_back(host_of(self.peer), size, self.peer)
 
 
+def _cancel_reason(status: Status) -> str:
+    """Returns Go's rendering of a status, with which etcd cancels a watch that is not allowed."""
+    return f"rpc error: code = {CODE_NAMES[status.code]} desc = {status.text}"
+
+
 class WatchService(RpcService):
     name = "etcdserverpb.Watch"
 
@@ -85,6 +93,8 @@ class WatchService(RpcService):
         self._limits = limits
         self._encoder = _SharedEncoder()
         self._shares = Shares(Budget.V3_WATCHES, limits.watch_bytes, member.shares)
+        self._open = OpenWatches(member.protection.v3_rights)
+        member.protection.observe(self._open.recheck)
 
     @Rpc(
         "Watch",
@@ -98,7 +108,9 @@ class WatchService(RpcService):
     def watch(self, call: Call) -> "WatchCall":
         """Opens a watch stream for `call`."""
         share = _ClientShare(self._shares, call.peer)
-        return WatchCall(self._backend, self._authorizer, self._limits, self._encoder, call, share)
+        return WatchCall(
+            self._backend, self._authorizer, self._limits, self._encoder, self._open, call, share
+        )
 
 
 class WatchCall:
@@ -112,12 +124,16 @@ class WatchCall:
         authorizer: Authorizer,
         limits: ServiceLimits,
         encoder: _SharedEncoder,
+        open_watches: OpenWatches[Identity, UserPermissions],
         call: Call,
         share: _ClientShare | None = None,
     ) -> None:
         self._backend = member
         self._authorizer = authorizer
         self._encoder = encoder
+        self._open = open_watches
+        self._client: Identity | None = None
+        """The stream is registered in `_open` under this client, once it has had a watch."""
         self.call = call
         self.joins_responses = isinstance(call, GrpcCall) and not call.is_compressed
         self._closed = False
@@ -159,6 +175,8 @@ class WatchCall:
 
     def _decided(self, request: WatchRequest, rejection: StatusError | None) -> None:
         self._authorizing -= 1
+        if rejection is None and not self._closed:
+            self._register(self._authorizer.identity(self.call))
         self._execute(request, rejection)
         self._apply_backpressure()
 
@@ -170,9 +188,21 @@ class WatchCall:
             self._stream.receive(request)
             self._backend.catch_up()
         else:
-            # etcd cancels only this watch, and gives Go's rendering of the status as the reason.
-            reason = f"rpc error: code = {CODE_NAMES[rejection.code]} desc = {rejection.text}"
-            self._stream.reject(reason)
+            self._stream.reject(_cancel_reason(rejection.status))
+
+    def _register(self, client: Identity | None) -> None:
+        if client != self._client:
+            if self._client is not None:
+                self._open.remove(self._client, self._cancel_forbidden)
+            if client is not None:
+                self._open.add(client, self._cancel_forbidden)
+            self._client = client
+
+    def _cancel_forbidden(self, permissions: UserPermissions) -> None:
+        self._stream.cancel_unless(
+            lambda keys: permissions.allows(RangeAccess(False, keys.key, keys.range_end)),
+            _cancel_reason(DENIED),
+        )
 
     def half_close(self) -> None:
         """Does nothing, because watches continue after the client's last request."""
@@ -191,6 +221,7 @@ class WatchCall:
     def close(self) -> None:
         self._closed = True
         self._timer.cancel()
+        self._register(None)
         self._stream.close()
         del self._stream  # It refers back to this call.
 

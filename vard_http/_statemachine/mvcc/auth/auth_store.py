@@ -29,7 +29,7 @@ ROOT: Final = "root"
 LoginListener = Callable[[str, str], None]
 """A login listener receives the user name and the token of every applied login."""
 
-_PUBLIC_REQUESTS: Final = (pb.Session, pb.AuthStatusRequest)
+PUBLIC_REQUESTS: Final = (pb.Session, pb.AuthStatusRequest)
 """These requests need no user."""
 
 _permission_key: Final = attrgetter("key")
@@ -52,6 +52,8 @@ class AuthStore:
         self.users: dict[str, pb.User] = {}
         self.roles: dict[str, pb.Role] = {}
         self._on_login: LoginListener = lambda _user, _token: None
+        self.on_change: Callable[[], None] = lambda: None
+        """This is called after each change of users or roles, or of whether auth is enabled."""
         self._set_metadata = set_metadata
         self._holders: dict[str, dict[str, None]] = {}
         """Maps each role to the ordered set of the users that have it."""
@@ -105,6 +107,7 @@ class AuthStore:
             self._index_roles(user)
         for name, value in self.metadata().items():
             self._set_metadata(name, value)
+        self.on_change()
 
     def _encode_state(self) -> bytes:
         return _STATE_FORMAT.pack(self.enabled, self.revision, self.enabled_revision)
@@ -119,7 +122,7 @@ class AuthStore:
         `revision` is the auth revision at which the user authenticated. If it is not the current
         one, the user has to log in again before accessing keys.
         """
-        if not self.enabled or isinstance(request, _PUBLIC_REQUESTS):
+        if not self.enabled or isinstance(request, PUBLIC_REQUESTS):
             return
         if not user:
             if isinstance(request, LeaseTimeToLiveRequest) and leases.get(request.ID) is None:
@@ -159,7 +162,10 @@ class AuthStore:
 
         Raises StatusError, in which case nothing has changed.
         """
+        before = (self.enabled, self.revision)
         response: pb.Headed | None = _BY_REQUEST[type(request)](self, request)
+        if (self.enabled, self.revision) != before:
+            self.on_change()
         return pb.Headed() if response is None else response
 
     # Writes.

@@ -13,6 +13,7 @@ A row is the stored form of one change of one v3 key (rows.py).
 import contextlib
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import chain, takewhile
 from typing import Final
 
@@ -116,6 +117,9 @@ class V3Applier:
         self.hub = WatchHub(self.store.revisions)
         self._on_work: Callable[[], None] = lambda: None
         self._on_login: LoginListener | None = None
+        self.account_observers: list[Callable[[], None]] = []
+        """These are called after each change of accounts, also by a snapshot."""
+        self.store.auth.on_change = partial(_call_each, self.account_observers)
         self._unfinished: Sliced[object] | None = None
         """This has the remaining slices of a half-applied KIND_TXN or KIND_STANDBY command."""
         self._supports: Callable[[str], bool] = lambda _: True
@@ -409,11 +413,13 @@ class V3Applier:
         readers.close_before(self.store.revisions.current + 1)
         store.counters = self.store.counters
         self._unfinished = None
+        store.auth.on_change = self.store.auth.on_change
         self.store = store
         self.store.revisions.readers.configure_like(readers)
         if self._on_login is not None:
             self.store.auth.set_login_listener(self._on_login)
         self.hub.switch_store(self.store.revisions)
+        store.auth.on_change()
         # The watchers are now unsynced and have to catch up.
         self._on_work()
 
@@ -421,6 +427,11 @@ class V3Applier:
         """Computes the store's fingerprint in slices; see MvccStore.digest."""
         with self.pause_sweeping() as store:
             yield from store.digest()
+
+
+def _call_each(callbacks: Iterable[Callable[[], None]]) -> None:
+    for callback in callbacks:
+        callback()
 
 
 def _row_chunks(rows: Rows, end: int, is_sent: Callable[[RowSummary], bool]) -> Iterator[bytes]:

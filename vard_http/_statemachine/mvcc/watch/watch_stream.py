@@ -4,7 +4,7 @@ A WatchStream handles create, cancel and progress requests, assigns watch IDs, a
 responses. Its watchers get their events from the member's WatchHub (watch_hub.py).
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, Protocol
 
 from vard_http._protobuf import messages as pb
@@ -16,6 +16,7 @@ from vard_http._statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http._statemachine.mvcc.watch.watcher import (
     RangeWatcher,
     SharedResponses,
+    Subscription,
     WatchClient,
 )
 
@@ -127,11 +128,17 @@ class WatchStream:
             return self._share.take(size)
         return not 0 < self._max_memory < self._hub.memory_bytes + size
 
-    def _cancel(self, watch_id: int) -> None:
+    def cancel_unless(self, is_allowed: Callable[[Subscription], bool], reason: str) -> None:
+        """Cancels the watchers whose keys the client may no longer read."""
+        for watcher in list(self._watchers.values()):
+            if not is_allowed(watcher.subscription):
+                self._cancel(watcher.number, reason)
+
+    def _cancel(self, watch_id: int, reason: str = "") -> None:
         watcher = self._watchers.pop(watch_id, None)
         if watcher is not None:
             self._forget(watcher)
-            self._send(WatchResponse(watch_id=watch_id, canceled=True))
+            self._send(WatchResponse(watch_id=watch_id, canceled=True, cancel_reason=reason))
             # It may have been the last unsynced watcher.
             self.send_progress_if_synced()
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Container, Sequence
 from http import HTTPStatus
-from typing import Literal, TypeVar
+from typing import Final, Literal, TypeVar
 
 from vard_http._util.escapes import one_line
 from vard_http._util.shell import shell_word
@@ -15,6 +15,9 @@ from vard_http.client.model import raise_for_status
 from vard_http.client.requests import Call
 
 T = TypeVar("T")
+
+_GUEST: Final = "guest"
+_ALL_KEYS: Final = "/*"
 
 
 class V2Accounts(Accounts):
@@ -33,7 +36,20 @@ class V2Accounts(Accounts):
     def namesake_hint(self, user: str) -> str:
         return v3_account_hint(self._session, "user", user)
 
+    def close_to_guests(self, *, only_default: bool = False) -> None:
+        """Leaves the role guest no permission. With `only_default`, it loses only etcd's /*."""
+        if _GUEST not in self.roles():
+            self.add_role(_GUEST)  # Otherwise enabling creates it, with full access.
+        guest = self.role(_GUEST)
+        if only_default and not guest.read == guest.write == (_ALL_KEYS,):
+            return
+        for pattern in {*guest.read, *guest.write}:
+            self.revoke(_GUEST, pattern, read=pattern in guest.read, write=pattern in guest.write)
+
     def enable(self) -> None:
+        """Enables authentication. Guests keep only what somebody has granted them."""
+        if not self.is_enabled() and "root" in self.users():  # Otherwise the server refuses.
+            self.close_to_guests(only_default=True)
         self._session.admin_call(accounts.enable_auth())
 
     def disable(self) -> None:

@@ -9,7 +9,7 @@ from vard_http._util.escapes import one_line
 from vard_http._util.terminal import escape_name
 from vard_http._vardctl.api import api_flags, pass_backend
 from vard_http._vardctl.apis.accounts import Accounts
-from vard_http._vardctl.apis.hints import print_hint, v2_refusal_hint
+from vard_http._vardctl.apis.hints import print_hint
 from vard_http._vardctl.apis.remaining_access import (
     describe_role,
     has_overlap,
@@ -58,7 +58,11 @@ auth.add_command(setup)
 @no_arguments
 @_pass_accounts
 def enable_auth(accounts: Accounts) -> None:
-    """Enable authentication. The user root must exist."""
+    """Enable authentication. The user root must exist.
+
+    The other API then admits only this root, until it has its own authentication. Clients without a
+    login get only what has been granted to v2's role guest.
+    """
     accounts.enable()
     echo("Authentication Enabled")
     report_other_api(accounts)
@@ -68,10 +72,12 @@ def enable_auth(accounts: Accounts) -> None:
 @no_arguments
 @_pass_accounts
 def disable_auth(accounts: Accounts) -> None:
-    """Disable authentication, which gives every client full access."""
+    """Disable authentication.
+
+    Every client then has full access, or only the other API's root if that has authentication.
+    """
     accounts.disable()
     echo("Authentication Disabled")
-    print_hint(v2_refusal_hint(accounts.session))
 
 
 @auth.command("status")
@@ -84,7 +90,6 @@ def auth_status(accounts: Accounts) -> None:
     else:
         echo_result("Authentication Disabled", {"enabled": False})
         print_hint(accounts.absence_hint("auth"))
-    print_hint(v2_refusal_hint(accounts.session))
 
 
 @user.command("list")

@@ -7,6 +7,7 @@ because until then it needs no credentials.
 import functools
 import secrets
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final, NamedTuple
@@ -14,9 +15,9 @@ from typing import Final, NamedTuple
 import click
 
 from vard_http._vardctl.apis.accounts import Accounts
+from vard_http._vardctl.apis.remaining_access import find_v2
 from vard_http._vardctl.apis.v2.accounts import V2Accounts
 from vard_http._vardctl.apis.v3.accounts import V3Accounts
-from vard_http._vardctl.commands.cluster.auth_survey import Survey
 from vard_http._vardctl.goflags import GoCommand
 from vard_http._vardctl.output.console import (
     CommandError,
@@ -29,7 +30,7 @@ from vard_http._vardctl.output.console import (
     require_password,
 )
 from vard_http._vardctl.session import Session, pass_session
-from vard_http.client import ApiError
+from vard_http.client import ApiError, ClientError
 
 _ROOT: Final = "root"
 _GUEST: Final = "guest"
@@ -56,15 +57,14 @@ def setup(session: Session, texts: Sequence[str]) -> None:
 
     It sets the password of root, for which it prompts, wherever authentication is still disabled.
     --grant creates a user and a role of the same name. The user logs in with a client certificate,
-    or with a password after `user passwd`. Repeat the command to add more users. At the end it
-    tries each member without a login, and fails if one is still open.
+    or with a password after `user passwd`. Repeat the command to add more users.
     """
     grants = [_parse_grant(text) for text in texts]
     timeout = max(session.options.timeout, _MIN_TIMEOUT_SECONDS)
     total = max(session.options.total_timeout, timeout * len(session.endpoints))
     session.options = replace(session.options, timeout=timeout, total_timeout=total)
-    survey = Survey(session)
-    v2_session = session.at(survey.v2_url or survey.first_url)
+    # Each member has its own flag for v2. If none is found, v3's authentication protects it.
+    v2_session = session.at(_url_for_v2(session))
     click.get_current_context().call_on_close(v2_session.close)
     v2 = V2Accounts(v2_session)
     v3 = V3Accounts(session)
@@ -78,12 +78,15 @@ def setup(session: Session, texts: Sequence[str]) -> None:
         password()  # An invalid one must change nothing.
     try:
         _check_roles(v2, v2_grants)
-        _revoke_guest_access(v2)
+        v2.close_to_guests()
+        was_open = not (v2.is_enabled() or v3.is_enabled())
         _protect(v2, v2_grants, password)
+        if was_open:  # From now on, v3 admits only v2's root.
+            session.log_in(_ROOT, password())
     except CommandError as error:
         cause = error.__cause__
         if is_v2_disabled(cause):
-            echo("v2: not served; repeat this command if you turn it on")
+            echo("v2: not served; where it is, it admits only root until you repeat this command")
         elif isinstance(cause, ApiError) and cause.status == HTTPStatus.FORBIDDEN:
             # With --v2-data, v2's accounts are a read-only view of v3's.
             if _GUEST in v3.roles():
@@ -97,7 +100,13 @@ def setup(session: Session, texts: Sequence[str]) -> None:
             " see `vardctl role remove --v3 guest`"
         )
     _protect(v3, grants, password)
-    survey.check_closed()
+
+
+def _url_for_v2(session: Session) -> str:
+    with suppress(ClientError, ValueError):  # ValueError: an unusable URL
+        if url := find_v2(session):
+            return url
+    return session.v3.api.endpoints.order()[0]
 
 
 def _parse_grant(text: str) -> _Grant:
@@ -136,14 +145,6 @@ def _protect(accounts: Accounts, grants: Sequence[_Grant], password: Callable[[]
         set_password(_ROOT, password())
         accounts.enable()
     echo(f"{accounts.name}: authentication is enabled, without guest access")
-
-
-def _revoke_guest_access(accounts: V2Accounts) -> None:
-    if _GUEST not in accounts.roles():
-        accounts.add_role(_GUEST)  # Otherwise enabling creates it, with full access.
-    guest = accounts.role(_GUEST)
-    for pattern in {*guest.read, *guest.write}:
-        accounts.revoke(_GUEST, pattern, read=pattern in guest.read, write=pattern in guest.write)
 
 
 def _apply_grant(accounts: Accounts, grant: _Grant) -> None:

@@ -226,6 +226,8 @@ def _print_with_diffs(
     echo(header)
     for line, (change, earlier) in zip(lines, pairs, strict=True):
         echo(line)
+        if change.withheld or (earlier and earlier.withheld):
+            continue
         old, label = (earlier.value, str(earlier.revision)) if earlier else (None, "")
         print_diff(key, old, change.value, label, str(change.revision), show_secrets=show_secrets)
         echo()
@@ -252,6 +254,8 @@ def _table_row(change: Change, manager: str = "") -> tuple[str, ...]:
         when = "earlier"
         author = change.by or ""
     value = "" if change.value is None else preview(change.value, _VALUE_COLUMNS)
+    if change.withheld:
+        value = "(only root may see it)"
     return (
         str(change.revision),
         when,

@@ -29,7 +29,12 @@ async def test_an_unknown_user_costs_as_much_as_a_wrong_password(monkeypatch):
         return False
 
     monkeypatch.setattr(bcrypt, "checkpw", checkpw)
-    service = AuthService(None, FakeExecutor(), PasswordChecker(), DEFAULT_CLAIM)
+    service = AuthService(
+        SimpleNamespace(needs_v2_root=lambda: False),
+        FakeExecutor(),
+        PasswordChecker(),
+        DEFAULT_CLAIM,
+    )
     for name in ("u", "nobody", "nobody else"):
         request = AuthenticateRequest(name=name, password="bad")
         with pytest.raises(StatusError) as raised:

@@ -1,0 +1,128 @@
+"""Says whose accounts protect each API, and what a known client may read there.
+
+v2 and v3 have separate users. Once either API has authentication, the other admits only that API's
+root until it has its own. A member decides this before it proposes, so no command depends on it.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from vard_http._protobuf import administration as pb
+from vard_http._statemachine.mvcc.auth import auth_store as v3_auth
+from vard_http._statemachine.mvcc.auth.permissions import UserPermissions
+from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.v2 import Store, auth_model
+from vard_http._statemachine.v2.auth_store import Accounts
+
+ALL_V3_KEYS: Final = UserPermissions(
+    [pb.Permission(permType=pb.PermissionType.READWRITE, key=b"\0", range_end=b"\0")]
+)
+NO_V3_KEYS: Final = UserPermissions(())
+
+
+class Identity(msgspec.Struct, frozen=True, gc=False):
+    """Says who a client has proved to be. It outlasts the token or the password that proved it."""
+
+    v2_user: bytes = b""
+    v3_user: str = ""
+    certificate_names: tuple[bytes, ...] = ()
+    """These count in an API in which the client has not logged in."""
+
+    @property
+    def name(self) -> bytes:
+        """Returns the name of the user who has logged in, or an empty one."""
+        return self.v2_user or self.v3_user.encode("utf-8", "surrogateescape")
+
+    @property
+    def v3_name(self) -> str:
+        certified = self.certificate_names[0] if self.certificate_names else b""
+        return self.v3_user or certified.decode("utf-8", "surrogateescape")
+
+
+class V2Rights(msgspec.Struct, frozen=True):
+    """Holds the roles of a v2 client."""
+
+    roles: tuple[auth_model.Role, ...]
+    is_guest: bool = False
+
+    def allows(self, key: bytes, *, write: bool = False, recursive: bool = False) -> bool:
+        # As in etcd, `recursive` is ignored for the guest role.
+        recursive = recursive and not self.is_guest
+        return any(
+            auth_model.allows(role, key, write=write, recursive=recursive) for role in self.roles
+        )
+
+    def may_watch(self, key: bytes, *, recursive: bool) -> bool:
+        """Returns whether either spelling of a key, with or without a final slash, is readable."""
+        return any(self.allows(each, recursive=recursive) for each in (key, key + b"/"))
+
+
+ALL_V2_KEYS: Final = V2Rights((auth_model.ROOT_ROLE,))
+NO_V2_KEYS: Final = V2Rights(())
+
+
+class Protection:
+    """Reads the accounts of both APIs. `open_api` names one that is left open on purpose."""
+
+    def __init__(self, v2: Store, v3: V3Applier, open_api: str = "none") -> None:
+        self._v2 = v2
+        self.v2_accounts = Accounts(v2, counts_gets=False)
+        self._v3 = v3
+        self._open_api = open_api
+
+    @property
+    def v3_accounts(self) -> v3_auth.AuthStore:
+        return self._v3.store.auth
+
+    @property
+    def has_auth(self) -> bool:
+        """Returns whether either API has authentication."""
+        return self.v3_accounts.enabled or self.v2_accounts.enabled
+
+    def observe(self, observer: Callable[[], None]) -> None:
+        """Calls `observer` after each change of accounts, and before any later event is sent."""
+        self._v2.account_observers.append(observer)
+        self._v3.account_observers.append(observer)
+
+    def v2_needs_v3_root(self) -> bool:
+        has_v3_auth = self._v3.store.auth.enabled
+        return has_v3_auth and self._open_api != "v2" and not self.v2_accounts.enabled
+
+    def v3_needs_v2_root(self) -> bool:
+        has_v2_auth = self._v2.peek_auth_enabled()
+        return has_v2_auth and self._open_api != "v3" and not self.v3_accounts.enabled
+
+    def is_v2_root(self, identity: Identity) -> bool:
+        user = self._v2_user(identity)
+        return user is not None and auth_model.ROOT in (user.roles or ())
+
+    def is_v3_root(self, identity: Identity) -> bool:
+        user = self.v3_accounts.users.get(identity.v3_name)
+        return user is not None and v3_auth.ROOT in user.roles
+
+    def v2_rights(self, identity: Identity) -> V2Rights:
+        if self.v2_needs_v3_root():
+            return ALL_V2_KEYS if self.is_v3_root(identity) else NO_V2_KEYS
+        if not self.v2_accounts.enabled:
+            return ALL_V2_KEYS
+        user = self._v2_user(identity)
+        if user is None and identity.v2_user:
+            return NO_V2_KEYS
+        names = (auth_model.GUEST,) if user is None else user.roles or ()
+        return V2Rights(tuple(filter(None, map(self.v2_accounts.role, names))), user is None)
+
+    def v3_rights(self, identity: Identity) -> UserPermissions:
+        """Returns a client's v3 permissions. The object stays the same until they may shrink."""
+        if self.v3_needs_v2_root():
+            return ALL_V3_KEYS if self.is_v2_root(identity) else NO_V3_KEYS
+        accounts = self.v3_accounts
+        if not accounts.enabled or self.is_v3_root(identity):
+            return ALL_V3_KEYS
+        name = identity.v3_name
+        return accounts.permissions_of_user(name) if name in accounts.users else NO_V3_KEYS
+
+    def _v2_user(self, identity: Identity) -> auth_model.User | None:
+        names = (identity.v2_user,) if identity.v2_user else identity.certificate_names
+        return self.v2_accounts.first_user(names)
