@@ -7,6 +7,7 @@ from os.path import commonprefix
 from typing import Final
 
 from vard_http._monitoring.reports.messages import DeletedKeys
+from vard_http._statemachine.key_history import DEFAULT_EXCLUDED_PREFIXES
 from vard_http._statemachine.mvcc.keys.deletions import DELETED_KEY_MEMORY_BYTES
 from vard_http._statemachine.mvcc.keys.key_index import Item
 from vard_http._statemachine.mvcc.keys.revisions import Revisions
@@ -62,7 +63,8 @@ class DeletedKeyScan:
         row = next(revisions.rows.summaries(number_of(self._first_deletion)), None)
         since = 0 if row is None else row.at // _NANOSECONDS_PER_SECOND
         prefix = _majority_prefix(self._samples)
-        return DeletedKeys(self._count, self._size, since, prefix, b",".join(self._excluded))
+        added = [each for each in self._excluded if each not in DEFAULT_EXCLUDED_PREFIXES]
+        return DeletedKeys(self._count, self._size, since, prefix, b",".join(added))
 
 
 def _majority_prefix(keys: Sequence[bytes]) -> bytes:

@@ -185,7 +185,7 @@ class DeletedKeys(msgspec.Struct):
     prefix: bytes
     """The keys with this prefix take most of their space. It is empty if no prefix does."""
     excluded: bytes
-    """The value of the member's --history-exclude."""
+    """What the member's --history-exclude adds to the defaults."""
 
 
 class UsageReport(msgspec.Struct):

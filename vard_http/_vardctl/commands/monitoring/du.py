@@ -17,7 +17,6 @@ from vard_http._monitoring.reports.messages import (
     UsageQuery,
     UsageReport,
 )
-from vard_http._statemachine.key_history import DEFAULT_EXCLUDED_PREFIXES
 from vard_http._util.formatting import UNKNOWN, format_size
 from vard_http._util.shell import shell_word
 from vard_http._vardctl.api import api_flags
@@ -201,8 +200,7 @@ def _deleted_lines(deleted: DeletedKeys) -> Iterator[str]:
     if not deleted.prefix:
         return
     yield f"Most of that is in {shorten(deleted.prefix, KEY_COLUMNS)}"
-    added = (each for each in deleted.excluded.split(b",") if each not in DEFAULT_EXCLUDED_PREFIXES)
-    prefixes = filter(None, (*added, deleted.prefix))
+    prefixes = filter(None, (deleted.excluded, deleted.prefix))
     value = b",".join(prefixes).decode(errors="surrogateescape")
     if value.isprintable() and b"," not in deleted.prefix:
         yield "If that is a queue whose keys you will never restore, start the members with"
