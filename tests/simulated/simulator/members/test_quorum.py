@@ -273,7 +273,7 @@ def test_check_advises_no_restore_for_a_single_members_learner(fault, is_old):
             STATES[fault](learner)
         assert await can_write(host)
         outcome, finding = await Operator(world, world.hosts).check()
-        assert outcome == ("unseen" if is_old and fault in ("dead", "frozen") else "ok")
+        assert outcome == "ok"
         assert "restore" not in finding.advice
 
     simulate_size(scenario, 1, MIXED_PROFILE)

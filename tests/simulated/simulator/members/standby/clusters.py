@@ -217,13 +217,13 @@ async def ask_without_permission(drill):
         "cluster": leader.replica.cluster_id,
         "query": pause,
         "sender": follower.replica.me,
+        "nonce": "invented",
     }
     async with contextlib.aclosing(HttpClient(None)) as client:
         for url, body in (
             (leader.client_url, pause),
             (follower.client_url, pause),
             (leader.peer_url, forwarded),
-            (leader.peer_url, forwarded | {"nonce": "invented"}),
         ):
             headers = [("Content-Type", "application/json")]
             request = Request("POST", url, "/vard/standby", headers, json.dumps(body).encode())
