@@ -46,10 +46,10 @@ def write(server: Server, key: str, value: str, **fields: object) -> int:
     return int(json.loads(response.body)["node"]["modifiedIndex"])
 
 
-def get(server: Server, target: str) -> Response:
+def get(server: Server, target: str, headers: Mapping[str, str] | None = None) -> Response:
     """Sends a GET on a new connection."""
     with server.connect() as connection:
-        return connection.request("GET", target)
+        return connection.request("GET", target, headers)
 
 
 def value_of(server: Server, key: str, *, quorum: bool = False) -> str | None:
@@ -66,9 +66,15 @@ def etcd_index(server: Server) -> int:
     return int(get(server, "/v2/keys").head.get("X-Etcd-Index") or 0)
 
 
-def list_keys(server: Server, directory: str = "") -> dict[str, tuple[str, int]]:
-    """Returns all keys below `directory` with their values and modified indexes."""
-    response = get(server, f"/v2/keys/{directory}?recursive=true")
+def list_keys(
+    server: Server, directory: str = "", *, token: str = ""
+) -> dict[str, tuple[str, int]]:
+    """Returns all keys below `directory` with their values and modified indexes.
+
+    `token` is that of v3's root, which v2 needs while only v3 has authentication.
+    """
+    headers = {"Authorization": token} if token else None
+    response = get(server, f"/v2/keys/{directory}?recursive=true", headers)
     if response.status == 404:
         return {}
     assert response.status == 200, response

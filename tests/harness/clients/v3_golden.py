@@ -92,10 +92,10 @@ class Replay:
         request = {"method": "etcdserverpb.KV/Range", "message": {"key": "AA=="}}
         response = self._client.grpc(request)
         if "message" not in response:
-            # Auth is enabled now. Only the term can have changed, and v2 reports it without a user.
+            # Auth is enabled now. Only the term can have changed, and anybody may read that.
             with self._server.connect() as connection:
-                head = connection.request("GET", "/v2/keys").head
-            self._placeholders["term"] = head.get("X-Raft-Term") or ""
+                variables = json.loads(connection.request("GET", "/debug/vars").body)
+            self._placeholders["term"] = str(variables["raft.status"]["term"])
             return
         header = response["message"]["header"]
         names = {"cluster_id": "cluster_id", "member_id": "member_id", "raft_term": "term"}
@@ -191,7 +191,8 @@ def _shape(value: Json) -> Json:
 def replay(kind: Kind, name: str, without: Container[int] = ()) -> list[str]:
     """Replays a scenario on a fresh server, and returns the differences."""
     steps = load()[name]
-    with start_server(kind, steps[0]["flags"]) as server:
+    as_in_etcd = ["--quota-mode=alarm"] if kind == "vard" else []
+    with start_server(kind, [*steps[0]["flags"], *as_in_etcd]) as server:
         return Replay(server, steps).run(without)
 
 

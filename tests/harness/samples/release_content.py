@@ -59,11 +59,11 @@ def _random_write(rng):
 
 def summarize(server, version):
     """Leaves out the key history, which expires by the clock."""
-    v2_keys = list_keys(server)
+    token = v3.log_in(server, "root") if has_v3(version) else ""
+    v2_keys = list_keys(server, token=token)
     summary = {"v2 keys": len(v2_keys), "v2 SHA-256": digest(v2_keys)}
     if not has_v3(version):
         return summary
-    token = v3.log_in(server, "root")
 
     def call(path, **message):
         return v3.post_v3(server, path, token=token, **message)

@@ -34,7 +34,7 @@ def test_every_earlier_release_is_archived():
 @pytest.mark.parametrize("ending", ["killed", "stopped"])
 @pytest.mark.parametrize("version", first_in_smoke(reversed(VERSIONS)))
 def test_a_directory_has_the_content_and_hash_that_its_release_reported(version, ending):
-    with Server("vard", extra_flags=FLAGS) as server:
+    with Server("vard", extra_flags=[*FLAGS, "--unauthenticated-api=v2"]) as server:
         unpack(version, server.directory, ending)
         server.start()
         assert summarize(server, version) == expected_content(version)

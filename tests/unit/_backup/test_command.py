@@ -74,7 +74,7 @@ def test_invalid_arguments_exit_with_2(
         (["backup", "--endpoint", "http://x:port", "f"], "Port could not be cast"),
         (
             ["backup", "--endpoint", "https://x:1", "--ca-file", "/no", "f"],
-            "No such file or directory: '/no'",
+            "open /no: no such file or directory",
         ),
         (["backup", "--data-dir", "/nowhere", "f"], "holds no vard.db"),
         (["restore", "/nowhere", "--data-dir", "d"], "No such file"),

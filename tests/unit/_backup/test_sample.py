@@ -86,11 +86,11 @@ def test_the_right_key_is_needed(tmp_path):
     assert "not an identity file" in run(*restore, "--identity", __file__, status=1)
 
 
-@pytest.mark.parametrize("token", ["", "token"])
+@pytest.mark.parametrize("token", [(), ("--initial-cluster-token", "token")])
 def test_only_members_with_the_same_state_get_the_same_cluster_id(token, tmp_path):
     ids = []
     for name, revision in (("a", 3), ("b", 3), ("c", 2)):
-        flags = ["--name", name, "--data-dir", tmp_path / name, "--initial-cluster-token", token]
+        flags = ["--name", name, "--data-dir", tmp_path / name, *token]
         flags += [
             "--initial-cluster",
             "a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3",

@@ -267,8 +267,9 @@ async def test_only_the_unsent_part_of_a_long_response_is_counted(kind, aiohttp_
 
 
 async def test_a_connection_outlasts_what_aiohttp_keeps_for_it(aiohttp_client, monkeypatch):
-    monkeypatch.setattr(aiohttp_server, "IDLE_SECONDS", 0.01)
     async with serving(AIOHTTP, aiohttp_client) as api:
+        # The start's own probe of aiohttp must not be cut short by this.
+        monkeypatch.setattr(aiohttp_server, "IDLE_SECONDS", 0.01)
         reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
         for _ in range(2):
             writer.write(VERSION)

@@ -275,7 +275,7 @@ async def backup_of(replica: ServerReplica) -> Callable[[], object]:
     """Starts a backup, and returns a function that reads its next part."""
     v2_api = SimpleNamespace(cluster_id=(b"X-Etcd-Cluster-Id", b"1"))
     service = SimpleNamespace(replica=replica, v2_api=v2_api)
-    parts = (await backup_route.backup(service, None)).parts
+    parts = (await backup_route.backup(service, SimpleNamespace(query=b""))).parts
     return lambda: read_when_storage_idle(replica, lambda: next(parts, None))
 
 
