@@ -232,11 +232,36 @@ def test_a_release_during_an_outage_is_not_confirmed(server):
 
 def test_a_client_watches_a_bounded_number_of_locks(server):
     queue = make_entry(server).queue
-    watches = [replace(make_entry(server), queue=queue).watch() for _ in range(150)]
-    steps = [(next(watch), watch.send(None))[1] for watch in watches]
-    assert sum(isinstance(step, Await) for step in steps) == 100
+    *watches, further, later = (
+        replace(make_entry(server), queue=queue).watch() for _ in range(102)
+    )
+    assert all(isinstance((next(watch), watch.send(None))[1], Await) for watch in watches)
+    assert server.run(further) is None
+    assert server.run(replace(make_entry(server), queue=queue).expire()) is None
     watches[0].close()
-    assert isinstance(watches[-1].send(None), Await)
+    next(later)
+    assert isinstance(later.send(None), Await)
+
+
+def test_a_lock_without_a_watch_is_lost_at_its_ttl_while_a_refresh_hangs(server):
+    ours = make_entry(server)
+    server.run(ours.enter())
+    keep = ours.keep()
+    next(keep)
+    server.now += TTL
+
+    async def hang(operation, adjust=None):
+        await asyncio.Event().wait()
+
+    async def error_of(refresh):
+        task = asyncio.create_task(refresh.function(hang))
+        for _ in range(10):  # No time is left, so the refresh must end without any timer.
+            await asyncio.sleep(0)
+        return task.exception()
+
+    error = asyncio.run(error_of(keep.send(None)))
+    with pytest.raises(StopIteration, match=f"for {TTL} s"):
+        keep.throw(error)
 
 
 def test_held_is_false_after_the_ttl(server: QueueServer) -> None:

@@ -170,13 +170,13 @@ class BaseLock(ClientResource):
             self._set_lost(PROGRAM_HAS_ENDED)
         await self._execute(self._entry.leave())
 
-    async def _report_loss(self, guard: Operation[str]) -> None:
-        """Runs an operation that returns when the lock is lost, and then ends the others."""
+    async def _report_loss(self, guard: Operation[str | None]) -> None:
+        """Runs an operation, and ends the others if it returns why the lock is lost."""
         try:
             reason = await self._execute(guard)
         except Exception as error:
             reason = str(error)
-        if self._tasks is not None:
+        if reason is not None and self._tasks is not None:
             self._tasks.cancel()
             self._set_lost(reason)
 

@@ -91,19 +91,7 @@ class OwnKey:
 
         It waits for `within` seconds, or else for a TTL. Raises KeyNotFound and other ClientErrors.
         """
-        ttl = self.lease.ttl
-        timing = self.timing._replace(limit=ttl)
-        scheduler = self._key_api.scheduler
-
-        async def send(run: Runner) -> tuple[float, int | errors.ClientError]:
-            try:
-                async with asyncio.timeout(within):
-                    return await scheduler.refresh(run, self._refresh_all, self, timing, ttl)
-            except TimeoutError:
-                endpoint = self._key_api.endpoints.order()[0]
-                raise errors.ClusterUnavailable({endpoint: "timed out"}) from None
-
-        sent_at, result = yield from awaiting(send)
+        sent_at, result = yield from awaiting(partial(self._send_refresh, within))
         if isinstance(result, errors.ClientError):
             raise result
         self.refreshed_at = sent_at
@@ -159,6 +147,20 @@ class OwnKey:
 
     def _expect_late_write(self) -> None:
         self._in_flight_until = self._clock() + _IN_FLIGHT_SECONDS
+
+    async def _send_refresh(
+        self, within: float | None, run: Runner
+    ) -> tuple[float, int | errors.ClientError]:
+        ttl = self.lease.ttl
+        timing = Timing(self.timing.delay, ttl)
+        try:
+            async with asyncio.timeout(within):
+                return await self._key_api.scheduler.refresh(
+                    run, self._refresh_all, self, timing, ttl
+                )
+        except TimeoutError:
+            endpoint = self._key_api.endpoints.order()[0]
+            raise errors.ClusterUnavailable({endpoint: "timed out"}) from None
 
     def _refresh_all(
         self, keys: Sequence["OwnKey"]

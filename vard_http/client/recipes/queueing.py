@@ -110,6 +110,9 @@ class QueueEntry:
     key lost. The key's identity is the index of its creation, because a delayed write can create
     it again, at the end of the queue.
 
+    In a client with many locks, `watch` and `expire` return None and leave the key to `keep`. The
+    objects of waiting tasks would lengthen each garbage collection, which delays all refreshes.
+
     `ttl` is in whole seconds. `timeout` is the client's timeout for one request.
     """
 
@@ -170,23 +173,23 @@ class QueueEntry:
         while True:
             yield Pause(max(self._key.refresh_due - self.clock(), 0.0))
             try:
-                refreshed = yield from self._refresh(None)
+                refreshed = yield from self._refresh(self._seconds_left)
             except errors.ClientError as error:
                 self._lost = True
                 return str(error)
             if self._lost:
                 return KEY_IS_GONE
             if not refreshed:
-                if self.clock() >= self._key.valid_until:
+                if self._seconds_left <= 0:
                     return self._expiry_reason
-                yield Pause(RETRY_SECONDS)
+                yield Pause(min(RETRY_SECONDS, self._seconds_left))
 
-    def watch(self) -> Operation[str]:
+    def watch(self) -> Operation[str | None]:
         """Waits until a watch shows that the key is lost, and returns the reason."""
         key_api = self.queue.space
         yield Pause(_WATCH_DELAY_SECONDS)
-        while key_api.watched_locks >= _MAX_WATCHED_LOCKS:
-            yield Pause(self.ttl)
+        if self._has_many_locks:
+            return None
         key_api.watched_locks += 1
         try:
             # A member that is only slow keeps the watch. `keep` notices one that hangs.
@@ -209,14 +212,15 @@ class QueueEntry:
             except errors.ClientError:  # This proves no loss, and `keep` checks the key too.
                 yield Pause(self.ttl / REFRESHES_PER_TTL)
 
-    def expire(self) -> Operation[str]:
+    def expire(self) -> Operation[str | None]:
         """Waits until the key may have expired, and returns the reason.
 
-        `keep` can notice that too late, while it waits for a response.
+        After a suspend, `keep` would notice that too late.
         """
-        while (seconds := self._key.valid_until - self.clock()) > 0:
-            has_many_locks = self.queue.space.watched_locks >= _MAX_WATCHED_LOCKS
-            yield Pause(seconds if has_many_locks else min(seconds, _CLOCK_CHECK_INTERVAL_SECONDS))
+        while (seconds := self._seconds_left) > 0:
+            if self._has_many_locks:
+                return None
+            yield Pause(min(seconds, _CLOCK_CHECK_INTERVAL_SECONDS))
         return self._expiry_reason
 
     def confirm(self) -> Operation[str]:
@@ -297,10 +301,18 @@ class QueueEntry:
         return node is None or node.created_index != entry.created_index
 
     @property
+    def _has_many_locks(self) -> bool:
+        return self.queue.space.watched_locks >= _MAX_WATCHED_LOCKS
+
+    @property
+    def _seconds_left(self) -> float:
+        return self._key.valid_until - self.clock()
+
+    @property
     def _expiry_reason(self) -> str:
         return f"no refresh succeeded for {self.ttl} s"
 
-    def _refresh(self, within: float | None) -> Operation[bool]:
+    def _refresh(self, within: float) -> Operation[bool]:
         """Resets the key's TTL. Returns False if no member could do so, or if the key is gone."""
         try:
             created_index = yield from self._key.refresh(within)

@@ -87,8 +87,13 @@ class _Batch:
 
     items: list[Any] = field(default_factory=list)
     task: asyncio.Task[Sequence[Any]] = field(init=False)
+    has_ended: asyncio.Event = field(default_factory=asyncio.Event)
+    """Callers wait for this, because shielding `task` takes a dozen objects for each of them."""
     callers: int = 0
     is_sent: bool = False
+
+    def end(self, _: object) -> None:
+        self.has_ended.set()
 
 
 class Scheduler:
@@ -139,11 +144,13 @@ class Scheduler:
             batch = self._batches[ttl] = _Batch()
             batch.task = asyncio.create_task(self._send(run, start, batch, timing, ttl))
             batch.task.add_done_callback(_ignore_error)
+            batch.task.add_done_callback(batch.end)
         position = len(batch.items)
         batch.items.append(item)
         batch.callers += 1
         try:
-            result: T = (await asyncio.shield(batch.task))[position]
+            await batch.has_ended.wait()
+            result: T = batch.task.result()[position]
             return result
         finally:
             batch.callers -= 1
