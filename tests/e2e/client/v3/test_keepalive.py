@@ -28,8 +28,10 @@ def test_a_failed_rewrite_is_retried_at_the_next_refresh() -> None:
 
     def respond(step: Attempt | Listen) -> Outcome:
         assert isinstance(step, Attempt)
-        methods.append(step.request.target.removeprefix("/v3/"))
         message = json.loads(step.request.body or b"")
+        if "request_range" in message.get("success", [{}])[0]:  # A refresh also reads the key.
+            return make_response(200, {"responses": [{"response_range": {}}]})
+        methods.append(step.request.target.removeprefix("/v3/"))
         if methods[-1] == "lease/grant":
             granted.append(message["ID"])
             return make_response(200, {"ID": str(message["ID"])})
@@ -40,7 +42,7 @@ def test_a_failed_rewrite_is_retried_at_the_next_refresh() -> None:
         if not puts:
             assert message["ID"] == granted[-1]  # the lease with which the key was written
             raise StopRefreshing
-        return make_response(200, {"result": {}})
+        return make_response(200, {"result": {"ID": str(message["ID"])}})
 
     with contextlib.suppress(StopRefreshing):
         drive(keepalive._refresh_forever(), respond)
