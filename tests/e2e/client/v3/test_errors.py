@@ -100,4 +100,4 @@ def test_a_streamed_body_logs_in_again(form):
 )
 def test_a_stopping_member_does_not_end_a_lock(response):
     with pytest.raises(ClusterUnavailable):
-        play(V3KeyApi(logged_in()).refresh("k", Lease(5), 1.0), response)
+        play(V3KeyApi(logged_in()).refresh([("k", Lease(5))]), response, response)
