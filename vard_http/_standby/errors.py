@@ -40,3 +40,7 @@ class OtherCluster(Replaced):
 
 class Refused(Exception):
     """Reports that a takeover or a promotion would not be safe."""
+
+
+class WatchRevoked(Interrupted):
+    """The source has ended an open watch, as vard_http does when its authentication is enabled."""

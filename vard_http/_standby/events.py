@@ -14,7 +14,7 @@ from typing import Final
 from vard_http._dial.grpc import CallFailed, Code
 from vard_http._protobuf import messages as pb
 from vard_http._protobuf.protobuf import decode
-from vard_http._standby.errors import Diverged, Interrupted, SnapshotNeeded
+from vard_http._standby.errors import Diverged, Interrupted, SnapshotNeeded, WatchRevoked
 from vard_http._standby.local import (
     ENTRY_BYTES,
     REPLACED,
@@ -167,5 +167,6 @@ async def _receive(watch: Spool) -> pb.WatchResponse:
     if response.compact_revision:
         raise Interrupted(f"the source has compacted up to revision {response.compact_revision}")
     if response.canceled:
-        raise Interrupted(f"the source cancelled the watch: {response.cancel_reason}")
+        kind = Interrupted if response.created else WatchRevoked
+        raise kind(f"the source cancelled the watch: {response.cancel_reason}")
     return response

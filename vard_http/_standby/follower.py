@@ -16,6 +16,7 @@ from vard_http._standby.errors import (
     Postponed,
     Replaced,
     SnapshotNeeded,
+    WatchRevoked,
 )
 from vard_http._standby.fence import abort, is_fence_of
 from vard_http._standby.local import TRANSIENT_ERRORS, LocalCopy
@@ -143,6 +144,8 @@ class Follower:
         try:
             async with self._source.connect(url) as connection:
                 await StandbySession(local, connection).run(needs_snapshot=self._needs_snapshot)
+        except WatchRevoked:
+            pass  # The next attempt logs in, and reports it if that fails.
         except Diverged as error:
             if isinstance(error, Replaced) and await self._may_be_intact_elsewhere(url, error):
                 raise Interrupted("this member of the source has lost data") from None

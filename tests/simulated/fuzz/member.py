@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import cast
 
+from tests.harness.in_process.v3_rows import MemoryRows
 from vard_http._api.common.request import Response
 from vard_http._api.http.handler import ClientHandler
 from vard_http._api.http.service import Service, serve_keys
@@ -20,6 +21,8 @@ from vard_http._replica.requests.reads import ReadCallback
 from vard_http._replica.settings import ReplicaSettings
 from vard_http._server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 from vard_http._statemachine import ServerMachine
+from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.protection import Protection
 from vard_http._statemachine.v2 import Command
 from vard_http._storage import FreeSpace
 
@@ -58,6 +61,7 @@ class Member:
     def __init__(self) -> None:
         self.machine = ServerMachine()
         self.store = self.machine.store
+        self.protection = Protection(self.store, V3Applier(MemoryRows()))
         self.quota = Quota(self.machine, 0, lambda: 1 << 40, lambda: FreeSpace(0, 0))
         self.key_memory = KeyMemory(self.machine, ReplicaSettings("fuzz", (), 1, 1.0))
         self.peer_clocks = PeerClocks(StoppedTime)

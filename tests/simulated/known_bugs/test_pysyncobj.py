@@ -50,9 +50,9 @@ async def test_pysyncobj_84_201_term_and_vote_are_lost_in_a_restart(tmp_path: Pa
     node = make_replica(new_storage(tmp_path / "1", 1, 3), network)
     node.start()
     last = node.raft.state.log.last_index
-    node.receive(2, RequestVote(7, last + 5, 7, transfer=True))
+    node.raft_loop.receive(2, RequestVote(7, last + 5, 7, transfer=True))
     await until(lambda: len(network.votes) == 1)
-    node.receive(3, RequestVote(8, last + 5, 8, transfer=True))
+    node.raft_loop.receive(3, RequestVote(8, last + 5, 8, transfer=True))
     await until(lambda: len(network.votes) == 2)
     assert [(to, state.term, state.vote) for to, state in network.votes] == [(2, 7, 2), (3, 8, 3)]
     await node.stop()

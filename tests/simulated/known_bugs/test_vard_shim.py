@@ -143,7 +143,7 @@ async def test_vard_a_junk_packet_crashes_the_node(tmp_path: Path) -> None:
     """
     async with single_member(tmp_path / "data") as node:
         for junk in (b"", b"\xff" * 8, b"\xff" * 8 + b"junk", bytes(100)):
-            node.receive(2, Propose((Proposal(NORMAL, junk),)))
+            node.raft_loop.receive(2, Propose((Proposal(NORMAL, junk),)))
         assert isinstance(await propose(node), Event)
         assert not node.finished.done()
     async with single_member(tmp_path / "data") as again:

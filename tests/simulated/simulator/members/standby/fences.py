@@ -264,6 +264,7 @@ async def lock_standby_out(drill):
     """It can then no longer check its fence."""
     await add_users(drill)
     await drill.send(admin.AuthEnableRequest())
+    await drill.until_equal()
     await drill.fence()
     await drill.send(admin.AuthUserChangePasswordRequest("root", "other"))
     await drill.until_status("broken_fences_abort", state="aborting")
