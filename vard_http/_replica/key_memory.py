@@ -52,7 +52,7 @@ _MIN_DELETED_SHARE: Final = 0.05
 """Less than this share in deleted keys stops no write, as freeing them would make little room."""
 
 _AMPLE_BYTES: Final = 512 << 20
-"""Applying entries cannot add this much to the index between two calls of `record_peak`."""
+"""Applying entries cannot add this much to the keys between two calls of `record_peak`."""
 
 _MAX_CREDIT_BYTES: Final = 64 << 10
 _CREDIT_DIVISOR: Final = 16
@@ -80,7 +80,7 @@ class KeyMemory:
         self.is_enforced = bool(settings.memory_limit_bytes) or settings.follows_cgroup
         """It is false only if the operator has switched the limit off."""
         self.may_be_short = self.is_enforced
-        """While this is false, applying an entry needs no check of the memory."""
+        """While this is false, v2 writes and applying entries need no check of the memory."""
         self.v2_store: Store | None = None
         """Holds the v2 keys. With --v2-data, the mirror replaces the member's own store here."""
         self._v3: list[V3Applier] = []

@@ -153,7 +153,7 @@ class MemberBackend:
             callback(StoreError(errors.RAFT_INTERNAL, STANDBY, 0))
         elif self._replica.quota.rejects(added_bytes(command)):
             callback(StoreError(errors.RAFT_INTERNAL, _NO_SPACE, 0))
-        elif self._memory.is_enforced and self._memory.rejects(command):
+        elif self._memory.may_be_short and self._memory.rejects(command):
             callback(StoreError(errors.RAFT_INTERNAL, NO_MEMORY, 0))
         else:
             if (now := self._replica.peer_clocks.stamp(command.now)) != command.now:
