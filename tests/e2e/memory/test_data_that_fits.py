@@ -61,7 +61,7 @@ def draw(seed):
 def drawn_case(seed):
     case = draw(seed)
     is_flood = case.api == "v2" and 3 * case.clients * case.value_bytes > case.limit_mib << 20
-    reason = "bursts of large v2 writes still exceed the limit; the cause is not known"
+    reason = "the budget misses unwritten key history, timed-out proposals and gaps in the heap"
     return pytest.param(case, id=f"seed-{seed}", marks=pytest.mark.xfail(is_flood, reason=reason))
 
 
