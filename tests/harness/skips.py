@@ -8,7 +8,7 @@ import os
 import pytest
 
 ALLOWED_REASONS = {
-    "all RPCs are open without v3 auth",
+    "all RPCs are open without auth",
     "there is no IPv6",
     "a memory limit needs root and cgroup v1",
     "these benchmarks take a minute and depend on the machine; set ETCDCTL_CHECKS=1",

@@ -14,7 +14,7 @@ from vard_http._api.http import diagnostics, probes
 from vard_http._api.http.metrics import metrics
 from vard_http._api.http.service import Service, on_v2, serve_keys
 from vard_http._api.v2 import auth, members
-from vard_http._api.v2.admin_access import require_administrator
+from vard_http._api.v2.admin_access import require_administrator_uncounted
 from vard_http._api.v2.keys import MAX_FORM_BYTES
 from vard_http._api.v3.assembly import PREFIXES as V3_PREFIXES
 from vard_http._api.v3.assembly import V3Api
@@ -65,7 +65,12 @@ V2_AUTH_ROUTES: Final = (
 PROCESS_ROUTES: Final = (
     Route("GET", "/version", diagnostics.version),
     _probe("GET", "/health", probes.health),
-    Route("PUT", "/config/local/log", diagnostics.config_log, guard=on_v2(require_administrator)),
+    Route(
+        "PUT",
+        "/config/local/log",
+        diagnostics.config_log,
+        guard=on_v2(require_administrator_uncounted),
+    ),
 )
 
 REPLICA_ROUTES: Final = (

@@ -69,12 +69,12 @@ class Protection:
     def __init__(self, v2: Store, v3: V3Applier, open_api: str = "none") -> None:
         self._v2 = v2
         self.v2_accounts = Accounts(v2, counts_gets=False)
-        self._v3 = v3
+        self.v3 = v3
         self._open_api = open_api
 
     @property
     def v3_accounts(self) -> v3_auth.AuthStore:
-        return self._v3.store.auth
+        return self.v3.store.auth
 
     @property
     def has_auth(self) -> bool:
@@ -84,10 +84,10 @@ class Protection:
     def observe(self, observer: Callable[[], None]) -> None:
         """Calls `observer` after each change of accounts, and before any later event is sent."""
         self._v2.account_observers.append(observer)
-        self._v3.account_observers.append(observer)
+        self.v3.account_observers.append(observer)
 
     def v2_needs_v3_root(self) -> bool:
-        has_v3_auth = self._v3.store.auth.enabled
+        has_v3_auth = self.v3.store.auth.enabled
         return has_v3_auth and self._open_api != "v2" and not self.v2_accounts.enabled
 
     def v3_needs_v2_root(self) -> bool:

@@ -88,7 +88,7 @@ async def test_v2_responds_as_recorded(name: str, connect: Connect) -> None:
 @on_each_host(with_http(V3))
 async def test_v3_responds_as_recorded(name: str, connect: Connect) -> None:
     departures = V3_DEPARTURES.get(name, {})
-    assert await replay_v3(connect, V3[name], [], departures) == []
+    assert await replay_v3(connect, V3[name], ["--quota-mode=alarm"], departures) == []
 
 
 @on_each_host(with_http(TODAY))

@@ -37,7 +37,7 @@ class ReusingProxy(Proxy):
             await super().forward(connection, writer, data)
         elif writer is connection.server:
             self._held[connection] += data
-        elif data.endswith(b"}"):  # This ends the JSON of /version.
+        elif data.endswith((b"}", b"\n")):  # This ends /version, or the error of a starting member.
             connection.server.write(self._held.pop(connection))
 
 

@@ -14,6 +14,7 @@ from tests.harness.samples.release_content import (
     PREFIX,
     dump_names,
     expected_content,
+    has_v3,
     summarize,
 )
 from tests.harness.servers.processes import Server, start_server
@@ -48,13 +49,16 @@ def test_a_backup_by_a_release_restores_the_content_and_hash_that_it_reported(ve
     backup = unpack(version, tmp_path, "copies") / "copies" / "backup"
     with cluster_created_by(1, "restore", backup) as restored:
         assert summarize(only(restored), version) == expected_content(version)
-        write(only(restored), "new", "value")
+        token = v3.log_in(only(restored), "root") if has_v3(version) else ""
+        with only(restored).connect() as connection:
+            headers = {"Authorization": token}
+            assert connection.request("PUT", "/v2/keys/new?value=v", headers).status == 201
 
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_the_dumps_by_a_release_load_the_keys_of_its_directory(version, tmp_path):
     copies = unpack(version, tmp_path, "copies") / "copies"
-    with Server("vard", extra_flags=FLAGS) as original:
+    with Server("vard", extra_flags=[*FLAGS, "--unauthenticated-api=v2"]) as original:
         unpack(version, original.directory, "killed")
         original.start()
         for name in dump_names(version):

@@ -15,7 +15,7 @@ from vard_http._api.common.request import (
     message_response,
 )
 from vard_http._api.http.service import Service
-from vard_http._api.v2.admin_access import require_administrator
+from vard_http._api.v2.admin_access import require_administrator_uncounted
 from vard_http._config.claim import Claim, claim_of
 from vard_http._config.identity import format_id
 from vard_http._config.log.setup import Level, set_level
@@ -84,9 +84,7 @@ def read_level(body: bytes) -> str:
 
 async def is_stranger(service: Service, request: Request) -> bool:
     """Returns whether either API has auth, and the client of an open route is not root."""
-    if not service.replica.protection.has_auth:
-        return False
-    return await require_administrator(service.v2_api, request) is not None
+    return await require_administrator_uncounted(service.v2_api, request) is not None
 
 
 async def debug_vars(service: Service, request: Request) -> Response:

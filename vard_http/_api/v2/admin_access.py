@@ -37,6 +37,13 @@ async def require_administrator(
     return await _check_root(service, request, v2=v2, v3=v3_auth if v3 else None)
 
 
+async def require_administrator_uncounted(service: V2Service, request: Request) -> Response | None:
+    """Works like `require_administrator`, but without auth counts no get in v2's statistics."""
+    v3_auth = service.v3_access
+    has_auth = service.authorizer.accounts.enabled_uncounted or (v3_auth and v3_auth.enabled)
+    return await require_administrator(service, request) if has_auth else None
+
+
 async def require_v2_root(service: V2Service, request: Request) -> Response | None:
     """Rejects a caller that may not manage v2's users and roles."""
     v3 = service.v3_access if service.authorizer.needs_v3_root() else None

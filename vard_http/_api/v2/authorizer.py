@@ -44,6 +44,7 @@ class KeysAuthorizer:
         self.accounts = accounts
         self.passwords = PasswordChecker()
         self._protection = protection
+        self.v3 = protection.v3 if protection else None
         self._caller_of_token = caller_of_token
         self.needs_v3_root = protection.v2_needs_v3_root if protection else lambda: False
 

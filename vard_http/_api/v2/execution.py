@@ -110,7 +110,11 @@ class KeysService:
             operation = keys_request.read or parse_operation(
                 keys_request, body, clocks.time_ns(), self.limits.form_bytes
             )
-            if self.backend.accounts.is_enabled() or self.authorizer.needs_v3_root():
+            v3 = self.authorizer.v3  # Reading its flag first spares most requests a call.
+            has_v3_auth = v3 is not None and v3.store.auth.enabled
+            if self.backend.accounts.is_enabled() or (
+                has_v3_auth and self.authorizer.needs_v3_root()
+            ):
                 self._authorize_and_execute(keys_request, operation, credentials, request, watch)
             else:
                 self._execute(keys_request.method, operation, credentials.address, request, watch)
