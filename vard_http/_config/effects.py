@@ -77,7 +77,7 @@ def _tls_findings(config: Config, side: TlsSide, is_for_upstream: bool) -> Itera
         flag = side.listen_flags[0]
         reason = (
             f"--{flag} has no TLS ({','.join(urls_of(config, flag))}); use https there and in the"
-            " advertised URLs, or remove the TLS settings"
+            " advertised URLs, or remove the TLS settings of these listeners"
         )
         certificates = () if is_for_upstream else _CERTIFICATE_SETTINGS[side.name]
         yield from ((name, reason) for name in (*restrictions, *certificates))

@@ -9,6 +9,7 @@ variable for the same setting conflict, and a configuration file overrides both.
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
@@ -139,12 +140,15 @@ def _check_not_overridden(name: str, raw: RawValue, config: Config, file: RawVal
     if not (setting and setting.critical and raw.text):
         return
     in_force = getattr(config, setting.field_name, setting.default)
-    if parse_value(setting, raw) != in_force:
+    given = parse_value(setting, raw)
+    if name == "data-dir" and Path(str(given)).absolute() == Path(config.data_dir).absolute():
+        return
+    if given != in_force:
         # Copying the ignored directory into the file would leave a member's data behind.
         where = f" (with this file, the data is in {in_force})" if name == "data-dir" else ""
         raise verification_error(
             f"{raw.source} would have no effect, because the configuration file {file.text}"
-            f" overrides all flags and variables; remove it, and set {name} in the file{where}"
+            f" overrides all flags and variables; set {name} in the file instead{where}"
         )
 
 

@@ -174,7 +174,7 @@ _HELP_TEMPLATE = Path(__file__).with_name("usage.txt").read_text("utf-8")
 USAGE_LINE = _HELP_TEMPLATE.partition("\nOther forms:")[0]
 """Holds the first screen of the help text, which -h and a command-line error print."""
 
-_NO_EFFECT_HEADING = "Flags of etcd without an effect here (each gives a warning)"
+_NO_EFFECT_HEADING = "Flags of etcd without an effect here (each gives a warning or an error)"
 
 
 def usage() -> str:

@@ -152,6 +152,10 @@ def test_a_file_overrides_the_variables_of_debians_unit(with_file):
         with_file("name: a", **unit)
 
 
+def test_a_file_may_spell_the_same_directory_differently(with_file):
+    assert with_file("data-dir: /d/", "--data-dir=/d").data_dir == "/d/"
+
+
 def test_the_keys_of_etcds_sample_file_are_accepted(with_file):
     section = "{cert-file: , key-file: , ca-file: , client-cert-auth: false, auto-tls: false}"
     text = f"""
