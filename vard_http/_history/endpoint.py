@@ -95,6 +95,8 @@ async def history(service: Service, request: Request) -> Response:
     if query.api == V2:
         if not service.v2:
             return not_found()
+        if service.v2_api.store is not service.replica.store:
+            return message_response(404, _STORED_IN_V3)
         has_slash = query.key.endswith(b"/")
         query.key = b"/" + query.key.strip(b"/")
         if (query.partial or query.undo) and not service.replica.is_standby:
@@ -168,8 +170,6 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
     if query.then is None:
         return await (list_object_changes if query.objects else list_changes)(service, query)
     replica = service.replica
-    if query.api == V2 and service.v2_api.store is not replica.store:
-        raise HistoryUnavailable(_STORED_IN_V3)
     past = await read_past(replica, query)
     existing = (key for key, old in past.keys.items() if old.value is not None)
     require_shown(service, query, zip(existing, repeat(query.then)))

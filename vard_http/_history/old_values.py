@@ -68,7 +68,8 @@ def _values_in_events(store: Store) -> IsShown:
     """Admits what a watch can still get, as the new or the previous value of an event."""
     known_from: dict[bytes, int] = {}
     for event in store.history.since(0):
-        known_from.setdefault(event.path, event.prev.modified if event.prev else event.index)
+        if not event.refresh:  # No watch gets that.
+            known_from.setdefault(event.path, event.prev.modified if event.prev else event.index)
     return lambda key, index: index >= known_from.get(KEYS_PREFIX + key, index + 1)
 
 

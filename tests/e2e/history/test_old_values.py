@@ -33,8 +33,10 @@ def server():
         as_root("put /app/tree/old secret", "put /app/tree/old harmless")
         as_root("put /other v", "compact --yes", apis=[3])
         with v2_client(server, "root") as client:
+            client.set("/app/tree/refreshed", "secret", ttl=3600)
             for _ in range(1000):
                 client.set("/other", "v")
+            client.refresh("/app/tree/refreshed", ttl=3600)
         as_root("put /app/recent after", "put /app/tree/leaf seen", "rm -r /app/tree")
         yield server
 
@@ -45,7 +47,7 @@ def responses(server, user, api):
     token = json.loads(send(server, "POST", "/v3/auth/authenticate", token)[1])["token"]
     kinds = [{}, {"undo": True}, {"partial": True}, {"start": ""}, {"is_restricted": False}]
     kinds += [{"scan": {}}, {"scan": {"changes": True}}]
-    for key in ("/app/", "/app/tree/", "/app/replaced", "/app/deleted"):
+    for key in ("/app/", "/app/tree/", "/app/replaced", "/app/deleted", "/app/tree/refreshed"):
         queries = [{}, {"whole": True}, {"objects": True}]
         for revision in range(1, 30):
             queries += [{"before": revision}, {"render": [revision], "secrets": True}]
