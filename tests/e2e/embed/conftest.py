@@ -1,5 +1,9 @@
-"""Checks that no test of this folder leaves a thread, a socket or a file behind."""
+"""Checks that no test of this folder leaves a thread, a socket or a file behind.
 
+So no test may use a server that outlives it: that closes its end of a connection later.
+"""
+
+import asyncio
 import gc
 import os
 import tempfile
@@ -8,6 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+
+from vard_http.client.runtime.sync import wait_for
 
 
 def open_files():
@@ -23,6 +29,7 @@ def open_files():
 def nothing_is_left_behind(tmp_path_factory, monkeypatch):
     directory = tmp_path_factory.mktemp("temporary")
     monkeypatch.setattr(tempfile, "tempdir", str(directory))
+    wait_for(asyncio.sleep(0))  # This starts the event loop that all blocking clients share.
     threads = set(threading.enumerate())
     files = open_files()
     gc.disable()  # A collection would close what the server has leaked.

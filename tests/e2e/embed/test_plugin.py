@@ -124,8 +124,9 @@ def test_an_unused_plugin_does_not_import_the_server(start_pytest):
     assert " 1 passed in " in output, output
 
 
+@pytest.mark.etcd_settings(size=1)
 def test_the_clients_and_the_environment_lead_to_the_tests_server(
-    etcd_server, etcd_client, etcd_v3_client, monkeypatch, request
+    etcd_cluster, etcd_client, etcd_v3_client, monkeypatch, request
 ):
     monkeypatch.setenv("VARDCTL_CONTEXT", "production")
     request.getfixturevalue("etcd_environment")
@@ -133,4 +134,4 @@ def test_the_clients_and_the_environment_lead_to_the_tests_server(
         command = [sys.executable, "-m", "vard_http._vardctl", "set", f"--{api}", "/api", api]
         subprocess.run(command, check=True, timeout=TIMEOUT_SECONDS)
     assert (etcd_client.get("/api").node.value, etcd_v3_client.get("/api").text) == ("v2", "v3")
-    assert os.environ["ETCDCTL_ENDPOINTS"] == etcd_server.endpoint
+    assert os.environ["ETCDCTL_ENDPOINTS"] == etcd_cluster.endpoints[0]
