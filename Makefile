@@ -26,13 +26,9 @@ PEER_URL = http://127.0.0.1:$$(($(PORT) + 1))
 ON_PORT = --listen-client-urls $(URL) --advertise-client-urls $(URL) --listen-peer-urls $(PEER_URL) \
     --initial-advertise-peer-urls $(PEER_URL) --initial-cluster default=$(PEER_URL)
 BIND := import socket, sys; [socket.create_server(("127.0.0.1", int(port))) for port in sys.argv[1:]]
-# These targets choose aiohttp, unless a variable chooses the server. A setting must not have both a
-# variable and a flag, and `vard-http dev` passes on no variables.
-CHOSEN_SERVER = $(or $(VARD_HTTP_SERVER),$(ETCD_HTTP_SERVER))
 
 run: $(VENV)/.run ## serve on http://127.0.0.1:2379 (data in default.vard/); PORT=12379
-	@$(BIN)/vard-http $(if $(CHOSEN_SERVER),,--http-server=aiohttp) \
-	    $(if $(filter-out 2379,$(PORT)),$(ON_PORT)) $(FLAGS); status=$$?; \
+	@$(BIN)/vard-http $(if $(filter-out 2379,$(PORT)),$(ON_PORT)) $(FLAGS); status=$$?; \
 	test $$status -ne 1 || $(BIN)/python -c '$(BIND)' $(PORT) $$(($(PORT) + 1)) 2>/dev/null \
 	|| echo "Another program has port $(PORT) or the next; take others with" \
 	    "'make run PORT=$$(($(PORT) + 10000))'" >&2; \
@@ -40,7 +36,7 @@ run: $(VENV)/.run ## serve on http://127.0.0.1:2379 (data in default.vard/); POR
 
 cluster: $(VENV)/.run ## run three members on this machine (data in cluster.vard/)
 	@$(BIN)/vard-http dev --logs none --data-dir cluster.vard \
-	    --base-port 12379 --port-step 10000 -- --http-server=$(or $(CHOSEN_SERVER),aiohttp) $(FLAGS)
+	    --base-port 12379 --port-step 10000 -- $(FLAGS)
 
 dev-cluster: $(VENV)/.run ## run a temporary cluster to inject faults into; FLAGS='--nodes 5'
 	@$(BIN)/vard-http dev $(FLAGS)
@@ -61,10 +57,6 @@ PYTEST = $(BIN)/pytest --durations 10 $(FLAGS)
 IF_ETCD = $$(command -v etcd >/dev/null || echo and not etcd)
 IN_PROCESS = $(PYTEST) -n $$(($(CORES) + 1)) --dist worksteal -m "not e2e $(IF_ETCD)"
 END_TO_END = $(PYTEST) -n $$((2 * $(CORES))) --dist loadfile --no-loadscope-reorder -m "e2e $(IF_ETCD)"
-# These tests run a second time, one tier later, on members with --http-server=aiohttp.
-ON_AIOHTTP = $(END_TO_END) --http-server=aiohttp $(addprefix tests/e2e/,conformance client compat ui \
-    listener/test_limits.py listener/test_hostile_clients.py listener/test_listeners.py \
-    monitoring/test_shares.py monitoring/test_drills.py)
 # `make test` runs on a bare Debian, so even with CI set it may skip a test that needs a program.
 SKIPS := --allow-skips
 
@@ -76,12 +68,10 @@ test: etcd ## unit tests, golden records, short simulations, main paths
 test-ci: etcd system-deps ## what CI adds: sweeps, conformance, known faults, each feature's main case
 	@$(IN_PROCESS) --tier ci
 	@$(END_TO_END) --tier ci
-	@$(ON_AIOHTTP) --tier smoke
 
 test-slow: etcd system-deps ## all tests that those two leave out
 	@$(IN_PROCESS) --tier slow
 	@$(END_TO_END) --tier slow
-	@$(ON_AIOHTTP) --tier ci --tier slow
 
 test-all: SKIPS :=
 test-all: system-deps lint test test-ci test-slow ## lint and all tests; PYTHONS='3.13 3.14' repeats it

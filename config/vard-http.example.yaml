@@ -23,10 +23,6 @@ listen-client-urls: http://10.0.0.1:2379,http://127.0.0.1:2379
 # With listen-client-http-urls, HTTP is served there, and listen-client-urls serves only gRPC.
 # listen-client-http-urls: http://10.0.0.1:2382
 
-# The aiohttp application serves HTTP/1 requests. The default, builtin, takes less processor time.
-# With either, gRPC is on the same ports.
-http-server: aiohttp
-
 # These additional listeners serve only gRPC.
 # listen-grpc-urls: http://10.0.0.1:2383
 

@@ -27,7 +27,7 @@ from tests.harness.thread_switches import apply_switch_interval
 _LIBC = ctypes.CDLL(None)
 _PR_SET_CHILD_SUBREAPER = 36
 
-pytest_plugins = ["tests.harness.http_server", "tests.harness.skips"]
+pytest_plugins = ["tests.harness.skips"]
 
 TESTS = Path(__file__).parent
 

@@ -21,7 +21,6 @@ sys.exit(main())
 """
 
 UNNEEDED = {
-    "aiohttp",
     "botocore",
     "click",
     "cryptography",

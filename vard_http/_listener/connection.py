@@ -522,13 +522,9 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self._request_bytes = size
             self._update_reservation()
         if type(route) is Response:
-            self._respond_to_head(route)
+            self.respond(route)
         else:
             self._submit(head, body)
-
-    def _respond_to_head(self, response: Response) -> None:
-        """Sends a response that the head alone determines, such as a 404 or a redirect."""
-        self.respond(response)
 
     def _overload_response(self) -> Response | None:
         memory = self._limiter.memory

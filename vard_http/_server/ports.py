@@ -88,14 +88,6 @@ def log_listeners(sockets: Mapping[str, Sequence[BoundSocket]]) -> None:
         log.info(f"serving vard's clients on {address_of(url)}")
 
 
-def log_http_server(config: Config) -> None:
-    """Logs which server --http-server has chosen."""
-    if config.http_server == "aiohttp":
-        log.info("the aiohttp application serves HTTP/1, and the built-in listener HTTP/2 and gRPC")
-    else:
-        log.info("the built-in listener serves HTTP/1, HTTP/2 and gRPC")
-
-
 def log_ui(config: Config, sockets: Mapping[str, Sequence[BoundSocket]]) -> None:
     """Logs an address at which a browser finds the web UI, if there is one."""
     urls = bound_urls(sockets["client-http"] or sockets["client"])

@@ -14,9 +14,9 @@ from vard_http._protobuf.jsonpb import to_json
 pytestmark = pytest.mark.ci
 
 
-@pytest.fixture(scope="module", params=["builtin", "aiohttp"])
-def client(request):
-    flags = [f"--http-server={request.param}", "--max-txn-ops=5000", "--max-request-bytes=9000000"]
+@pytest.fixture(scope="module")
+def client():
+    flags = ["--max-txn-ops=5000", "--max-request-bytes=9000000"]
     with Server("vard", extra_flags=flags) as server:
         server.start()
         yield etcd3gw.client("127.0.0.1", server.port, api_path="/v3/")

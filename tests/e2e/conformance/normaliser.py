@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Any
 
 from tests.e2e.conformance.comparison import EXPIRATION
-from tests.harness.clients.http1 import Framing, Response, ResponseParser
+from tests.harness.clients.http1 import Framing, Response
 
 # Both servers read the same clock, normally a few milliseconds apart.
 TIME_TOLERANCE_SECONDS = 3.0
@@ -27,7 +27,6 @@ _MASKED_LINES = [
 ]
 
 _OWN_HEADERS = ("Content-Length", "Server", "Transfer-Encoding")
-_AIOHTTP_LINE = re.compile(rb"\r\nServer: [^\r]*aiohttp")
 
 # A body near this size may be chunked or not, depending on how many digits its times have.
 _CHUNKED_FROM = 2048
@@ -86,8 +85,6 @@ def response_difference(left: Response, right: Response, *, any_order: bool = Tr
 
 def raw_difference(left: bytes, right: bytes) -> str | None:
     """Returns None if two connections received the same bytes, except for dates and ids."""
-    if _AIOHTTP_LINE.search(left + right):
-        left, right = _portable_bytes(left), _portable_bytes(right)
     for pattern, replacement in _MASKED_LINES:
         left = pattern.sub(replacement, left)
         right = pattern.sub(replacement, right)
@@ -106,19 +103,6 @@ def _portable(response: Response) -> Response:
     headers = sorted(_without(list(response.head.headers), _OWN_HEADERS))
     head = replace(response.head, headers=tuple(headers))
     return Response(head, Framing.NONE, response.body, interim=response.interim)
-
-
-def _portable_bytes(data: bytes) -> bytes:
-    """Applies `_portable` to each complete response in `data`."""
-    parser = ResponseParser("GET")
-    parser.feed(data)
-    if not parser.finished:
-        return data
-    response = _portable(parser.response())
-    lines = [f"{response.interim} {_status_line(response)}"]
-    lines += [f"{name}: {value}" for name, value in response.head.headers]
-    head = "".join(f"{line}\r\n" for line in lines).encode("latin-1")
-    return head + response.body + _portable_bytes(parser.leftover)
 
 
 def _status_line(response: Response) -> tuple[str, int, str]:

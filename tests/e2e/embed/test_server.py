@@ -37,10 +37,9 @@ def test_servers_in_one_process_are_independent():
         assert statuses == [200, 400]
 
 
-@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
-def test_it_serves_grpc(http_server):
+def test_it_serves_grpc():
     with (
-        Server(http_server=http_server) as server,
+        Server() as server,
         open_channel(server.address) as channel,
     ):
         # These bytes are a PutRequest with the key "k" (field 1) and the value "v" (field 2).
@@ -120,9 +119,8 @@ def test_a_server_that_is_killed_while_paused_writes_nothing_more():
         assert get(server, "key") is None
 
 
-@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
-def test_a_server_that_is_killed_while_paused_responds_to_no_read(http_server):
-    with Server(http_server=http_server) as server, connect(server) as connection:
+def test_a_server_that_is_killed_while_paused_responds_to_no_read():
+    with Server() as server, connect(server) as connection:
         send(connection, "kv/range", key="key")
         connection.getresponse().read()
         server.pause()

@@ -18,7 +18,6 @@ import msgspec
 from tests.e2e.faults.campaign import Plan, Report, run
 from tests.e2e.faults.faults import FAULTS
 from tests.e2e.faults.shim import MISSING
-from tests.harness import http_server
 
 
 def main() -> int:
@@ -33,10 +32,8 @@ def main() -> int:
         "--local-reads", action="store_true", help="read without a quorum, which is not safe"
     )
     parser.add_argument("--mutant", default="", help="run members with this deliberate lease bug")
-    parser.add_argument("--http-server", choices=http_server.CHOICES, default="builtin")
     parser.add_argument("--out", type=Path, help="directory for histories and logs")
     options = parser.parse_args()
-    http_server.choose(options.http_server)
     faults = sorted(FAULTS) if options.faults == "all" else options.faults.split(",")
     if unknown := set(faults) - set(FAULTS):
         parser.error(f"unknown faults: {', '.join(sorted(unknown))}")

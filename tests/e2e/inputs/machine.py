@@ -27,7 +27,7 @@ VARIANTS = (
     (),
     ("--claim-version=3.6.0", "--feature-gates=LeaseCheckpoint=true"),
     (f"--auth-token=jwt,sign-method=HS256,priv-key={__file__}",),  # Any bytes are an HMAC key.
-    ("--http-server=aiohttp",),
+    ("--http-server=builtin",),
     ("--v2-data=v3:/legacy",),
     ("--history-bytes=1000000", "--history-retention=2s", "--log-level=debug"),
 )

@@ -81,9 +81,8 @@ def test_a_learner_and_a_member_without_a_quorum_are_live_but_not_ready() -> Non
         owner.release()
 
 
-@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
-def test_the_client_port_answers_probes_while_its_requests_wait(http_server) -> None:
-    with stable_cluster(f"--http-server={http_server}") as cluster:
+def test_the_client_port_answers_probes_while_its_requests_wait() -> None:
+    with stable_cluster() as cluster:
         first, second, _ = cluster.servers
         for server in cluster.servers:
             server.kill()

@@ -43,8 +43,7 @@ TAKEOVER = ("standby", "takeover", "--yes", "--stop-source")
 
 
 @pytest.mark.smoke
-@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
-def test_clients_continue_at_the_same_address(http_server):
+def test_clients_continue_at_the_same_address():
     acknowledged = {}
     stop = threading.Event()
 
@@ -56,9 +55,7 @@ def test_clients_continue_at_the_same_address(http_server):
 
     with (
         start_server("vard") as old,
-        Server(
-            standby_of=url_of(old), takeover_client_urls=url_of(old), http_server=http_server
-        ) as standby,
+        Server(standby_of=url_of(old), takeover_client_urls=url_of(old)) as standby,
         client(old) as writer,
         ThreadPoolExecutor() as pool,
     ):

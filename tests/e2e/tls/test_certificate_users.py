@@ -15,15 +15,13 @@ pytestmark = [needs_curl, pytest.mark.ci]
 
 
 @pytest.mark.parametrize("protocol", ["--http1.1", "--http2"])
-@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
-def test_v2_data_and_reports_follow_the_certificate(tmp_path, http_server, protocol):
+def test_v2_data_and_reports_follow_the_certificate(tmp_path, protocol):
     authority = Authority(tmp_path)
     pairs = {name: authority.issue(name) for name in ("root", "u", "stranger")}
     with secure_server(
         *authority.client_flags(authority.issue("server")),
         f"--trusted-ca-file={authority.ca_file}",
         "--client-cert-auth",
-        f"--http-server={http_server}",
         "--v2-data=v3:/old",
         "--bcrypt-cost=4",
         "--warning-unary-request-duration=1ns",

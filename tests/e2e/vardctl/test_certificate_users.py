@@ -127,7 +127,7 @@ def test_an_import_copies_keys_and_enables_auth(server, authority):
 @contextmanager
 def https_port(kind, flags):
     if kind != "proxy":
-        with secure_server(*flags, f"--http-server={kind}") as server:
+        with secure_server(*flags) as server:
             yield server.tls_port
         return
     with start_server("vard") as member, ExitStack() as stack:
@@ -141,7 +141,7 @@ def https_port(kind, flags):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("kind", ["builtin", "aiohttp", "proxy"])
+@pytest.mark.parametrize("kind", ["member", "proxy"])
 def test_only_a_site_that_cors_names_may_use_a_browsers_certificate(authority, kind):
     flags = authority.client_flags(authority.issue("server", "127.0.0.1"))
     flags += [f"--trusted-ca-file={authority.ca_file}", "--cors=https://friend.test:8443"]

@@ -17,7 +17,6 @@ from pathlib import Path
 from types import TracebackType
 from typing import Literal
 
-from tests.harness import http_server
 from tests.harness.clients.wire import Connection
 from tests.harness.paths import ROOT
 from tests.harness.servers import fork_server
@@ -173,8 +172,6 @@ class Server:
             "initial-cluster-state": self._initial_cluster_state,
         }
         named = [part for name, value in flags.items() for part in (f"--{name}", value)]
-        if self.kind == "vard" and self.source is None:
-            named += http_server.flags()
         arguments = ["--enable-v2", *named, *self.extra_flags]
         if self.kind == "etcd" and etcd_release() >= (3, 6):
             arguments = [flag for flag in arguments if not flag.startswith("--enable-v2")]

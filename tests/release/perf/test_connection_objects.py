@@ -41,9 +41,8 @@ def connect_clients(server, stack):
         channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", TIMEOUT_SECONDS)
 
 
-@pytest.mark.parametrize("http_server", ["builtin", "aiohttp"])
-def test_the_objects_of_connections_share_the_keys_of_their_attributes(http_server):
-    with Server(enable_v2=True, http_server=http_server) as server, ExitStack() as stack:
+def test_the_objects_of_connections_share_the_keys_of_their_attributes():
+    with Server(enable_v2=True) as server, ExitStack() as stack:
         earlier = {id(each): each for each in own_objects()}
         connect_clients(server, stack)
         created = [each for each in own_objects() if id(each) not in earlier]
@@ -54,5 +53,5 @@ def test_the_objects_of_connections_share_the_keys_of_their_attributes(http_serv
             if counts[type(each)] >= CLIENTS
         }
     assert "GrpcConnection" in sizes
-    assert {"Http1Connection", "Http1Handover"} & sizes.keys()
+    assert "Http1Connection" in sizes
     assert not {name: size for name, size in sizes.items() if size > MAX_SHARED_KEYS}

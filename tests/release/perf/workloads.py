@@ -4,6 +4,7 @@ import json
 from base64 import b64encode
 from contextlib import suppress
 from functools import partial
+from urllib.parse import urlencode
 
 import h2.connection
 import h2.events
@@ -13,6 +14,8 @@ from vard_http._protobuf import messages as pb
 from vard_http._protobuf.protobuf import decode, encode
 
 VALUE = b"v" * 256
+JSON_VALUE = json.dumps({f"field-{n}": f"http://10.0.0.{n}:80/a b" for n in range(28)})
+"""This takes 1 KiB, of which a form escapes a third."""
 KEYS = 64
 _PREFIX_BYTES = 5
 """A gRPC message begins with a flag for compression, and its length in four bytes."""
@@ -37,6 +40,15 @@ def v2_put(number):
 
 def v2_get(number, query=b""):
     return request_bytes("GET", b"/v2/keys" + _key(number) + query)
+
+
+def v2_put_distinct(number, **form):
+    body = urlencode(form).encode()
+    return request_bytes("PUT", f"/v2/keys/services/{number}", {"Content-Type": FORM}, body)
+
+
+def v2_get_distinct(number):
+    return request_bytes("GET", f"/v2/keys/services/{number}")
 
 
 def json_request(method, number, **fields):
@@ -180,5 +192,8 @@ WORKLOADS = {
     "gRPC Range": Range,
     "gRPC Txn": Txn,
     "gRPC watch event": WatchEvent,
+    "v2 PUT with a TTL": partial(Http, partial(v2_put_distinct, value="10.0.0.1:80", ttl=600)),
+    "v2 GET of distinct keys": partial(Http, v2_get_distinct),
+    "v2 PUT of JSON": partial(Http, partial(v2_put_distinct, value=JSON_VALUE)),
 }
 """They run in this order on one cluster, so that the reads find their keys."""

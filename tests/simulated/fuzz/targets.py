@@ -14,7 +14,6 @@ from tests.simulated.fuzz import (
     etcd_files,
     header_blocks,
     http_connection,
-    http_handover,
     json_inputs,
     peers,
     protobuf_messages,
@@ -28,7 +27,6 @@ TARGETS: Final[Mapping[str, Target]] = {
     target.name: target
     for target in (
         http_connection.TARGET,
-        http_handover.TARGET,
         header_blocks.TARGET,
         protobuf_messages.TARGET,
         websocket_frames.TARGET,

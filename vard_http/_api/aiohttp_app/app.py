@@ -9,8 +9,9 @@
 | /vard/...                                | backups, key history and reports                  |
 | /ui/...                                  | the web UI                                        |
 
-_server/routes.py lists the routes. One middleware, `apply_rules`, precedes the handlers:
-`handle_keys` for /v2/keys, and `handle_route` for all others.
+_server/routes.py lists the routes. Their handlers are `handle_keys` for /v2/keys, and
+`handle_route` for all others. The member's listener runs the application (listener.py). Another
+program's server can too, and the middleware `apply_rules` then does the listener's checks.
 """
 
 import asyncio
@@ -33,10 +34,17 @@ from vard_http._api.aiohttp_app.io import (
     serve_websocket,
 )
 from vard_http._api.aiohttp_app.limits import admit
+from vard_http._api.aiohttp_app.listener import (
+    ON_LISTENER,
+    ApplicationHandler,
+    ListenerRequest,
+    start,
+)
 from vard_http._api.aiohttp_app.requests import OpenRequests
 from vard_http._api.common.request import Request, Response
 from vard_http._api.common.route_table import Route
 from vard_http._api.http import routing
+from vard_http._api.http.handler import MakeHandler
 from vard_http._api.http.service import Service, serve_keys
 from vard_http._api.http.sites import Reach, plain_reach
 from vard_http._api.v2.keys import Watch, parse_keys_head
@@ -45,11 +53,7 @@ from vard_http._gocompat.urls import UrlError
 from vard_http._listener.addresses import unmapped
 from vard_http._listener.departure import PolledDeparture, is_write
 from vard_http._listener.http1 import MAX_HEAD_BYTES
-from vard_http._listener.http1_handover import HandoverTransport
 from vard_http._listener.websocket import wants_websocket
-from vard_http._util.logger import Logger
-
-log = Logger("api")
 
 HANDLER_ARGS: Final = {
     "max_line_size": MAX_HEAD_BYTES,  # A v2 client may send a whole value in the query.
@@ -86,18 +90,30 @@ def create_app(member: HasService) -> web.Application:
 
 
 def make_app(service: Service) -> web.Application:
-    """Returns an application with the routes that are mounted on `service`."""
-    app = web.Application(middlewares=[apply_rules], handler_args=HANDLER_ARGS)
+    """Returns the application of `service` for one of aiohttp's servers."""
+    app = make_routes(service)
+    app.middlewares.append(apply_rules)
+    open_requests = app[OPEN_REQUESTS] = OpenRequests(service, is_whole_write)
+    app.cleanup_ctx.append(open_requests.watch_clients)
+    app.on_shutdown.append(open_requests.end_all)
+    return app
+
+
+async def start_on_listener(service: Service) -> MakeHandler:
+    """Returns what connects the member's listener to the application of `service`."""
+    return partial(ApplicationHandler, await start(make_routes(service)))
+
+
+def make_routes(service: Service) -> web.Application:
+    """Returns an application with the routes that are mounted on `service`, but without rules."""
+    app = web.Application(handler_args=HANDLER_ARGS)
     app[SERVICE] = service
     app[ROUTES] = {
-        app.router.add_route(method, pattern, _handler_of(service, route)): route
+        app.router.add_route(method, pattern, _handler_of(route)): route
         for route in service.routes
         for pattern in _patterns_of(route)
         for method in route.methods.split(",")
     }
-    open_requests = app[OPEN_REQUESTS] = OpenRequests(service, is_whole_write)
-    app.cleanup_ctx.append(open_requests.watch_clients)
-    app.on_shutdown.append(open_requests.end_all)
     return app
 
 
@@ -107,10 +123,8 @@ def _patterns_of(route: Route) -> list[str]:
     return [*below, route.base]
 
 
-def _handler_of(service: Service, route: Route) -> Handler:
-    if route.handler is serve_keys:
-        return partial(handle_keys, service)
-    return partial(handle_route, service, route)
+def _handler_of(route: Route) -> Handler:
+    return handle_keys if route.handler is serve_keys else partial(handle_route, route)
 
 
 @web.middleware
@@ -122,27 +136,7 @@ async def apply_rules(request: web.Request, handler: Handler) -> web.StreamRespo
     """
     transport = request.transport
     try:
-        if type(transport) is not HandoverTransport:
-            return await _apply_on_another_server(request, handler)
-        # The member's own listener has done that, before it passed the whole request on.
-        client = transport.connection
-        head, match, body = client.take_request()
-        request[CORS_HEADERS] = cors_pairs(client.cors.header_lines(head.fields.origin))
-        if isinstance(match, Response):
-            return await respond(request, match)
-        request[REQUEST] = Request(
-            head.method,
-            match.path,
-            match.query,
-            head.fields.headers,
-            body,
-            client.peer_names,
-            client.address,
-            ticket=client.ticket,
-            departure=client.departure,
-        )
-        del body  # Only the handler may keep it.
-        return await handler(request)
+        return await _route_and_admit(request, handler)
     except Exception as error:
         if isinstance(error, ConnectionError) and (transport is None or transport.is_closing()):
             # The client has left, so this response only keeps aiohttp from logging an error.
@@ -150,8 +144,12 @@ async def apply_rules(request: web.Request, handler: Handler) -> web.StreamRespo
         return await respond(request, routing.unexpected_error(request.app[SERVICE]))
 
 
-async def handle_keys(service: Service, request: web.Request) -> web.StreamResponse:
+async def handle_keys(request: web.Request) -> web.StreamResponse:
     """Reads, writes or watches a key of /v2/keys. The response to a watch is a stream of events."""
+    if type(request) is ListenerRequest:
+        request.listener.serve_keys(*request.exchange)
+        return ON_LISTENER
+    service = request.app[SERVICE]
     call = request.pop(REQUEST)
     content_type = call.headers.get(b"content-type", b"")
     parsed = parse_keys_head(call.method, call.path, call.query, content_type)
@@ -171,8 +169,12 @@ async def handle_keys(service: Service, request: web.Request) -> web.StreamRespo
     return await respond(request, result)
 
 
-async def handle_route(service: Service, route: Route, request: web.Request) -> web.StreamResponse:
+async def handle_route(route: Route, request: web.Request) -> web.StreamResponse:
     """Authorizes a request and calls the route's handler, or upgrades to a WebSocket."""
+    if type(request) is ListenerRequest:
+        request.listener.serve_route(route, *request.exchange)
+        return ON_LISTENER
+    service = request.app[SERVICE]
     call = request.pop(REQUEST)
     if rejection := routing.check_body(route, call.method, call.body):
         return await respond(request, rejection)
@@ -184,8 +186,7 @@ async def handle_route(service: Service, route: Route, request: web.Request) -> 
     return await respond(request, response or await route.call(service, call))
 
 
-async def _apply_on_another_server(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Does the work of `apply_rules` where the application is mounted in another program."""
+async def _route_and_admit(request: web.Request, handler: Handler) -> web.StreamResponse:
     app = request.app
     service = app[SERVICE]
     # As in Go, the first value of a repeated header counts.
@@ -203,7 +204,7 @@ async def _apply_on_another_server(request: web.Request, handler: Handler) -> we
     if isinstance(match, Response):
         return await respond(request, match)
     if app[ROUTES].get(request.match_info.route) is not match.route:
-        handler = _handler_of(service, match.route)  # Unlike Go's router, aiohttp's keeps %2F.
+        handler = _handler_of(match.route)  # Unlike Go's router, aiohttp's keeps %2F.
     names = request.get(PEER_NAMES, ())
     address = unmapped(request.remote or "")
     departure = PolledDeparture(request.transport)

@@ -1,13 +1,13 @@
 """Reads request bodies from aiohttp, and writes responses and WebSocket messages to it.
 
-What a request buffers counts towards the member's memory budget, whichever server runs the
-application.
+This is for a program that serves the application itself. What a request buffers there counts
+towards the member's memory budget too.
 """
 
 import asyncio
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing, contextmanager, suppress
-from functools import lru_cache, partial
+from functools import lru_cache
 from typing import Final, Literal, Self, cast
 
 from aiohttp import HttpVersion11, StreamReader, WSCloseCode, WSMsgType, web
@@ -21,9 +21,7 @@ from vard_http._api.http.routing import subprotocol_of
 from vard_http._api.http.service import Service
 from vard_http._api.http.streaming import (
     chunks_of,
-    is_endless,
     is_streamed,
-    send_body,
     send_timeout_seconds,
 )
 from vard_http._listener.addresses import unmapped
@@ -31,7 +29,6 @@ from vard_http._listener.body import BrokenBodyError, ReadPart
 from vard_http._listener.fairness.queues import Ticket
 from vard_http._listener.handler import BODY_TIMEOUT_SECONDS, LARGE_WRITE_BYTES, WRITE_SLICE_BYTES
 from vard_http._listener.http1 import FIELD_OVERHEAD_BYTES
-from vard_http._listener.http1_handover import HandoverTransport, Http1Handover
 from vard_http._listener.render import frame_part
 from vard_http._listener.responses import (
     REASON_PHRASES,
@@ -53,7 +50,7 @@ REQUEST: Final = web.RequestKey("request", Request)
 """Holds the request in the form that handlers take."""
 
 TICKET: Final = web.RequestKey("ticket", Ticket)
-"""Holds the request's place in its client's window, unless the member's listener keeps that."""
+"""Holds the request's place in its client's window."""
 
 BAD_REQUEST: Final = Response(
     400, ((b"Content-Type", TEXT),), b"400 Bad Request", cors=False, close=True
@@ -217,46 +214,13 @@ async def respond(request: web.Request, response: Response) -> web.StreamRespons
     if response.close or (is_streamed(response) and request.version < HttpVersion11):
         result.force_close()
     if is_streamed(response):
-        await _send_stream(request, result, response)
+        chunks = chunks_of(request.app[SERVICE], response)
+        await _stream(request, result, chunks, send_timeout_seconds(response))
     elif is_long:
         result.content_length = len(response.body)
         if request.method != "HEAD":
-            await _send_long(request, result, response.body)
+            await _stream(request, result, _slices(request, response.body), None)
     return result
-
-
-async def _send_stream(
-    request: web.Request, result: web.StreamResponse, response: Response
-) -> None:
-    """Sends a streamed response, or only its head if the member's listener can send the body."""
-    service = request.app[SERVICE]
-    client = _listener_of(request)
-    if client is None:
-        await _stream(request, result, chunks_of(service, response), send_timeout_seconds(response))
-        return
-    await result.prepare(request)
-    send = partial(send_body, service, response, client)
-    client.continue_stream(send, is_endless=is_endless(response))
-
-
-async def _send_long(
-    request: web.Request, result: web.StreamResponse, body: bytes | bytearray
-) -> None:
-    """Sends a long response, or only its head if the member's listener can send the body."""
-    client = _listener_of(request)
-    if client is None:
-        await _stream(request, result, _slices(request, body), None)
-        return
-    await result.prepare(request)
-    client.continue_body(body, keep_alive=bool(result.keep_alive))
-
-
-def _listener_of(request: web.Request) -> Http1Handover | None:
-    """Returns the connection of the member's own listener, if that waits for this response."""
-    transport = request.transport
-    if type(transport) is HandoverTransport and not transport.is_closing():
-        return transport.connection
-    return None
 
 
 async def _slices(request: web.Request, body: bytes | bytearray) -> AsyncGenerator[bytes, None]:

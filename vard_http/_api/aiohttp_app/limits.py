@@ -1,6 +1,6 @@
 """Applies a member's limits to the requests that reach the application through another server.
 
-On the member's own ports, the listener does this before aiohttp gets a request.
+On the member's own ports, the listener does this before the application gets a request.
 """
 
 import asyncio

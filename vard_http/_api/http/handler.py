@@ -1,13 +1,14 @@
-"""Serves the HTTP API through the default server, the built-in listener of _listener/.
+"""Connects the HTTP API to the member's listener, which is in _listener/.
 
-It applies the same rules (routing.py) and calls the same handlers as the aiohttp application in
-app.py. Requests for /v2/keys take a fast path that needs no task, because they are frequent.
-So do those that a route's `shortcut` accepts.
+It applies the rules of routing.py, and tells the listener what a request costs. Requests for
+/v2/keys take a fast path that needs no task, because they are frequent. So do those that a route's
+`shortcut` accepts.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
 from functools import partial
+from typing import Any
 
 from vard_http._api.common.request import Credentials, Request, Response, message_response
 from vard_http._api.common.route_table import Route
@@ -37,9 +38,9 @@ from vard_http._listener.handler import TOO_MANY_REQUESTS, Http2Factory
 from vard_http._listener.listeners import BoundSocket, serve
 from vard_http._listener.tls import TlsContexts
 from vard_http._listener.websocket import accept_headers, wants_websocket
-from vard_http._util.logger import Logger
 
-log = Logger("api")
+Body = bytes | BrokenBody | ReadPart
+"""A duplex request has a function that reads its body."""
 
 
 def _no_watch(watch: Watch) -> None:
@@ -117,62 +118,57 @@ class ClientHandler(RequestHandler):
     def serve_duplex(
         self, head: Head, match: Match, read_part: ReadPart, writer: ResponseWriter
     ) -> None:
+        self.serve(head, match, read_part, writer)
+
+    def serve(
+        self, head: Head, match: KeysRequest | Match, body: Body, writer: ResponseWriter
+    ) -> None:
+        """Serves a request directly. By default, a subclass leaves that to aiohttp's router."""
+        if isinstance(match, KeysRequest):
+            self.serve_keys(head, match, body, writer)
+        else:
+            self.serve_route(match.route, head, match, body, writer)
+
+    def serve_keys(self, head: Head, match: KeysRequest, body: Any, writer: ResponseWriter) -> None:
+        """Reads, writes or watches a key of /v2/keys."""
+        v2_api = self._service.v2_api
+        fields = head.fields
+        credentials = Credentials(
+            fields.authorization, writer.peer_names, writer.address, fields.agent
+        )
+        watch: StartWatch = _no_watch
+        if type(match.read) is Watch:
+            watch = partial(start_watch, v2_api, credentials=credentials, writer=writer)
+        v2_api.handle_keys(match, body, credentials, writer.respond, watch, writer)
+
+    def serve_route(
+        self, route: Route, head: Head, match: Match, body: Body, writer: ResponseWriter
+    ) -> None:
+        """Calls the shortcut or the handler of any other route."""
+        read_part = None
+        if isinstance(body, BrokenBody):
+            if self.body_limit(head, match):
+                # v3 would execute an empty body as a request with default fields.
+                writer.respond(message_response(400, f"failed to read request body: {body.error}"))
+                return
+            body = b""
+        elif not isinstance(body, bytes):
+            read_part, body = body, b""
         request = Request(
             head.method,
             match.path,
             match.query,
             head.fields.headers,
-            b"",
-            writer.peer_names,
-            writer.address,
-            read_part=read_part,
-            departure=writer.departure,
-        )
-        self.spawn(self._call_endpoint(head, match.route, request, writer), writer)
-
-    def serve(
-        self,
-        head: Head,
-        match: KeysRequest | Match,
-        body: bytes | BrokenBody,
-        writer: ResponseWriter,
-    ) -> None:
-        if isinstance(match, KeysRequest):
-            v2_api = self._service.v2_api
-            fields = head.fields
-            credentials = Credentials(
-                fields.authorization, writer.peer_names, writer.address, fields.agent
-            )
-            watch: StartWatch = _no_watch
-            if type(match.read) is Watch:
-                watch = partial(start_watch, v2_api, credentials=credentials, writer=writer)
-            v2_api.handle_keys(match, body, credentials, writer.respond, watch, writer)
-        elif isinstance(body, bytes):
-            self._serve_endpoint(head, match, body, writer)
-        elif self.body_limit(head, match):
-            # An empty body is no substitute: v3 would execute it as a request with default fields.
-            writer.respond(message_response(400, f"failed to read request body: {body.error}"))
-        else:
-            self._serve_endpoint(head, match, b"", writer)
-
-    def _serve_endpoint(
-        self, head: Head, match: Match, body: bytes, writer: ResponseWriter
-    ) -> None:
-        route = match.route
-        headers = head.fields.headers
-        request = Request(
-            head.method,
-            match.path,
-            match.query,
-            headers,
             body,
             writer.peer_names,
             writer.address,
+            read_part=read_part,
             ticket=writer.ticket,
             departure=writer.departure,
         )
         if (
             route.shortcut is not None
+            and read_part is None
             and len(body) <= route.max_body
             and (cancel := route.shortcut(request, partial(self._send, writer)))
         ):
@@ -230,6 +226,9 @@ class ClientHandler(RequestHandler):
             await socket.serve(partial(route.websocket, request))
 
 
+MakeHandler = Callable[..., ClientHandler]
+
+
 async def serve_clients(
     service: Service,
     listening: Iterable[BoundSocket],
@@ -238,6 +237,7 @@ async def serve_clients(
     *,
     monitoring: bool = False,
     http2_factory: Http2Factory | None = None,
+    make_handler: MakeHandler = ClientHandler,
 ) -> AsyncExitStack:
     """Starts serving clients on `listening`, including those that have already connected.
 
@@ -248,7 +248,7 @@ async def serve_clients(
     stack.callback(limiter.close)
     for bound in listening:
         reach = plain_reach(bound.socket.getsockname())
-        handler = ClientHandler(service, reach, monitoring=monitoring, http2_factory=http2_factory)
+        handler = make_handler(service, reach, monitoring=monitoring, http2_factory=http2_factory)
         make_protocol = partial(Http1Connection, handler, limiter)
         (listener,) = await serve(
             [bound], make_protocol, security, one_at_a_time=limiter.evict_oldest

@@ -23,11 +23,6 @@ def is_streamed(response: Response) -> bool:
     return response.lines is not None or response.parts is not None
 
 
-def is_endless(response: Response) -> bool:
-    """Returns whether a streamed response lasts until its client leaves."""
-    return not response.finite and response.parts is None
-
-
 def send_timeout_seconds(response: Response) -> float | None:
     """Returns how long a server waits for the client to read a chunk. None means forever."""
     return SEND_TIMEOUT_SECONDS if response.times_out or response.parts is not None else None
@@ -52,20 +47,15 @@ async def chunks_of(service: Service, response: Response) -> AsyncGenerator[byte
 
 
 async def send_stream(service: Service, response: Response, writer: ResponseWriter) -> None:
-    """Sends a streamed response through the built-in listener."""
-    if not is_endless(response):
-        # A client that half-closes its connection still gets the whole body.
-        writer.on_disconnect = None
-    writer.begin(response.block, cors=response.cors)
-    await send_body(service, response, writer)
-
-
-async def send_body(service: Service, response: Response, writer: ResponseWriter) -> None:
-    """Sends the body of a streamed response that has begun, as fast as the client reads it.
+    """Sends a streamed response through the member's listener, as fast as the client reads it.
 
     If the body fails, the connection is aborted, so that the client cannot mistake the body for a
     complete one.
     """
+    if response.finite or response.parts is not None:
+        # A client that half-closes its connection still gets the whole body.
+        writer.on_disconnect = None
+    writer.begin(response.block, cors=response.cors)
     timeout = send_timeout_seconds(response)
     try:
         async with aclosing(chunks_of(service, response)) as chunks:

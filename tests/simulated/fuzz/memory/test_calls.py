@@ -51,14 +51,7 @@ INVALID_TOKEN = ((b"authorization", b"expired.1"),)
 LONG_HEADERS = tuple((b"grpc-metadata-%d" % n, b"m" * 6000) for n in range(10))
 MANY_HEADERS = tuple((b"h%d" % n, b"%d" % n) for n in range(1200))
 
-AIOHTTP = "--http-server=aiohttp"
-every_protocol = pytest.mark.parametrize(
-    ("client_type", "flags"),
-    [
-        *(pytest.param(t, (), id=t.__name__) for t in (Grpc, GzipGrpc, Http1, Http2, WebSocket)),
-        *(pytest.param(t, (AIOHTTP,), id=f"aiohttp-{t.__name__}") for t in (Http1, WebSocket)),
-    ],
-)
+every_protocol = pytest.mark.parametrize("client_type", [Grpc, GzipGrpc, Http1, Http2, WebSocket])
 
 
 @pytest.fixture(autouse=True)
@@ -212,8 +205,8 @@ REJECTS_TOKENS = "--claim-version=3.4.23"
 
 
 @every_protocol
-async def test_an_ended_call_leaves_nothing(tmp_path, client_type, flags):
-    async with running(tmp_path, REJECTS_TOKENS, *flags) as bed:
+async def test_an_ended_call_leaves_nothing(tmp_path, client_type):
+    async with running(tmp_path, REJECTS_TOKENS) as bed:
         cases = sample(every_call(bed.member, client_type), ENDINGS)
         faults = await faults_after(bed, client_type, cases)
     assert not faults, "\n".join(faults)
@@ -323,8 +316,8 @@ async def faults_while_open(bed, client_type, cases):
 
 
 @every_protocol
-async def test_the_budget_counts_what_a_request_holds(tmp_path, client_type, flags):
-    async with running(tmp_path, REJECTS_TOKENS, *flags) as bed:
+async def test_the_budget_counts_what_a_request_holds(tmp_path, client_type):
+    async with running(tmp_path, REJECTS_TOKENS) as bed:
         cases = sample(every_call(bed.member, client_type), STATES)
         faults = await faults_while_open(bed, client_type, cases)
     assert not faults, "\n".join(faults)
@@ -340,9 +333,9 @@ async def test_a_write_beyond_the_quota_is_counted_and_leaves_nothing(tmp_path, 
 
 
 @every_protocol
-async def test_the_budget_counts_what_a_response_holds(tmp_path, client_type, flags):
+async def test_the_budget_counts_what_a_response_holds(tmp_path, client_type):
     faults = []
-    async with running(tmp_path, *flags) as bed:
+    async with running(tmp_path) as bed:
         for call in (call for call in LARGE_RESPONSES if call.suits(client_type)):
             for is_warm, reads in ((False, True), (True, True), (True, False)):
                 client = bed.connect(client_type)

@@ -198,8 +198,8 @@ async def test_the_budget_has_room_for_the_largest_request(tmp_path, protocol):
 
 
 @pytest.mark.parametrize("offer", [b"bearer, SECRET", b"SECRET", b"x, Bearer, SECRET"])
-async def test_aiohttp_does_not_log_the_offered_subprotocols(tmp_path, caplog, offer):
-    async with running(tmp_path, "--http-server=aiohttp") as bed:
+async def test_the_offered_subprotocols_are_not_logged(tmp_path, caplog, offer):
+    async with running(tmp_path) as bed:
         client = bed.connect(WebSocket)
         await client.start(watch(b"k"), [(b"sec-websocket-protocol", offer)])
         await until(lambda: len(bed.member.replica.v3.hub))

@@ -9,7 +9,6 @@ from tests.harness.servers.ports import lease_port
 from tests.harness.waiting import until
 from tests.simulated.fuzz.memory.calls import FORM, LEASE, Call, put, rpc
 from tests.simulated.fuzz.memory.clients import Grpc, Http1
-from vard_http._api.aiohttp_app import server as aiohttp_server
 from vard_http._api.http import handler
 from vard_http._config.loading import load
 from vard_http._protobuf import messages as pb
@@ -99,10 +98,9 @@ async def running(directory, *flags):
         "--unsafe-no-fsync",
     ]
     config = load([*arguments, *flags], {})
-    frontend = aiohttp_server if config.http_server == "aiohttp" else handler
     loop = asyncio.get_running_loop()
     real_time = loop.time
-    with mock.patch.object(frontend, "serve", wraps=frontend.serve) as serve:
+    with mock.patch.object(handler, "serve", wraps=handler.serve) as serve:
         async with Member(config) as member:
             bed = Testbed(member, serve.call_args.args[1])
             loop.time = lambda: real_time() + bed.skipped_seconds

@@ -1,4 +1,4 @@
-"""Tests the HTTP API on the built-in listener, on aiohttp's server, and mounted in another app."""
+"""Tests the HTTP API on a member's listener, on aiohttp's server, and mounted in another app."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ from tests.unit._api.http.departing import (
     send,
     unverified_context,
 )
-from tests.unit._api.http.serving import AIOHTTP, BUILTIN, MOUNTED, serving
+from tests.unit._api.http.serving import AIOHTTP, MOUNTED, serving
 from vard_http._api.aiohttp_app import requests as aiohttp_requests
 from vard_http._api.http.sites import Reach
 from vard_http._api.v3.services.catalog import WAITING_PATHS
@@ -62,14 +62,12 @@ async def leave_while_waiting(api, pipelines, encode, leave):
 @pytest.mark.parametrize(
     ("kind", "settings", "encode"),
     [
-        (BUILTIN, {}, as_http1),
-        (BUILTIN, TLS, as_http1),
-        (BUILTIN, {}, as_http2),
         (AIOHTTP, {}, as_http1),
         (AIOHTTP, TLS, as_http1),
+        (AIOHTTP, {}, as_http2),
         (MOUNTED, {}, as_http1),
     ],
-    ids=["builtin", "builtin-tls", "http2", "aiohttp", "aiohttp-tls", "mounted"],
+    ids=["http1", "tls", "http2", "mounted"],
 )
 async def test_a_waiting_write_is_executed_and_a_waiting_read_is_dropped(
     kind, settings, encode, aiohttp_client, monkeypatch
@@ -84,9 +82,8 @@ async def test_a_waiting_write_is_executed_and_a_waiting_read_is_dropped(
         await until(lambda: not api.member.memory._usage)
 
 
-@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
 async def test_pipelined_writes_are_executed_in_order_past_reads_and_up_to_a_partial_one(
-    kind, aiohttp_client
+    aiohttp_client,
 ):
     watch = ("GET", "/v2/keys/never?wait=true", b"")
     chain = [
@@ -99,7 +96,7 @@ async def test_pipelined_writes_are_executed_in_order_past_reads_and_up_to_a_par
     def encode(api, each):
         return as_http1(api, each).removesuffix(b"ial")
 
-    async with serving(kind, aiohttp_client) as api:
+    async with serving(AIOHTTP, aiohttp_client) as api:
         await until(lambda: api.member.replica.cluster.version)
         expected = count_writes(api) + 1 + len(chain)
         await leave_while_waiting(api, [requests], encode, reset)
@@ -151,8 +148,7 @@ def test_the_name_of_a_key_does_not_make_a_write_a_read():
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
-async def test_a_tls_client_may_close_without_having_read_anything(kind, aiohttp_client):
+async def test_a_tls_client_may_close_without_having_read_anything(aiohttp_client):
     """Any unread byte would make its kernel discard the part of the write that is not yet sent."""
 
     def put_and_close(api):
@@ -160,28 +156,26 @@ async def test_a_tls_client_may_close_without_having_read_anything(kind, aiohttp
         with unverified_context().wrap_socket(plain) as secure:
             secure.sendall(as_http1(api, [("PUT", "/v2/keys/k", b"value=" + b"v" * 300_000)]))
 
-    async with serving(kind, aiohttp_client, **TLS) as api:
+    async with serving(AIOHTTP, aiohttp_client, **TLS) as api:
         await until(lambda: api.member.replica.cluster.version)
         expected = count_writes(api) + 10
         await asyncio.gather(*(asyncio.to_thread(put_and_close, api) for _ in range(10)))
         await until(lambda: count_writes(api) == expected)
 
 
-@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
-async def test_a_tls_handshake_is_acknowledged_without_a_ticket(kind, aiohttp_client):
+async def test_a_tls_handshake_is_acknowledged_without_a_ticket(aiohttp_client):
     """A client without TCP_NODELAY sends its first request only after that ACK."""
-    async with serving(kind, aiohttp_client, **TLS) as api:
+    async with serving(AIOHTTP, aiohttp_client, **TLS) as api:
         with mock.patch.object(system, "acknowledge_now", wraps=system.acknowledge_now) as ack:
             writer = await send(api, b"")
             await until(lambda: ack.called)
             writer.transport.abort()
 
 
-@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
 @pytest.mark.parametrize("leave", [close, reset])
-async def test_a_write_behind_a_download_is_executed(kind, leave, aiohttp_client):
+async def test_a_write_behind_a_download_is_executed(leave, aiohttp_client):
     download = ("POST", "/v3/kv/range", b'{"key":"YQ==","range_end":"eg=="}')
-    async with serving(kind, aiohttp_client) as api:
+    async with serving(AIOHTTP, aiohttp_client) as api:
         for key in ("YQ==", "Yg=="):
             await api.post_v3("kv/put", {"key": key, "value": "AAAA" * 300_000})
         await until(lambda: api.member.replica.cluster.version)

@@ -14,7 +14,7 @@ import pytest
 from tests.harness.clients.http1 import ResponseParser
 from tests.harness.clients.wire import request_bytes
 from tests.harness.waiting import until
-from tests.unit._api.http.serving import AIOHTTP, BUILTIN, MOUNTED, serving
+from tests.unit._api.http.serving import AIOHTTP, MOUNTED, serving
 from vard_http._api.v3.rpc import json_requests
 from vard_http._api.v3.rpc.json_requests import ValueScanner
 from vard_http._listener import memory
@@ -114,10 +114,9 @@ class Http2(Stream):
 
 @pytest.fixture(
     params=[
-        (BUILTIN, Chunked),
-        (BUILTIN, OfferingH2c),
-        (BUILTIN, Http2),
+        (AIOHTTP, Chunked),
         (AIOHTTP, OfferingH2c),
+        (AIOHTTP, Http2),
         (MOUNTED, Chunked),
     ],
     ids=lambda each: f"{each[0]}-{each[1].__name__}",
@@ -178,9 +177,8 @@ async def test_a_keepalive_stream_ends_when_its_client_leaves(served):
     await until(lambda: api.member.memory._reserved_bytes == 0)
 
 
-@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
 @pytest.mark.parametrize("is_chunked", [False, True])
-async def test_a_half_close_cuts_no_stream_that_ends_by_itself(kind, is_chunked, aiohttp_client):
+async def test_a_half_close_cuts_no_stream_that_ends_by_itself(is_chunked, aiohttp_client):
     async def lines_of(path, body):
         stream = Chunked(*await asyncio.open_connection(api.origin.host, api.origin.port))
         stream._parser = ResponseParser("POST")
@@ -194,7 +192,7 @@ async def test_a_half_close_cuts_no_stream_that_ends_by_itself(kind, is_chunked,
         stream.writer.close()
         return lines
 
-    async with serving(kind, aiohttp_client) as api:
+    async with serving(AIOHTTP, aiohttp_client) as api:
         await api.post_v3("lease/grant", {"ID": 7, "TTL": 1000})
         await api.post_v3("kv/put", {"key": "YQ==", "value": "AAAA" * 300_000})
         assert len(await lines_of("/v3/lease/keepalive", RENEWAL * 300)) == 300
@@ -218,11 +216,10 @@ async def test_invalid_requests_end_the_stream_as_in_a_whole_body(served):
         assert "too large" in str(await stream.line())
 
 
-@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP])
-async def test_the_connection_outlasts_a_stream(kind, aiohttp_client):
+async def test_the_connection_outlasts_a_stream(aiohttp_client):
     """An invalid request ends the response before the body, whose rest is then discarded."""
     bodies = [RENEWAL, RENEWAL + b"nonsense\n", b"nonsense\n", RENEWAL]
-    async with serving(kind, aiohttp_client) as api:
+    async with serving(AIOHTTP, aiohttp_client) as api:
         reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
         with contextlib.closing(writer):
             for body, ends_at_once in itertools.product(bodies, (True, False)):
@@ -247,7 +244,7 @@ async def test_the_connection_outlasts_a_stream(kind, aiohttp_client):
 )
 @pytest.mark.parametrize("first", [b"nonsense\n", RENEWAL + b"nonsense\n"])
 async def test_the_connection_closes_if_the_rest_cannot_be_discarded(first, rest, aiohttp_client):
-    async with serving(BUILTIN, aiohttp_client) as api:
+    async with serving(AIOHTTP, aiohttp_client) as api:
         stream = Chunked(*await asyncio.open_connection(api.origin.host, api.origin.port))
         with contextlib.closing(stream.writer):
             await stream.start("/v3/lease/keepalive")
@@ -263,7 +260,7 @@ async def test_a_client_may_be_silent_between_requests_but_not_within_one(
 ):
     monkeypatch.setattr(json_requests, "BODY_TIMEOUT_SECONDS", 0)
     monkeypatch.setattr(memory, "CHECK_INTERVAL_SECONDS", 0.01)
-    async with serving(BUILTIN, aiohttp_client) as api:
+    async with serving(AIOHTTP, aiohttp_client) as api:
         address = (api.origin.host, api.origin.port)
         idle, stalled = [Chunked(*await asyncio.open_connection(*address)) for _ in range(2)]
         for stream, data in ((idle, RENEWAL + b"\n"), (stalled, RENEWAL + RENEWAL[:-1])):

@@ -11,7 +11,7 @@ from aiohttp import WSCloseCode, WSMsgType
 
 from tests.harness.clients.wire import request_bytes
 from tests.harness.waiting import until
-from tests.unit._api.http.serving import AIOHTTP, BUILTIN, MOUNTED, serving
+from tests.unit._api.http.serving import AIOHTTP, MOUNTED, serving
 from vard_http._api.aiohttp_app import requests as aiohttp_requests
 
 HANDSHAKE = {
@@ -21,7 +21,7 @@ HANDSHAKE = {
     "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",  # This is the example in RFC 6455.
 }
 
-pytestmark = pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP, MOUNTED])
+pytestmark = pytest.mark.parametrize("kind", [AIOHTTP, MOUNTED])
 
 
 @pytest.fixture(autouse=True)
@@ -123,7 +123,7 @@ async def test_invalid_messages_close_the_connection_with_a_reason(kind, aiohttp
             closing = await socket.receive()
             # aiohttp closes with unread input, so the reset may overtake its close frame.
             assert closing.data == WSCloseCode.MESSAGE_TOO_BIG or (
-                kind != BUILTIN and socket.closed
+                kind != AIOHTTP and socket.closed
             )
         assert await watchers(api) == 0
 

@@ -22,7 +22,7 @@ from tests.unit._api.http.departing import (
     reset,
     send,
 )
-from tests.unit._api.http.serving import AIOHTTP, BUILTIN, MOUNTED, serving
+from tests.unit._api.http.serving import AIOHTTP, MOUNTED, serving
 from vard_http._api.aiohttp_app import requests as aiohttp_requests
 from vard_http._api.v3.leases.lessor import Lessor
 from vard_http._api.v3.rpc.calls import LocalCall
@@ -33,13 +33,12 @@ from vard_http._replica.leadership import Leadership
 on_every_server = pytest.mark.parametrize(
     ("kind", "settings", "encode"),
     [
-        (BUILTIN, {}, as_http1),
-        (BUILTIN, TLS, as_http1),
-        (BUILTIN, {}, as_http2),
         (AIOHTTP, {}, as_http1),
+        (AIOHTTP, TLS, as_http1),
+        (AIOHTTP, {}, as_http2),
         (MOUNTED, {}, as_http1),
     ],
-    ids=["builtin", "builtin-tls", "http2", "aiohttp", "mounted"],
+    ids=["http1", "tls", "http2", "mounted"],
 )
 
 
@@ -119,7 +118,7 @@ async def test_a_write_that_waits_for_its_turn_during_an_election_is_withdrawn(
 async def test_the_other_writes_of_a_batch_keep_their_order_and_responses(
     cancelled, aiohttp_client
 ):
-    async with ready(BUILTIN, aiohttp_client) as api:
+    async with ready(AIOHTTP, aiohttp_client) as api:
         handle = api.member.v3._methods[b"/etcdserverpb.KV/Put"].handle
         calls = {key: LocalCall({}, "client") for key in "abcd"}
         with election(api):
@@ -135,7 +134,7 @@ async def test_the_other_writes_of_a_batch_keep_their_order_and_responses(
         await until(lambda: not api.member.memory._usage)
 
 
-@pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP, MOUNTED])
+@pytest.mark.parametrize("kind", [AIOHTTP, MOUNTED])
 @pytest.mark.parametrize("is_websocket", [False, True])
 async def test_a_keepalive_is_not_repeated_for_a_client_that_has_left(
     kind, is_websocket, aiohttp_client
@@ -192,7 +191,7 @@ async def test_a_client_that_has_left_leaves_the_queue(
 
 @pytest.mark.parametrize("is_held", [False, True])
 async def test_a_cancelled_call_does_not_delete_the_key_of_its_repetition(is_held, aiohttp_client):
-    async with ready(BUILTIN, aiohttp_client) as api:
+    async with ready(AIOHTTP, aiohttp_client) as api:
         replica = api.member.replica
         message = {"name": to_base64("name"), "lease": 1}
         await api.post_v3("lease/grant", {"ID": 1, "TTL": 600})
@@ -212,7 +211,7 @@ async def test_a_cancelled_call_does_not_delete_the_key_of_its_repetition(is_hel
 
 async def test_a_late_cleanup_does_not_delete_the_key_of_a_holder(aiohttp_client):
     """The client has repeated its request at another member, and has got the lock meanwhile."""
-    async with ready(BUILTIN, aiohttp_client) as api:
+    async with ready(AIOHTTP, aiohttp_client) as api:
         replica = api.member.replica
         message = {"name": to_base64("name"), "lease": 1}
         await api.post_v3("lease/grant", {"ID": 1, "TTL": 600})
@@ -235,7 +234,7 @@ async def test_a_waiter_keeps_its_key_only_if_the_lock_precedes_a_delayed_cleanu
     path, loses_leader, is_released, aiohttp_client
 ):
     """During that delay, the client may have got the lock at another member."""
-    async with ready(BUILTIN, aiohttp_client) as api:
+    async with ready(AIOHTTP, aiohttp_client) as api:
         replica = api.member.replica
         message = {"name": to_base64("name"), "lease": 1}
         await api.post_v3("lease/grant", {"ID": 1, "TTL": 600})

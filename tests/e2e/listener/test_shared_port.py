@@ -1,4 +1,4 @@
-"""Tests that run real members with --http-server=aiohttp."""
+"""Tests that HTTP/1, HTTP/2 and gRPC share the ports of real members."""
 
 from __future__ import annotations
 
@@ -32,19 +32,17 @@ from vard_http._protobuf.protobuf import decode, encode
 
 pytestmark = pytest.mark.smoke
 
-AIOHTTP = "--http-server=aiohttp"
-
 
 def secure_channel(port: int, authority: Authority, pair: CertificateFiles | None) -> grpc.Channel:
     files = (authority.ca_file, *((pair.key_file, pair.cert_file) if pair else ()))
     return open_channel(port, tls_files=files)
 
 
-def served_by(*arguments: str) -> tuple[str, str]:
-    """Returns the HTTP version of curl's request, and the server that has responded."""
-    version, status, response = curl("--include", *arguments)
+def http_version(*arguments: str) -> str:
+    """Returns the HTTP version of curl's request, which must succeed."""
+    version, status, _ = curl(*arguments)
     assert status == 200
-    return version, "aiohttp" if b"aiohttp" in response else "builtin"
+    return version
 
 
 def read_by_grpc(channel: grpc.Channel, key: bytes) -> list[bytes]:
@@ -54,13 +52,13 @@ def read_by_grpc(channel: grpc.Channel, key: bytes) -> list[bytes]:
 
 
 def test_a_cluster_serves_http_and_grpc_and_stops_with_open_watches() -> None:
-    with running_cluster("vard", 3, [AIOHTTP]) as cluster:
+    with running_cluster("vard", 3) as cluster:
         leader = cluster.leader()
         first, second = cluster.followers()
         watch = open_watch(second.port, "/v2/keys/k?wait=true")
         with first.connect() as connection:
             created = connection.request("PUT", "/v2/keys/k", {"Content-Type": FORM}, b"value=1")
-        assert "aiohttp" in created.head.get("Server")
+        assert created.status == 201
         assert b'"value":"1"' in watch.wait_end().body
 
         put(first, "k", "2")
@@ -88,7 +86,6 @@ def test_tls_checks_certificates_and_identifies_their_users(tmp_path: Path) -> N
     root, other, revoked = (authority.issue(name, "ok.test") for name in ("root", "bob", "gone"))
     revoke(tmp_path / "crl", serials(revoked)[0])
     with secure_server(
-        AIOHTTP,
         *authority.client_flags(authority.issue("server", "127.0.0.1")),
         f"--trusted-ca-file={authority.ca_file}",
         "--client-cert-auth",
@@ -116,14 +113,14 @@ def test_tls_checks_certificates_and_identifies_their_users(tmp_path: Path) -> N
 @needs_curl
 @pytest.mark.etcd
 def test_etcdctl_and_curl_share_the_advertised_port() -> None:
-    with running_cluster("vard", 1, [AIOHTTP]) as cluster:
+    with running_cluster("vard", 1) as cluster:
         url = cluster.leader().endpoint.client_url
         assert etcdctl(f"--endpoints={url}", "put", "k", "v") == "OK\n"
         # "aw==" and "dg==" are "k" and "v" in base64.
         assert b'"dg=="' in curl("--data", '{"key": "aw=="}', f"{url}/v3/kv/range")[2]
         assert url in etcdctl(f"--endpoints={url}", "endpoint", "status", "--cluster")
-        assert served_by(f"{url}/version") == ("1.1", "aiohttp")
-        assert served_by("--http2-prior-knowledge", f"{url}/version") == ("2", "builtin")
+        assert http_version(f"{url}/version") == "1.1"
+        assert http_version("--http2-prior-knowledge", f"{url}/version") == "2"
 
 
 @needs_curl
@@ -133,7 +130,7 @@ def test_etcdctl_and_curl_share_a_tls_port_also_after_a_renewal(tmp_path: Path) 
     served, renewed = (authority.issue("server", "127.0.0.1") for authority in (old, new))
     trusted = shutil.copy(old.ca_file, tmp_path / "trusted.pem")
     flags = (*old.client_flags(served), f"--trusted-ca-file={trusted}", "--client-cert-auth")
-    with secure_server(AIOHTTP, *flags) as server:
+    with secure_server(*flags) as server:
         url = f"https://127.0.0.1:{server.tls_port}"
 
         def check_clients_of(authority: Authority) -> None:
@@ -141,8 +138,8 @@ def test_etcdctl_and_curl_share_a_tls_port_also_after_a_renewal(tmp_path: Path) 
             files = ("--cacert", authority.ca_file, "--cert", pair.cert_file)
             files += ("--key", pair.key_file)
             assert etcdctl(f"--endpoints={url}", *files, "put", "k", "v") == "OK\n"
-            assert served_by(*files, "--http1.1", f"{url}/version") == ("1.1", "aiohttp")
-            assert served_by(*files, "--http2", f"{url}/version") == ("2", "builtin")
+            assert http_version(*files, "--http1.1", f"{url}/version") == "1.1"
+            assert http_version(*files, "--http2", f"{url}/version") == "2"
 
         check_clients_of(old)
         shutil.copy(renewed.cert_file, served.cert_file)
@@ -156,7 +153,7 @@ def test_one_unix_socket_serves_http_and_grpc() -> None:
     # The path of a socket is limited to about 100 bytes, which pytest's directories can exceed.
     with tempfile.TemporaryDirectory() as directory:
         url = f"unix://{directory}/client"
-        with start_server("vard", [AIOHTTP]) as server:
+        with start_server("vard") as server:
             put(server, "k", "v")
             server.extra_flags += (f"--listen-client-urls={server.endpoint.client_url},{url}",)
             server.restart()
@@ -166,4 +163,4 @@ def test_one_unix_socket_serves_http_and_grpc() -> None:
             with socket.socket(socket.AF_UNIX) as client:
                 client.connect(f"{directory}/client")
                 client.sendall(request_bytes("GET", "/version"))
-                assert b"aiohttp" in client.recv(4096)
+                assert b"200 OK" in client.recv(4096)

@@ -1,0 +1,92 @@
+"""Runs the aiohttp application for the requests that the member's listener has read.
+
+The listener takes the place of aiohttp's server, which speaks no HTTP/2, rejects requests that
+etcd accepts, and takes three times as long. So a request is parsed once, and needs no task unless
+its handler starts one.
+"""
+
+from collections.abc import Callable, Coroutine
+from functools import lru_cache
+from types import SimpleNamespace
+from typing import Any, Final
+
+from aiohttp import EMPTY_PAYLOAD, HttpVersion11, web
+from aiohttp.http import RawRequestMessage
+from multidict import CIMultiDict, CIMultiDictProxy
+from yarl import URL
+
+from vard_http._api.http.handler import Body, ClientHandler
+from vard_http._api.http.routing import Match
+from vard_http._api.v2.keys import KeysRequest
+from vard_http._gocompat.urls import escape_path
+from vard_http._listener import Head, ResponseWriter
+from vard_http._listener.handler import HEAD_CACHE_ENTRIES
+
+Application = Callable[[web.Request], Coroutine[Any, Any, web.StreamResponse]]
+"""Routes a request, and calls its handler."""
+
+MAX_ROUTED_BYTES: Final = 128
+"""The router sees this much of a path, which is more than any route has.
+
+Its time is quadratic in the number of segments, and a path can have half a million.
+"""
+
+ON_LISTENER: Final = web.StreamResponse()
+"""A handler returns this after it has begun its work, which responds through the listener."""
+
+_NO_HEADERS: Final = CIMultiDictProxy(CIMultiDict[str]())
+
+_NO_SERVER: Final[Any] = SimpleNamespace(ssl_context=None, peername=None, sockname=None)
+"""Stands for the protocol, writer, task and loop of aiohttp's server."""
+
+
+class ListenerRequest(web.Request):
+    """Represents a request that the listener has read, checked and admitted.
+
+    aiohttp gets the method and the path. The rest stays as Go's rules have parsed it.
+    """
+
+    ATTRS = web.Request.ATTRS | {"listener", "exchange"}
+
+    listener: ClientHandler
+    exchange: tuple[Head, Any, Body, ResponseWriter]
+
+
+class ApplicationHandler(ClientHandler):
+    """Passes each request that has a route to the application."""
+
+    def __init__(self, application: Application, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._application = application
+
+    def serve(
+        self, head: Head, match: KeysRequest | Match, body: Body, writer: ResponseWriter
+    ) -> None:
+        message = _message_of(head.method, match.path[:MAX_ROUTED_BYTES])
+        none = _NO_SERVER
+        request = ListenerRequest(message, EMPTY_PAYLOAD, none, none, none, none)
+        request.listener = self
+        request.exchange = (head, match, body, writer)
+        # This runs the coroutine without a task, which would cost an iteration of the event loop.
+        for _ in self._application(request).__await__():
+            raise AssertionError("the application must not wait before its handler has returned")
+
+
+async def start(app: web.Application) -> Application:
+    """Returns the function that aiohttp's own server would call for each request."""
+    runner = web.AppRunner(app)
+    await runner.setup()
+    assert runner.server is not None
+    handler: Any = runner.server.request_handler
+    application: Application = handler
+    return application
+
+
+@lru_cache(maxsize=HEAD_CACHE_ENTRIES)
+def _message_of(method: bytes, path: bytes) -> RawRequestMessage:
+    """Returns a request line as aiohttp's parser would. `path` is decoded."""
+    target = escape_path(path).decode()
+    url = URL.build(path=target, encoded=True)
+    return RawRequestMessage(
+        method.decode(), target, HttpVersion11, _NO_HEADERS, (), False, None, False, False, url
+    )
