@@ -22,6 +22,9 @@ _PLAIN: Final = bytes(
 its translation is faster than any regular expression.
 """
 
+_QUOTE: Final = ord('"')
+"""A value in JSON has one near its start, which saves the translation."""
+
 _ESCAPED_BY_GO_ONLY: Final = tuple(
     (character, character.encode(), b"\\u%04x" % ord(character)) for character in "<>&\u2028\u2029"
 )
@@ -47,21 +50,30 @@ def escape(value: bytes) -> bytes:
     As in Go, each byte that is not valid UTF-8 becomes U+FFFD. That applies to every single byte of
     an overlong form, an encoded surrogate or a truncated sequence.
     """
-    return value if value.translate(_PLAIN) == value else _escape(value)
+    if _QUOTE not in value and value.translate(_PLAIN) == value:
+        return value
+    return _escape_quickly(value) or _escape_slowly(value)
 
 
-def is_plain(value: bytes) -> bool:
-    """Returns whether `escape` leaves `value`, and every substring of it, unchanged."""
-    return value.translate(_PLAIN) == value
+def escape_all(values: list[bytes]) -> list[bytes]:
+    """Applies `escape` to each value. One call for all takes a quarter to half of the time."""
+    joined = b"".join(values)
+    if _QUOTE not in joined and joined.translate(_PLAIN) == joined:
+        return values
+    escaped = _escape_quickly(b"\0".join(values))
+    parts = [] if escaped is None else escaped.split(b"\\u0000")
+    # There are more parts if a value contains the separator, or its escape as text.
+    return parts if len(parts) == len(values) else list(map(escape, values))
 
 
-def _escape(value: bytes) -> bytes:
+def _escape_quickly(value: bytes) -> bytes | None:
+    """Escapes with orjson. Returns None for a value that needs `_escape_slowly`."""
     try:
         text = value.decode()
     except UnicodeDecodeError:
-        return _escape_slowly(value)
+        return None
     if "\b" in text or "\f" in text:
-        return _escape_slowly(value)
+        return None
     escaped = orjson.dumps(text)[1:-1]
     for character, raw, replacement in _ESCAPED_BY_GO_ONLY:
         if character in text:

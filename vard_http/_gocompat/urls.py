@@ -4,6 +4,7 @@ All functions work on bytes, because keys and values may contain any byte.
 """
 
 import re
+from binascii import a2b_qp
 from collections.abc import Iterator
 from typing import Final
 from urllib.parse import quote_from_bytes
@@ -15,9 +16,10 @@ MAX_PARAMETERS: Final = 10_000
 """Limits the parameters of a query or form, as newer Go versions do. etcd has no such limit."""
 
 _BAD_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2}).{0,2}", re.DOTALL)
-_DIGITS = re.compile(rb"[0-9]{1,1000}")
+_PERCENT, _SEMICOLON, _CR, _LF = b"%;\r\n"  # `in` finds a number faster than a string.
+_PERCENT_TO_EQUALS: Final = bytes.maketrans(b"%", b"=")
+_MAX_DIGITS: Final = 1000
 _MAX_UINT64: Final = (1 << 64) - 1
-_MAX_UINT64_DIGITS: Final = 20
 _CONTROL = re.compile(rb"[\x00-\x1f\x7f]")
 _SCHEME = re.compile(rb"[A-Za-z][A-Za-z0-9+.-]*:")
 _NOT_CLEAN = re.compile(rb"//|/\.{1,2}(/|$)")
@@ -31,17 +33,16 @@ class UrlError(Exception):
 
 def unescape(text: bytes) -> bytes:
     """Decodes percent escapes. Raises UrlError."""
-    if b"%" not in text:
+    if _PERCENT not in text:
         return text
-    try:
-        # Rewriting %41 to \x41 lets Python's codec decode any number of escapes in C.
-        backslashed = text.replace(b"\\", b"\\\\").replace(b"%", b"\\x")
-        return backslashed.decode("unicode_escape").encode("latin-1")
-    except UnicodeDecodeError:
-        bad = _BAD_ESCAPE.search(text)
-        assert bad is not None
+    # Quoted-printable has the same escapes with "=", and is decoded in C. It reports no errors, but
+    # only a valid escape or a line break makes its result two bytes shorter.
+    decoded = a2b_qp(text.replace(b"=", b"=3D").translate(_PERCENT_TO_EQUALS))
+    is_valid = len(decoded) == len(text) - 2 * text.count(b"%")
+    if (not is_valid or _CR in text or _LF in text) and (bad := _BAD_ESCAPE.search(text)):
         quoted = quote(bad.group().decode("utf-8", "surrogateescape"))
-        raise UrlError(f"invalid URL escape {quoted}") from None
+        raise UrlError(f"invalid URL escape {quoted}")
+    return decoded
 
 
 def escape_path(path: bytes) -> bytes:
@@ -100,7 +101,7 @@ def parse_parameters(text: bytes) -> Iterator[tuple[bytes, bytes | UrlError]]:
         yield b"", UrlError("number of parameters exceeded limit")
         return
     for pair in text.split(b"&"):
-        if b";" in pair:
+        if _SEMICOLON in pair:
             yield b"", UrlError("invalid semicolon separator in query")
         elif pair:
             name, _, value = pair.replace(b"+", b" ").partition(b"=")
@@ -113,7 +114,7 @@ def parse_parameters(text: bytes) -> Iterator[tuple[bytes, bytes | UrlError]]:
 def parse_uint64(text: bytes) -> int | None:
     """Parses an unsigned 64-bit decimal number. Returns None if `text` is not one."""
     # The length is checked first, because the cost of `int` is quadratic in it.
-    if not _DIGITS.fullmatch(text) or len(text.lstrip(b"0")) > _MAX_UINT64_DIGITS:
+    if len(text) > _MAX_DIGITS or not text.isdigit():
         return None
     number = int(text)
     return number if number <= _MAX_UINT64 else None

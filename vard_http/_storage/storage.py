@@ -38,7 +38,7 @@ STARTUP_VERIFY_SLICES = 16
 CLOSE_TIMEOUT_SECONDS = 5.0
 """`close` waits this long for the disk to finish the remaining work."""
 
-_MIN_WRITTEN_CHUNK_BYTES = 32 << 10
+_MIN_WRITTEN_CHUNK_BYTES = 512 << 10
 """Smaller chunks share a transaction, so a snapshot with little v2 data takes a single sync."""
 
 T = TypeVar("T")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+import re
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 import pytest
@@ -26,12 +28,18 @@ def test_unescape_reverses_escaping(raw: bytes) -> None:
     assert unescape(escape_path(raw)) == raw
 
 
-@given(
-    st.binary().filter(lambda text: b"%" not in text)
-    | st.binary().map(quote_from_bytes).map(str.encode)
-)
-def test_unescape_agrees_with_urllib_on_valid_input(text: bytes) -> None:
-    assert unescape(text) == unquote_to_bytes(text)
+def test_unescape_agrees_with_urllib_and_rejects_what_that_leaves() -> None:
+    """These bytes have a meaning in quoted-printable, whose decoder does the work."""
+    alphabet = [bytes([each]) for each in b"%=3Dd_ \r\n\xff"]
+    for parts in itertools.chain.from_iterable(
+        itertools.product(alphabet, repeat=n) for n in range(6)
+    ):
+        text = b"".join(parts)
+        if re.search(rb"%(?![3Dd]{2})", text):
+            with pytest.raises(UrlError):
+                unescape(text)
+        else:
+            assert unescape(text) == unquote_to_bytes(text)
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from vard_http._storage import Durable, SnapshotWriter, Storage, open_storage
 from vard_http.raft.messages import Entry, HardState, SnapshotMeta
 
 CHUNKS = [b"one", b"two" * 9999, b""]
-LARGE_CHUNK = bytes(32 << 10)
+LARGE_CHUNK = bytes(512 << 10)
 """A chunk of this size is stored at once."""
 
 

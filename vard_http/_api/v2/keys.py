@@ -64,6 +64,7 @@ Operation = Get | Watch | Write
 
 _READ_METHODS: Final = (b"GET", b"HEAD")
 _AMPERSAND, _PERCENT, _SEMICOLON = b"&%;"
+_USUAL_FIELDS: Final = frozenset((b"value", b"ttl"))
 _TOO_LARGE: Final = BrokenBody("http: POST too large")
 
 
@@ -136,6 +137,9 @@ def parse_operation(
 
 def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operation:
     """Validates the parameters in etcd's order, which decides what error a client sees."""
+    if method == b"PUT" and _USUAL_FIELDS.issuperset(form.values):
+        value = form.values.get(b"value", b"")
+        return Write(store.Set(now, path, value, False, form.expires(now)), False)
     prev_index = form.number(b"prevIndex")
     since = form.number(b"waitIndex")
     recursive = form.flag(b"recursive")

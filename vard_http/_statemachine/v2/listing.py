@@ -1,18 +1,19 @@
 """Renders the response to a GET of a directory (v2 contract 5.6, 5.7).
 
 A directory can be huge, so it is rendered in slices, between which the event loop can run.
-Consecutive files without a TTL are rendered in batches, which is twice as fast as one by one.
+Consecutive files are rendered in batches, which is twice as fast as one by one.
 """
 
 from collections.abc import Generator, Iterator
 from heapq import merge
-from typing import Final, cast
+from typing import Any, Final
 
-from vard_http._gocompat.encoding import escape, is_plain, public_path
+from vard_http._gocompat.encoding import escape, escape_all, public_path
 from vard_http._statemachine.v2.event import (
     Event,
     render_directory_end,
     render_directory_start,
+    render_expiry,
     render_node,
 )
 from vard_http._statemachine.v2.tree import Directory
@@ -21,14 +22,14 @@ _HIDDEN_MARKER: Final = ord("_")
 """A node whose name starts with this byte is omitted from listings."""
 _BEFORE_FIRST_CHILD: Final = b',"nodes":['
 _BETWEEN_CHILDREN: Final = b","
-_FILE_TEMPLATE: Final = b',{"key":"%b/%%b","value":"%%b","modifiedIndex":%%d,"createdIndex":%%d}'
+_FILE_TEMPLATE: Final = b',{"key":"%b/%%b","value":"%%b"%%b,"modifiedIndex":%%d,"createdIndex":%%d}'
 """This is formatted twice: first with the directory's key, then with the fields of a file."""
-_FIELDS_PER_FILE: Final = 4
-"""A batch is a flat list with the name, value, modifiedIndex and createdIndex of each file."""
+_FIELDS_PER_FILE: Final = 5
+"""A batch is a flat list with the name, value, expiry time and two indexes of each file."""
 _FIELDS_PER_SLICE: Final = 512 * _FIELDS_PER_FILE
 """Limits both the size of a batch and the work in one slice."""
-_UNBATCHED_NODE_COST: Final = 16
-"""A directory or a file with a TTL counts as this many fields of work."""
+_DIRECTORY_COST: Final = 16
+"""A directory counts as this many fields of work."""
 _VALUE_BYTES_PER_SLICE: Final = 128 << 10
 """A slice also ends once its values have this size."""
 _NAMES_PER_SORT: Final = 8 * 1024
@@ -83,34 +84,31 @@ class Listing(Event, kw_only=True, gc=False):
                 if name[0] == _HIDDEN_MARKER:
                     continue
                 child = children[name]
-                if not isinstance(child, Directory) and not child.expires:
+                if not isinstance(child, Directory):
                     value = child.value or b""
-                    batch += (name, value, child.modified, child.created)
+                    batch += (name, value, child.expires, child.modified, child.created)
                     value_bytes += len(value)
                     if len(batch) == _FIELDS_PER_SLICE or value_bytes > _VALUE_BYTES_PER_SLICE:
                         value_bytes = 0
-                        parts += (separator, _render_files(prefix, batch))
+                        parts += (separator, _render_files(prefix, batch, now))
                         batch = []
                         separator = _BETWEEN_CHILDREN
                         yield
                     continue
-                work += len(batch) + _UNBATCHED_NODE_COST
+                work += len(batch) + _DIRECTORY_COST
                 if work > _FIELDS_PER_SLICE or value_bytes > _VALUE_BYTES_PER_SLICE:
                     work = 0
                     value_bytes = 0
                     yield
                 # The batched files precede this child, so they must be written first.
                 if batch:
-                    parts += (separator, _render_files(prefix, batch))
+                    parts += (separator, _render_files(prefix, batch, now))
                     batch = []
                     separator = _BETWEEN_CHILDREN
                 key = b"%b/%b" % (prefix, escape(name))
                 parts.append(separator)
                 separator = _BETWEEN_CHILDREN
-                if not isinstance(child, Directory):
-                    parts.append(render_node(key, child, now))
-                    value_bytes += len(parts[-1])
-                elif not self.recursive:
+                if not self.recursive:
                     parts.append(render_node(key, child.node, now))
                 else:
                     # Descend. The saved iterator resumes the parent after this child.
@@ -125,7 +123,7 @@ class Listing(Event, kw_only=True, gc=False):
                 # All children are done: close this directory and return to its parent.
                 work += len(batch)
                 if batch:
-                    parts += (separator, _render_files(prefix, batch))
+                    parts += (separator, _render_files(prefix, batch, now))
                     batch = []
                     separator = _BETWEEN_CHILDREN
                 # A directory without visible children has no "nodes" array to close.
@@ -152,12 +150,12 @@ class Listing(Event, kw_only=True, gc=False):
         return merge(*runs)
 
 
-def _render_files(prefix: bytes, batch: list[bytes | int | None]) -> bytes:
+def _render_files(prefix: bytes, batch: list[Any], now: int) -> bytes:
     """Renders a batch of files in one directory as `render_node` would, separated by commas."""
-    for field in (0, 1):  # the names, then the values
-        strings = cast(list[bytes], batch[field::_FIELDS_PER_FILE])
-        if not is_plain(b"".join(strings)):
-            batch[field::_FIELDS_PER_FILE] = map(escape, strings)
+    step = _FIELDS_PER_FILE
+    batch[0::step] = escape_all(batch[0::step])
+    batch[1::step] = escape_all(batch[1::step])
+    batch[2::step] = [render_expiry(each, now) if each else b"" for each in batch[2::step]]
     template = _FILE_TEMPLATE % prefix.replace(b"%", b"%%")
     # Each copy of the template starts with a comma; the first one is dropped.
-    return (template * (len(batch) // _FIELDS_PER_FILE) % tuple(batch))[1:]
+    return (template * (len(batch) // step) % tuple(batch))[1:]

@@ -21,16 +21,12 @@ _STALE_ENTRY_ALLOWANCE: Final = 64
 """The heap may exceed twice the live entries by this many, so a small one is rarely rebuilt."""
 
 
-def _wrap_int64(number: int) -> int:
-    return (number + 2**63) % 2**64 - 2**63
-
-
 def expiration(now: int, ttl: int) -> int:
     """Returns the time that is `ttl` seconds (a uint64) after `now`, both in nanoseconds.
 
     The arithmetic wraps like Go's int64. The store treats a result of 0 as "no TTL".
     """
-    return _wrap_int64(now + _wrap_int64(_wrap_int64(ttl) * NANOSECONDS_PER_SECOND))
+    return (now + ttl * NANOSECONDS_PER_SECOND + 2**63) % 2**64 - 2**63
 
 
 def normalize_expiry(expires: int) -> int:

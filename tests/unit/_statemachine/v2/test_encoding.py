@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from vard_http._gocompat.encoding import json_string, public_path, rfc3339
+from vard_http._gocompat.encoding import escape, escape_all, json_string, public_path, rfc3339
 
 SHORT = {0x22: b'\\"', 0x5C: b"\\\\", 0x0A: b"\\n", 0x0D: b"\\r", 0x09: b"\\t"}
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -131,3 +131,11 @@ def test_rfc3339_agrees_with_datetime(microseconds: int) -> None:
 )
 def test_public_path(path: bytes, public: bytes) -> None:
     assert public_path(path) == public
+
+
+PIECES = [b"a", b'"', b"\\", b"\0", b"u0000", b"<", b"\f", b"\xe2\x80", b"\xa8", b"\xff"]
+
+
+@given(st.lists(st.lists(st.sampled_from(PIECES), max_size=3).map(b"".join), max_size=4))
+def test_values_are_escaped_together_as_they_are_alone(values: list[bytes]) -> None:
+    assert escape_all(values) == list(map(escape, values))
