@@ -79,7 +79,7 @@ nav:
       - Compatibility with etcd: reference/compatibility.md
       - What is stable: reference/stability.md
       - The APIs: reference/api.md
-      - HTTP servers and aiohttp: reference/http-servers.md
+      - The aiohttp application: reference/http-servers.md
       - Metrics: reference/metrics.md
       - Python classes: reference/python-classes.md
   - Benchmarks:

@@ -20,7 +20,6 @@ from vard_http._api.http.routing import Match
 from vard_http._api.v2.keys import KeysRequest
 from vard_http._gocompat.urls import escape_path
 from vard_http._listener import Head, ResponseWriter
-from vard_http._listener.handler import HEAD_CACHE_ENTRIES
 
 Application = Callable[[web.Request], Coroutine[Any, Any, web.StreamResponse]]
 """Routes a request, and calls its handler."""
@@ -33,6 +32,8 @@ Its time is quadratic in the number of segments, and a path can have half a mill
 
 ON_LISTENER: Final = web.StreamResponse()
 """A handler returns this after it has begun its work, which responds through the listener."""
+
+_CACHED_REQUESTS: Final = 1024
 
 _NO_HEADERS: Final = CIMultiDictProxy(CIMultiDict[str]())
 
@@ -49,7 +50,8 @@ class ListenerRequest(web.Request):
     ATTRS = web.Request.ATTRS | {"listener", "exchange"}
 
     listener: ClientHandler
-    exchange: tuple[Head, Any, Body, ResponseWriter]
+    exchange: tuple[Any, ...]
+    """Holds the arguments of `serve` while that runs."""
 
 
 class ApplicationHandler(ClientHandler):
@@ -58,18 +60,31 @@ class ApplicationHandler(ClientHandler):
     def __init__(self, application: Application, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._application = application
+        self._request_for = lru_cache(maxsize=_CACHED_REQUESTS)(self._make_request)
+        """A request can be used again, because no handler waits with it."""
 
     def serve(
         self, head: Head, match: KeysRequest | Match, body: Body, writer: ResponseWriter
     ) -> None:
-        message = _message_of(head.method, match.path[:MAX_ROUTED_BYTES])
+        request = self._request_for(head.method, match.path[:MAX_ROUTED_BYTES])
+        request.exchange = (head, match, body, writer)
+        try:
+            # This runs the coroutine without a task, which would cost an iteration of the loop.
+            for _ in self._application(request).__await__():
+                raise AssertionError("the application must not wait on the member's listener")
+        finally:
+            request.exchange = ()
+
+    def _make_request(self, method: bytes, path: bytes) -> ListenerRequest:
+        """Returns a request as aiohttp's parser would. `path` is decoded."""
+        target = escape_path(path).decode()
+        url = URL.build(path=target, encoded=True)
+        line = (method.decode(), target, HttpVersion11)
+        message = RawRequestMessage(*line, _NO_HEADERS, (), False, None, False, False, url)
         none = _NO_SERVER
         request = ListenerRequest(message, EMPTY_PAYLOAD, none, none, none, none)
         request.listener = self
-        request.exchange = (head, match, body, writer)
-        # This runs the coroutine without a task, which would cost an iteration of the event loop.
-        for _ in self._application(request).__await__():
-            raise AssertionError("the application must not wait before its handler has returned")
+        return request
 
 
 async def start(app: web.Application) -> Application:
@@ -80,13 +95,3 @@ async def start(app: web.Application) -> Application:
     handler: Any = runner.server.request_handler
     application: Application = handler
     return application
-
-
-@lru_cache(maxsize=HEAD_CACHE_ENTRIES)
-def _message_of(method: bytes, path: bytes) -> RawRequestMessage:
-    """Returns a request line as aiohttp's parser would. `path` is decoded."""
-    target = escape_path(path).decode()
-    url = URL.build(path=target, encoded=True)
-    return RawRequestMessage(
-        method.decode(), target, HttpVersion11, _NO_HEADERS, (), False, None, False, False, url
-    )

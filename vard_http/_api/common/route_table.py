@@ -1,6 +1,6 @@
 """`Route` and `RouteTable`, which describe an HTTP API to any server.
 
-_server/routes.py lists the routes. Both the built-in listener and the aiohttp application read
+_server/routes.py lists the routes. Both the member's listener and the aiohttp application read
 them.
 """
 

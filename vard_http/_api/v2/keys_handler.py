@@ -1,6 +1,6 @@
 """Serves /v2/keys, with long polls and streams.
 
-`keys` is the handler of that route. The built-in listener has a fast path that needs no task: it
+`keys` is the handler of that route. The member's listener has a fast path that needs no task: it
 calls `V2Service.handle_keys` and `start_watch` itself.
 """
 
