@@ -18,3 +18,11 @@ class SeveralStates(TransferError):
 
 class KeyNeeded(TransferError):
     """A file is encrypted, and none of the given identities opens it."""
+
+
+class NoChecksum(TransferError):
+    """A file cannot be verified, although it may be intact."""
+
+
+class EtcdRuns(TransferError):
+    """A running etcd has locked its files."""

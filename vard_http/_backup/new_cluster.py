@@ -4,10 +4,10 @@ Every member gets the same snapshot at the same log position, so all agree from 
 membership records in that snapshot are replaced with those of the new cluster.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
-from itertools import chain
+from itertools import chain, takewhile
 from pathlib import Path
 from typing import Final
 
@@ -15,16 +15,20 @@ import msgspec
 
 from vard_http._backup.archive import Content
 from vard_http._backup.errors import TransferError
-from vard_http._backup.etcd import read_data_directory
+from vard_http._backup.etcd.apply_rules import Release
+from vard_http._backup.etcd.directory import EtcdDirectory, open_directory
+from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._backup.status import progress_bar
 from vard_http._backup.stopped_member import read_member
 from vard_http._backup.target_directory import scratch_parent, staged_directory
 from vard_http._config import Config, ConfigError, check_bootstrap, load
 from vard_http._config.identity import cluster_id, format_id, member_id
+from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica.start import resolve_address
 from vard_http._statemachine import incarnation
 from vard_http._statemachine.appliers import chunk_kind, decode_chunk, encode_chunk
 from vard_http._statemachine.members import raft_attributes
+from vard_http._statemachine.mvcc.keys.revisions import FIRST_REVISION
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.snapshot import as_ordinary, continue_ordinary
 from vard_http._statemachine.v2 import (
@@ -36,7 +40,8 @@ from vard_http._statemachine.v2 import (
     StoreSnapshotError,
     encode_store_snapshot,
 )
-from vard_http._storage import Identity, StorageError, open_storage
+from vard_http._statemachine.v2.auth_store import ROLES_PATH, USERS_PATH
+from vard_http._storage import Identity, Storage, StorageError, create_storage, exists
 from vard_http._util.randomness import secure_rng
 from vard_http.raft import Configuration, HardState, SnapshotMeta
 
@@ -49,10 +54,15 @@ class ClusterPlan(msgspec.Struct, frozen=True):
 
     identity: Identity
     members: Mapping[int, Sequence[str]]
+    learners: frozenset[int] = frozenset()
 
 
 def plan_cluster(
-    name: str, initial_cluster: str, token: str, content: Content, peer_urls: str = ""
+    name: str,
+    initial_cluster: str,
+    token: str,
+    content: Content | EtcdDirectory,
+    peer_urls: str = "",
 ) -> ClusterPlan:
     """Derives new IDs for the members in `initial_cluster` (`n1=url,n2=url`) and their cluster.
 
@@ -94,7 +104,9 @@ def _config(name: str, initial_cluster: str, token: str, peer_urls: str) -> Conf
     return config
 
 
-def with_new_members(image: StoreSnapshot, members: Mapping[int, Sequence[str]]) -> StoreSnapshot:
+def with_new_members(
+    image: StoreSnapshot, members: Mapping[int, Sequence[str]], learners: Collection[int] = ()
+) -> StoreSnapshot:
     """Returns the v2 snapshot with unstarted `members` as its membership records (below /0).
 
     The index, the event history, the sessions of vard clients and all other nodes are unchanged.
@@ -102,7 +114,7 @@ def with_new_members(image: StoreSnapshot, members: Mapping[int, Sequence[str]])
     index = image.index
     member_directories: dict[bytes, Node | Directory] = {}
     for member, urls in sorted(members.items()):
-        attributes = Node(raft_attributes(urls), index, index, 0)
+        attributes = Node(raft_attributes(urls, learner=member in learners), index, index, 0)
         directory = Directory(Node(None, index, index, 0), {b"raftAttributes": attributes}, 0)
         member_directories[format_id(member).encode()] = directory
     members_directory = Directory(Node(None, index, index, 0), member_directories, 0)
@@ -116,33 +128,69 @@ def make_data_directory(data_dir: Path, plan: ClusterPlan, content: Content) -> 
 
     The data appears there only when it is durable. Raises TransferError, StorageError and OSError.
     """
-    with staged_directory(data_dir) as staging:
-        _fill(staging, plan, content)
+    with (
+        staged_directory(data_dir) as staging,
+        closing(create_storage(staging, plan.identity)) as storage,
+    ):
+        meta = _install(storage, plan, content)
+        # Read v2's part back, so that an unusable one fails now and not at the first start.
+        Store().restore(takewhile(lambda chunk: not chunk_kind(chunk), storage.read_snapshot(meta)))
 
 
-def _fill(data_dir: Path, plan: ClusterPlan, content: Content) -> None:
+class Imported(msgspec.Struct, frozen=True):
+    """Describes the result of an import. `notes` are messages for the operator."""
+
+    revision: int
+    v2_index: int
+    has_keys: bool
+    notes: Sequence[str]
+
+
+def import_directory(
+    source: EtcdDirectory,
+    staging: Path,
+    plan: ClusterPlan,
+    release: Release | None = None,
+    *,
+    allow_loss: bool = False,
+) -> Imported:
+    """Creates the database of the member in `plan` in the empty directory `staging`.
+
+    The v3 data goes straight into its tables. Raises TransferError, StorageError and OSError.
+    """
+    with closing(create_storage(staging, plan.identity)) as storage:
+        applier = V3Applier(storage.revisions)
+        content = source.replay(applier, release, allow_loss=allow_loss)
+        # The replay bypasses the commands that keep the stored metadata up to date.
+        outdated = dict.fromkeys(storage.revisions.metadata())
+        for name, value in (outdated | dict(applier.store.metadata())).items():
+            storage.revisions.set_metadata(name, value)
+        storage.write_pending()
+        _install(storage, plan, content)
+    revision = applier.store.revisions.revision
+    roots = map(content.store.peek, (KEYS_PREFIX, USERS_PATH, ROLES_PATH))
+    has_v2 = any(isinstance(root, Directory) and root.children for root in roots)
+    return Imported(
+        revision, content.store.index, has_v2 or revision > FIRST_REVISION, content.notes
+    )
+
+
+def _install(storage: Storage, plan: ClusterPlan, content: Content) -> SnapshotMeta:
     """Installs the content as the member's first Raft snapshot."""
-    configuration = Configuration(tuple(sorted(plan.members)))
+    voters = plan.members.keys() - plan.learners
+    configuration = Configuration(tuple(sorted(voters)), tuple(sorted(plan.learners)))
     # The v3 store skips the entries that it has applied, so the new log must start after them.
     index = max(content.index, content.v3_index)
     meta = SnapshotMeta(index, content.term, configuration)
-    with closing(open_storage(data_dir, plan.identity)) as storage:
-        image = with_new_members(content.machine.image(), plan.members)
-        # The first leader gives the new incarnation an ID of its own.
-        kept = (chunk for chunk in content.applier_chunks if chunk_kind(chunk) != incarnation.KIND)
-        all_chunks = chain(encode_store_snapshot(image), _as_ordinary(kept))
-        with progress_bar(
-            "writing", len(content.applier_chunks) or None, in_bytes=False
-        ) as advance:
-            for number, chunk in enumerate(all_chunks):
-                storage.receive_chunk(meta, number, chunk)
-                if storage.checkpoint_due:
-                    storage.checkpoint()
-                advance(bool(chunk_kind(chunk)))
-        storage.install_snapshot(meta, HardState(content.term, 0, index))
-        # Read the snapshot back, so that an unusable one fails now and not at the first start.
-        chunks = storage.read_snapshot(meta)
-        Store().restore(chunk for chunk in chunks if not chunk_kind(chunk))
+    image = with_new_members(content.machine.image(), plan.members, plan.learners)
+    # The first leader gives the new incarnation an ID of its own.
+    kept = (chunk for chunk in content.applier_chunks if chunk_kind(chunk) != incarnation.KIND)
+    with progress_bar("writing", len(content.applier_chunks) or None, in_bytes=False) as advance:
+        for number, chunk in enumerate(chain(encode_store_snapshot(image), _as_ordinary(kept))):
+            storage.receive_chunk(meta, number, chunk)
+            advance(bool(chunk_kind(chunk)))
+    storage.install_snapshot(meta, HardState(content.term, 0, index))
+    return meta
 
 
 def _as_ordinary(chunks: Iterable[bytes]) -> Iterator[bytes]:
@@ -166,8 +214,24 @@ def _as_ordinary(chunks: Iterable[bytes]) -> Iterator[bytes]:
     yield from remaining
 
 
-def describe_position(content: Content) -> str:
-    return f"at revision {content.revision}, v2 index {content.store.index}"
+def describe_position(revision: int, v2_index: int) -> str:
+    return f"at revision {revision}, v2 index {v2_index}"
+
+
+def convert_directory(
+    source: EtcdDirectory,
+    data_dir: Path,
+    plan: ClusterPlan,
+    release: Release | None = None,
+    *,
+    allow_loss: bool = False,
+) -> Imported:
+    """Works like `make_data_directory` for etcd's directory, which must have keys."""
+    with staged_directory(data_dir) as staging:
+        imported = import_directory(source, staging, plan, release, allow_loss=allow_loss)
+        if not imported.has_keys:
+            raise TransferError(f"{source.files.data_dir} holds no keys")
+    return msgspec.structs.replace(imported, notes=[*source.describe(), *imported.notes])
 
 
 def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence[str]:
@@ -176,14 +240,21 @@ def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence
     The new IDs are random. `source` is a data directory of vard_http or of etcd, whose WAL may be
     in `wal_dir`. Returns notes for the operator. Raises TransferError and OSError.
     """
+    token = f"backup-{secure_rng.randbytes(8).hex()}"
     try:
-        is_etcd = (source / "member").is_dir() or wal_dir is not None
-        if is_etcd:
-            content = read_data_directory(source, wal_dir, target)
+        has_etcd_files = (source / "member").is_dir() or wal_dir is not None
+        if has_etcd_files and not exists(source):
+            with open_directory(EtcdFiles(source, wal_dir)) as etcd:
+                plan = plan_cluster("default", "", token, etcd)
+                imported = convert_directory(etcd, target, plan)
+            notes = imported.notes
+            position = describe_position(imported.revision, imported.v2_index)
         else:
             content = read_member(source, scratch=scratch_parent(target))
-        plan = plan_cluster("default", "", f"backup-{secure_rng.randbytes(8).hex()}", content)
-        make_data_directory(target, plan, content)
+            plan = plan_cluster("default", "", token, content)
+            make_data_directory(target, plan, content)
+            notes = content.notes
+            position = describe_position(content.revision, content.store.index)
     except (StorageError, StoreSnapshotError, CommandError) as error:
         raise TransferError(str(error)) from error
-    return [*content.notes, f"{target}: {plan.identity}, {describe_position(content)}"]
+    return [*notes, f"{target}: {plan.identity}, {position}"]

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Final
 
 from vard_http._backup.errors import TransferError
-from vard_http._storage.files import wal_path
 from vard_http._storage.opening import DATABASE
 from vard_http._storage.sql import require_sqlite
 from vard_http._util.files import create_directory, fsync_directory
@@ -36,8 +35,12 @@ def prepare_target(data_dir: Path) -> None:
     require_sqlite()
     _require_vacant(data_dir)
     if data_dir.is_dir():
-        for leftover in filter(_is_scratch, list(data_dir.iterdir())):
-            shutil.rmtree(leftover)
+        remove_scratch(data_dir)
+
+
+def remove_scratch(data_dir: Path) -> None:
+    for leftover in filter(_is_scratch, list(data_dir.iterdir())):
+        shutil.rmtree(leftover)
 
 
 def scratch_parent(data_dir: Path | None) -> Path | None:
@@ -55,10 +58,18 @@ def scratch_directory(data_dir: Path | None) -> tempfile.TemporaryDirectory[str]
 def staged_directory(data_dir: Path) -> Iterator[Path]:
     """Yields an empty directory, whose database becomes that of `data_dir` when the block ends.
 
-    The block must close the database, which empties its WAL unless the disk is full. If the block
-    raises, `data_dir` is left as it was. Raises TransferError and OSError.
+    The block must close the database. If the block raises, `data_dir` is left as it was. Raises
+    TransferError and OSError.
     """
     _require_vacant(data_dir)
+    with staged_database(data_dir) as staging:
+        yield staging
+        _require_vacant(data_dir)
+
+
+@contextmanager
+def staged_database(data_dir: Path) -> Iterator[Path]:
+    """Works like `staged_directory`, but `data_dir` may have other files than a database."""
     existed = data_dir.is_dir()
     if existed:
         staging = Path(tempfile.mkdtemp(_SCRATCH_SUFFIX, _SCRATCH_PREFIX, data_dir))
@@ -67,12 +78,8 @@ def staged_directory(data_dir: Path) -> Iterator[Path]:
         staging = Path(tempfile.mkdtemp(_SCRATCH_SUFFIX, f".{data_dir.name}.", data_dir.parent))
     try:
         yield staging
-        wal = wal_path(staging / DATABASE)
-        if wal.exists() and wal.stat().st_size:
-            raise TransferError(f"the disk of {data_dir} is full; free some space, and try again")
         _chown_to_parent_owner(staging)
         fsync_directory(staging)
-        _require_vacant(data_dir)
         if existed:
             # Moving the lock file too would take a second step, at which a failure could leave a
             # directory that is neither empty nor a member's.

@@ -14,8 +14,9 @@ from vard_http._backup.alarms import alarms_in, describe_alarm
 from vard_http._backup.bump import bump_above_location
 from vard_http._backup.download import download_backup
 from vard_http._backup.errors import TransferError
-from vard_http._backup.etcd import read_data_directory
 from vard_http._backup.etcd.apply_rules import Release, parse_release
+from vard_http._backup.etcd.directory import open_directory
+from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._backup.locations.address import is_url, locate, require_no_hidden_location
 from vard_http._backup.locations.encryption import Identities, Recipients
 from vard_http._backup.locations.location import Location, StoredFile
@@ -23,6 +24,7 @@ from vard_http._backup.locations.saving import file_address, save_backup
 from vard_http._backup.locations.transfer import Source
 from vard_http._backup.new_cluster import (
     ClusterPlan,
+    convert_directory,
     describe_position,
     make_data_directory,
     plan_cluster,
@@ -41,6 +43,7 @@ from vard_http._command_line.json_output import json_option
 from vard_http._command_line.spellings import connection_option
 from vard_http._config.identity import format_id
 from vard_http._migration.online import import_online
+from vard_http._server.heap import tune_allocation
 from vard_http._util import terminal
 from vard_http._vardctl.main import session_for
 from vard_http._vardctl.output.console import CommandError
@@ -206,6 +209,7 @@ def restore(
         print_status("--wal-dir has no effect: the log is in the data directory")
     data_dir = data_dir or Path(f"{name}.vard")
     prepare_target(data_dir)
+    tune_allocation()
     identities = Identities(identity_files)
     location, stored = _locate(file)
     source = Source(location, identities)
@@ -294,7 +298,12 @@ def inspect(
     "--etcd-version",
     type=parse_release,
     metavar="X.Y.Z",
-    help="Version of that etcd. Without it, the command warns if the result depends on it.",
+    help="Version of that etcd. It is needed only if the result depends on it.",
+)
+@click.option(
+    "--allow-loss",
+    is_flag=True,
+    help="Import what can be read of a directory that may lack acknowledged writes.",
 )
 @click.option("--into", type=options.parse_path, metavar="DIR", help="Data directory to create.")
 @options.name_option
@@ -314,6 +323,7 @@ def import_(
     data_dir: Path | None,
     wal_dir: Path | None,
     etcd_version: Release | None,
+    allow_loss: bool,
     into: Path | None,
     name: str,
     initial_cluster: str,
@@ -337,9 +347,13 @@ def import_(
         return {}
     if data_dir and into and not (source_url or target_url):
         prepare_target(into)
-        content = read_data_directory(data_dir, wal_dir, into, etcd_version)
-        plan = plan_cluster(name, initial_cluster, initial_cluster_token, content)
-        return _create_member(into, plan, content)
+        tune_allocation()
+        with open_directory(EtcdFiles(data_dir, wal_dir)) as etcd:
+            plan = plan_cluster(name, initial_cluster, initial_cluster_token, etcd)
+            imported = convert_directory(etcd, into, plan, etcd_version, allow_loss=allow_loss)
+        for note in imported.notes:
+            print_status(note)
+        return _report_member(into, plan, imported.revision, imported.v2_index)
     raise click.UsageError("give --from and --to, or --data-dir and --into")
 
 
@@ -357,14 +371,20 @@ def _create_member(
     for note in content.notes:
         print_status(note)
     make_data_directory(data_dir, plan, content)
-    print_status(
-        f"{data_dir}: {plan.identity}, one of {len(plan.members)}, {describe_position(content)}"
-    )
+    document = _report_member(data_dir, plan, content.revision, content.store.index)
     for alarm in alarms_in(content.applier_chunks):
         print_status(f"warning: the data has the {describe_alarm(alarm)}")
+    return document
+
+
+def _report_member(
+    data_dir: Path, plan: ClusterPlan, revision: int, v2_index: int
+) -> dict[str, object]:
+    position = describe_position(revision, v2_index)
+    print_status(f"{data_dir}: {plan.identity}, one of {len(plan.members)}, {position}")
     return {
         "data_dir": str(data_dir),
         "cluster": format_id(plan.identity.cluster_id),
         "member_id": format_id(plan.identity.node_id),
-        "revision": content.revision,
+        "revision": revision,
     }

@@ -21,12 +21,12 @@ LEAF: Final = 0x02
 _META: Final = 0x04
 _FREELIST: Final = 0x10
 
-_IS_BUCKET: Final = 1
+IS_BUCKET: Final = 1
 """This flag of a leaf element marks its value as a bucket."""
 
 MAGIC: Final = 0xED0CDAED
 VERSION: Final = 2
-_META_PAGES: Final = 2
+META_PAGES: Final = 2
 CHECKSUM_BYTES: Final = 8
 
 PageHead: Final = struct.Struct("<QHHI")
@@ -56,7 +56,7 @@ class DatabaseWriter:
 
     def __init__(self, write: Callable[[bytes], object] | None = None) -> None:
         self._write = write
-        self._next_page = _META_PAGES
+        self._next_page = META_PAGES
         self._buckets: list[tuple[bytes, bytes]] = []
         self._leaf: list[tuple[bytes, bytes]] = []
         self._leaf_bytes = PageHead.size
@@ -93,10 +93,10 @@ class DatabaseWriter:
 
     def finish(self) -> bytes:
         """Writes the list of buckets, and returns the two meta pages that start the file."""
-        root = self._leaf_page(sorted(self._buckets), _IS_BUCKET)
+        root = self._leaf_page(sorted(self._buckets), IS_BUCKET)
         free = self._page(_FREELIST, 0, ())
         pages = []
-        for number in range(_META_PAGES):
+        for number in range(META_PAGES):
             meta = Meta.pack(MAGIC, VERSION, PAGE_BYTES, 0, root, 0, free, self._next_page, number)
             checksum = fnv(meta).to_bytes(CHECKSUM_BYTES, "little")
             page = PageHead.pack(number, _META, 0, 0) + meta + checksum

@@ -11,6 +11,7 @@ from vard_http._storage.durable import Identity as Identity
 from vard_http._storage.errors import StorageError as StorageError
 from vard_http._storage.errors import StorageFailed as StorageFailed
 from vard_http._storage.errors import StorageFull as StorageFull
+from vard_http._storage.opening import create_storage as create_storage
 from vard_http._storage.opening import exists as exists
 from vard_http._storage.opening import open_storage as open_storage
 from vard_http._storage.storage import SnapshotWriter as SnapshotWriter

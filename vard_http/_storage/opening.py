@@ -6,18 +6,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from vard_http._storage import drafts, files
+from vard_http._storage.bulk import BulkDatabase
 from vard_http._storage.codec import checksum, signed, unsigned
 from vard_http._storage.commit_record import COMMIT_RECORD, read_record
 from vard_http._storage.completeness import require_recorded_writes
 from vard_http._storage.database import Database
 from vard_http._storage.durable import INSERT_HARD_STATE, Identity, hard_state_row
 from vard_http._storage.errors import StorageError, damaged, unusable
+from vard_http._storage.etcd_origin import has_etcd_files
 from vard_http._storage.lock import DirectoryLock
 from vard_http._storage.notes import NOTES
 from vard_http._storage.sql import require_sqlite
 from vard_http._storage.storage import Storage
 from vard_http._util.files import create_directory, is_present
-from vard_http._util.shell import shell_word
 from vard_http.raft.messages import HardState
 
 if TYPE_CHECKING:
@@ -41,8 +42,14 @@ def is_in_data_directory(path: Path) -> bool:
 
 def require_database(data_dir: Path) -> None:
     """Raises StorageError unless `exists`."""
-    if not exists(data_dir):
-        raise StorageError(f"{data_dir} holds no {DATABASE}; check the path of the data directory")
+    if exists(data_dir):
+        return
+    if has_etcd_files(data_dir):
+        raise StorageError(
+            f"{data_dir} is an etcd data directory, and holds no {DATABASE}; start a member on it"
+            " first"
+        )
+    raise StorageError(f"{data_dir} holds no {DATABASE}; check the path of the data directory")
 
 
 def open_storage(
@@ -54,13 +61,12 @@ def open_storage(
 ) -> Storage:
     """Opens the database in `data_dir`. If it is missing and `identity` is given, creates it.
 
-    Raises StorageError, without replacing or deleting anything, if the directory is in use or
-    belongs to etcd, or if the database is another member's, another program's, damaged, or of a
-    newer schema. Tests pass `migrations` to act as another version. With `quick`, the bulk of a
-    large file is not checked, so the caller has to run `Storage.verify_slice` later.
+    Raises StorageError, without replacing or deleting anything, if the directory is in use, or
+    if the database is another member's, another program's, damaged, or of a newer schema. Tests
+    pass `migrations` to act as another version. With `quick`, the bulk of a large file is not
+    checked, so the caller has to run `Storage.verify_slice` later.
     """
     require_sqlite()
-    reject_etcd_directory(data_dir)
     try:
         if identity is None:
             require_database(data_dir)
@@ -75,22 +81,11 @@ def open_storage(
         raise unusable(data_dir, error) from error
 
 
-def reject_etcd_directory(data_dir: Path) -> None:
-    for subdirectory in ("snap", "wal"):
-        if not (data_dir / "member" / subdirectory).exists():
-            continue
-        also_own = (
-            f"; it also has this server's {DATABASE}, which is used again if you move member/ away"
-            if exists(data_dir)
-            else ""
-        )
-        raise StorageError(
-            f"{data_dir} is an etcd data directory (it has member/{subdirectory}), and was left"
-            f" unchanged; `vard-http import --data-dir {shell_word(data_dir)} --into DIR` converts"
-            " it into a data directory that you can use instead. If `etcdutl snapshot restore` or"
-            " etcdctl has made it, move it away and run `vard-http snapshot restore` with the same"
-            f" arguments{also_own}"
-        )
+def create_storage(staging: Path, identity: Identity) -> Storage:
+    """Creates a BulkDatabase in the empty directory `staging`. Raises StorageError and OSError."""
+    require_sqlite()
+    _create(staging / DATABASE, identity, None)
+    return Storage(BulkDatabase(staging / DATABASE), DirectoryLock(staging), identity)
 
 
 def _open_locked(

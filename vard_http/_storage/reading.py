@@ -17,7 +17,6 @@ from vard_http._storage.lock import locked_for_reading
 from vard_http._storage.opening import (
     DATABASE,
     open_storage,
-    reject_etcd_directory,
     require_database,
 )
 from vard_http._storage.storage import Storage
@@ -29,7 +28,6 @@ from vard_http._util.shell import shell_word
 @contextmanager
 def open_copy(data_dir: Path, scratch_parent: Path | None) -> Iterator[Storage]:
     """Opens a temporary copy in `scratch_parent`, or in $TMPDIR. Raises StorageError."""
-    reject_etcd_directory(data_dir)
     require_database(data_dir)
     with ExitStack() as stack:
         try:

@@ -350,6 +350,11 @@ class Storage:
         """Writes a slice of the pending v3 rows and key history in a transaction of its own."""
         self._revisions.write_slice()
 
+    def write_pending(self) -> None:
+        """Writes all pending v3 rows and metadata."""
+        self._revisions.flush_due()
+        self._revisions.write_slice()
+
     @property
     def has_cleanup(self) -> bool:
         """Returns whether `clean_up` has anything to do."""

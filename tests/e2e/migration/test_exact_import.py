@@ -13,7 +13,7 @@ from tests.harness.clients.etcd_tools import restore_snapshot
 from tests.harness.clients.rpc import Rpc
 from tests.harness.clients.v3 import put
 from tests.harness.samples.etcd_files import write_file
-from tests.harness.samples.etcd_histories import History, content_of, download
+from tests.harness.samples.etcd_histories import KEEP_ALARMS, History, content_of, download
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.stable_clusters import STABLE_LEADER
 from tests.harness.servers.transfers import run
@@ -25,8 +25,6 @@ SEEDS = range(*map(int, os.environ.get("IMPORT_SEEDS", "0:4").split(":")))
 FLAGS = ["--bcrypt-cost=4", "--max-txn-ops=100000"]
 RARE_COMMITS = ["--backend-batch-interval=1h", "--backend-batch-limit=10000000"]
 """With these flags, the last requests are only in etcd's log."""
-WITH_FIRST_RULES = ("3.4.23", "3.5.1")
-"""These releases apply their log as the first of their series, which the import assumes."""
 
 
 def etcd_version():
@@ -44,7 +42,7 @@ def assert_exact_import(etcd, *flags):
     """Kills etcd, and returns its `download` after a restart."""
     if etcd.alive:
         etcd.kill()
-    with Server("vard") as imported:
+    with Server("vard", extra_flags=KEEP_ALARMS) as imported:
         output = create(imported, "import", "--data-dir", etcd.directory / "data", *flags)
         # A server with an alarm is never healthy, so `download` does the waiting.
         imported.spawn()
@@ -69,12 +67,9 @@ def test_a_random_history_is_imported_and_restored_exactly(seed, tmp_path):
             history.add_accounts()
             history.run(80, commits=True)
             history.run(250, commits=False)
-        version = etcd_version()
-        needs_version = version not in WITH_FIRST_RULES or seed % 4 == 3
-        import_flags = ["--etcd-version", version] if needs_version else []
-        snapshot, hashed = assert_exact_import(etcd, *import_flags)
+        snapshot, hashed = assert_exact_import(etcd, "--etcd-version", etcd_version())
     (tmp_path / "saved.db").write_bytes(snapshot)
-    with Server("vard") as restored:
+    with Server("vard", extra_flags=KEEP_ALARMS) as restored:
         create(restored, "restore", tmp_path / "saved.db")
         restored.spawn()
         assert content_of(*download(restored)) == content_of(snapshot, hashed)

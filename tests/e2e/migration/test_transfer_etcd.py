@@ -34,7 +34,7 @@ from tests.harness.servers.transfers import (
     tree,
 )
 from tests.harness.waiting import wait_until
-from vard_http._backup.etcd import read_data_directory
+from vard_http._backup.stopped_member import read_member
 
 pytestmark = pytest.mark.etcd
 
@@ -265,7 +265,8 @@ def test_a_costly_password_hash_is_copied_or_the_import_fails(tmp_path: Path) ->
         with start_server("vard", ["--bcrypt-cost=15"]) as willing:
             assert "has the only user" in import_keys(etcd, willing)
         etcd.terminate()
-        content = read_data_directory(etcd.directory / "data", target=tmp_path / "new")
+        run("import", "--data-dir", etcd.directory / "data", "--into", tmp_path / "new")
+        content = read_member(tmp_path / "new")
         assert b"$2a$15$" in b"".join(content.applier_chunks)
 
 

@@ -8,12 +8,11 @@ from pathlib import Path
 import pytest
 
 from tests.harness.clients.vardctl import run, run_with_environment
-from tests.harness.samples.backup_content import tree_json, unpack
+from tests.harness.samples.backup_content import replayed, tree_json, unpack
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.transfers import only
 from vard_http._backup.archive import read_backup
-from vard_http._backup.etcd import read_data_directory
 from vard_http._backup.stopped_member import read_member
 
 
@@ -58,7 +57,7 @@ def test_etcd_data_directory_is_converted(tmp_path: Path) -> None:
         ["backup", "--data-dir", str(source), "--backup-dir", str(target)], {}
     )
     assert (result.status, result.out) == (0, "")
-    original = read_data_directory(source).store
+    original = replayed(source).store
     assert tree_json(read_member(target).store) == tree_json(original)
 
 

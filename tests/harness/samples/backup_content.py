@@ -8,9 +8,14 @@ from pathlib import Path
 import msgspec
 
 from tests.harness.in_process.v2_store import NOW, SECOND
+from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.samples.etcd_content import RECORDED, Observed
+from tests.harness.samples.etcd_files import written
 from vard_http._backup.archive import Content
+from vard_http._backup.etcd.directory import open_directory
+from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._statemachine import ServerMachine
+from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.v2 import Store, StoreError
 from vard_http._statemachine.vard_sessions import ClientRequest
 
@@ -21,7 +26,19 @@ def unpack(name: str, directory: Path) -> Path:
         # Debian 12's Python, 3.11.2, has no filters yet; newer ones warn without.
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(directory)
+    # The recordings have no v3 keys, and omit the database.
+    if snapshots := sorted(directory.glob("member/snap/*.snap")):
+        index = bytes.fromhex(snapshots[-1].stem[-16:])
+        snapshots[-1].with_name("db").write_bytes(
+            written({b"meta": [(b"consistent_index", index)]})
+        )
     return directory
+
+
+def replayed(directory: Path, **options: object) -> Content:
+    """Returns the state in a data directory of etcd, without its v3 data."""
+    with open_directory(EtcdFiles(directory)) as etcd:
+        return etcd.replay(V3Applier(MemoryRows()), **options)
 
 
 def recorded(name: str) -> Observed:

@@ -19,6 +19,8 @@ ROLES = ("r1", "r2")
 LEASES = (1, 2, 1 << 62)
 """No ID is negative: etcd 3.5.1 loses such a lease when it restarts, but the import keeps it."""
 PASSWORDS = ("secret", "", "p\udcfc", "long" * 18)
+KEEP_ALARMS = ("--quota-mode=alarm", "--auto-disarm-nospace=false")
+"""Without these flags, vard_http ends a NOSPACE alarm that has no cause."""
 
 
 def log_in(rpc, user, password="secret"):

@@ -14,12 +14,11 @@ from hypothesis import strategies as st
 
 from tests.harness.in_process.v2_snapshots import digest
 from tests.harness.in_process.v3_rows import MemoryRows
-from tests.harness.samples.backup_content import unpack
+from tests.harness.samples.backup_content import replayed, unpack
 from tests.harness.samples.etcd_files import Writer, message, put
 from tests.simulated.fuzz.mutations import Edit, edited, edits, mutated
 from tests.simulated.fuzz.target import Target
 from vard_http._backup import TransferError
-from vard_http._backup.etcd.directory import read_data_directory
 from vard_http._backup.etcd.messages import (
     EtcdSnapshot,
     Position,
@@ -61,7 +60,8 @@ def _digest_of(files: dict[str, bytes]) -> str:
         path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)
-    return digest(read_data_directory(directory).store)
+    shutil.copy(next((_ROOT / "recorded").rglob("db")), directory / "member" / "snap")
+    return digest(replayed(directory).store)
 
 
 _DIGEST = _digest_of(_FILES)

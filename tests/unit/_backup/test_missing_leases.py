@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.samples.etcd_files import write_file
-from vard_http._backup.etcd import read_snapshot_file
+from vard_http._backup.etcd.snapshot_file import read_snapshot_file
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 

@@ -1,11 +1,10 @@
 """Cases of etcd's log that the comparison with one real etcd cannot show."""
 
-import re
-
 import pytest
 
 from tests.harness.in_process.v3_rows import MemoryRows
-from vard_http._backup.etcd.messages import EtcdEntry, InternalRequest
+from vard_http._backup import TransferError
+from vard_http._backup.etcd.messages import EtcdEntry, InternalRequest, Position
 from vard_http._backup.etcd.requests import replay_log
 from vard_http._backup.etcd.wal import entries_after
 from vard_http._protobuf import messages as pb
@@ -42,11 +41,9 @@ def test_there_is_no_warning_if_the_releases_of_the_cluster_version_agree():
     assert replayed(*NESTED_PUT_WITHOUT_SPACE, stored_version="3.4.0").revisions.revision == 2
 
 
-def test_a_write_that_only_later_releases_reject_is_kept_with_a_warning():
-    applier = V3Applier(MemoryRows())
-    (note,) = replay_log(Store(), applier, log_of(NESTED_PUT_WITHOUT_SPACE), stored_version="3.5.0")
-    assert applier.store.revisions.revision == 2
-    assert re.search(r"older than 3\.5\.33, .* entry 2 .* --etcd-version", note)
+def test_a_write_that_only_later_releases_reject_needs_the_release():
+    with pytest.raises(TransferError, match=r"3\.5\.33 .* entry 2 .* --etcd-version"):
+        replayed(*NESTED_PUT_WITHOUT_SPACE, stored_version="3.5.0")
 
 
 def test_the_import_of_each_member_gives_a_logged_password_the_same_hash():
@@ -61,7 +58,7 @@ def test_a_lease_without_a_ttl_gets_the_minimum():
 
 def test_an_entry_within_the_snapshot_replaces_those_after_it():
     entries = [EtcdEntry(term=1, index=5), EtcdEntry(term=1, index=6), EtcdEntry(term=2, index=5)]
-    assert entries_after(entries, 5) == []
+    assert entries_after(entries, Position(5, 0)) == []
 
 
 @pytest.mark.parametrize(("version", "revision"), [("3.6.0", 2), ("3.7.0", 1)])

@@ -9,7 +9,7 @@ import pytest
 from tests.harness.samples.etcd_files import ENTRY, METADATA, SNAPSHOT, STATE, Writer, message
 from vard_http._backup import TransferError
 from vard_http._backup.etcd.messages import EtcdEntry, Position
-from vard_http._backup.etcd.wal import entries_after, read_wal, wal_files
+from vard_http._backup.etcd.wal import entries_after, files_from, read_wal, wal_files
 
 
 @pytest.fixture
@@ -126,9 +126,32 @@ def log(*positions: tuple[int, int]) -> list[EtcdEntry]:
 def test_a_later_entry_replaces_all_from_its_index_on(
     written: list[EtcdEntry], start: int, expected: list[EtcdEntry]
 ) -> None:
-    assert entries_after(written, start) == expected
+    assert entries_after(written, Position(start, 1)) == expected
 
 
 def test_a_gap_in_the_log_is_rejected() -> None:
     with pytest.raises(TransferError, match="lacks entry 2"):
-        entries_after(log((1, 1), (3, 1)), 0)
+        entries_after(log((1, 1), (3, 1)), Position(0, 0))
+
+
+def test_a_received_snapshot_replaces_the_entries_of_earlier_terms() -> None:
+    assert entries_after(log((1, 1), (2, 1), (3, 1)), Position(2, 2)) == []
+
+
+def test_only_the_files_from_the_snapshot_on_are_read(writer: Writer) -> None:
+    writer.cut(1, 10)
+    writer.cut(2, 20)
+    files = wal_files(writer.directory)
+    assert [files_from(files, index) for index in (0, 9, 10, 25)] == [
+        files,
+        files,
+        files[1:],
+        files[2:],
+    ]
+
+
+def test_a_full_last_file_may_have_had_a_successor(writer: Writer, monkeypatch) -> None:
+    writer.entry(1)
+    assert not read_wal([writer.path]).doubt
+    monkeypatch.setattr("vard_http._backup.etcd.wal._SEGMENT_BYTES", 10)
+    assert "the next file is missing" in read_wal([writer.path]).doubt

@@ -114,8 +114,8 @@ def test_a_failed_open_releases_the_lock(data_dir: Path) -> None:
 def test_etcds_directory_is_rejected_and_left_alone(tmp_path: Path, part: str) -> None:
     (tmp_path / "member" / part).mkdir(parents=True)
     (tmp_path / "member" / part / "0.file").write_bytes(b"etcd's")
-    with pytest.raises(StorageError, match=f"etcd data directory .*member/{part}"):
-        open_storage(tmp_path, IDENTITY)
+    with pytest.raises(StorageError, match="is an etcd data directory"):
+        open_storage(tmp_path, None)
     assert contents(tmp_path) == {"0.file": b"etcd's"}
 
 

@@ -1,24 +1,25 @@
 """Loads etcd's v3 database (keys, leases, accounts and alarms) into an MVCC store."""
 
-from collections.abc import Iterator, Mapping
-from itertools import count, islice
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
+
+import msgspec
 
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.bbolt import DatabaseReader
 from vard_http._protobuf import administration as pb
 from vard_http._protobuf.fences import is_hand_back_fence
 from vard_http._protobuf.messages import AlarmMember, AlarmType, KeyValue
-from vard_http._protobuf.protobuf import DecodeError, decode, encode
+from vard_http._protobuf.protobuf import DecodeError, decode
 from vard_http._statemachine.mvcc.keys.etcd_rows import read_revision_key
-from vard_http._statemachine.mvcc.keys.keyvalue import encode_deletion, parse_index_fields
+from vard_http._statemachine.mvcc.keys.keyvalue import encode_deletion, encode_kv
+from vard_http._statemachine.mvcc.keys.revisions import FIRST_REVISION, Revisions
 from vard_http._statemachine.mvcc.keys.rows import Row
-from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.mvcc.log.apply import SNAPSHOT_CHUNK_BYTES, V3Applier
 from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._util.formatting import pluralize, summarize_paths
-
-_ROWS_PER_BATCH: Final = 500
 
 MISSING_LEASE_SECONDS: Final = 3600
 """A lease that keys refer to but the source lacks gets this TTL, so that its holder can return."""
@@ -26,65 +27,83 @@ MISSING_LEASE_SECONDS: Final = 3600
 _MAX_LEASES_IN_NOTE: Final = 5
 
 
-def read_database(path: Path, applier: V3Applier) -> list[str]:
-    """Loads a database file into `applier`. Returns notes for the operator.
+class DatabasePosition(msgspec.Struct, frozen=True):
+    """Says how far a database has got. `transaction` is bbolt's, or None without a file."""
 
-    Raises TransferError and OSError.
-    """
+    transaction: int | None = None
+    index: int = 0
+    revision: int = 0
+    version: str = ""
+    """The version of the cluster."""
+
+
+class Flaws(msgspec.Struct, frozen=True):
+    """Lists what a database lacks although its pages are intact."""
+
+    missing_revision: int
+    """The last revision after the compaction that lacks a change, or 0."""
+    orphans: Mapping[bytes, int]
+    """Maps each key whose lease is missing to that lease's ID."""
+
+
+@contextmanager
+def open_database(path: Path) -> Iterator[DatabaseReader]:
+    """Reports content that the block cannot decode as damage. Raises TransferError and OSError."""
     with path.open("rb") as file:
         try:
-            return _fill(applier, DatabaseReader(file, str(path)))
+            yield DatabaseReader(file, str(path))
         except (DecodeError, ValueError) as error:
             raise TransferError(f"{path} is damaged: {error}") from error
 
 
-def read_position(path: Path) -> tuple[int, str]:
-    """Returns the last log index and the cluster version in a database, as far as it has them."""
+def read_position(path: Path) -> DatabasePosition:
+    """Reads only a few pages. Raises TransferError and OSError."""
     if not path.exists():
-        return 0, ""
-    with path.open("rb") as file:
-        database = DatabaseReader(file, str(path))
+        return DatabasePosition()
+    with open_database(path) as database:
         index = dict(database.bucket(b"meta")).get(b"consistent_index", b"")
+        last_key = database.last_key(b"key")
         version = dict(database.bucket(b"cluster")).get(b"clusterVersion", b"")
-    return int.from_bytes(index, "big"), version.decode("latin-1")
+        return DatabasePosition(
+            database.transaction,
+            int.from_bytes(index, "big"),
+            read_revision_key(last_key)[0] if last_key else 0,
+            version.decode("latin-1"),
+        )
 
 
-def _fill(applier: V3Applier, database: DatabaseReader) -> list[str]:
-    """Copies the buckets of etcd's database into the store, and returns notes for the operator."""
+def read_database(path: Path, applier: V3Applier, *, with_index: bool = True) -> Flaws:
+    """Loads a database file into the empty `applier`. Raises TransferError and OSError.
+
+    Unless it is `with_index`, the store can be saved, but neither read nor written.
+    """
     store = applier.store
     rows = store.revisions.rows
-    meta = dict(database.bucket(b"meta"))
-    revisions = store.revisions
 
-    def key_changes() -> Iterator[tuple[bytes, bytes]]:
-        """Yields the entries that change a key, and advances the revision over all entries."""
-        for bucket_key, value in database.bucket(b"key"):
-            revisions.revision = max(revisions.revision, read_revision_key(bucket_key)[0])
-            # `etcdutl snapshot restore --bump-revision` writes a revision with an empty value.
-            if value:
-                yield bucket_key, value
-            else:
-                revisions.bumped_to = revisions.revision
-
-    changes = map(_row, count(1), key_changes())
-    last = None
-    lease_of: dict[bytes, int] = {}
-    while batch := list(islice(changes, _ROWS_PER_BATCH)):
-        for row in batch:
-            key, _, _, lease_id = parse_index_fields(row.kv, row.revision)
-            if lease_id:
-                lease_of[key] = lease_id
-            else:
-                lease_of.pop(key, None)
+    def add_rows(batch: list[Row]) -> None:
         rows.add(batch)
         rows.flush_excess()
-        last = batch[-1]
+
+    with open_database(path) as database:
+        flaws = convert_database(database, store, add_rows)
+        for field, value in store.metadata():
+            rows.set_metadata(field, value)
+        if with_index:
+            applier.store = MvccStore(rows)  # A new store builds its indexes from the rows.
+    return flaws
+
+
+def convert_database(
+    database: DatabaseReader, store: MvccStore, add_rows: Callable[[list[Row]], None]
+) -> Flaws:
+    """Passes the changes of keys to `add_rows`, and copies all else into the empty `store`."""
+    meta = dict(database.bucket(b"meta"))
+    revisions = store.revisions
     for name in (b"finishedCompactRev", b"scheduledCompactRev"):
         if name in meta:
             revisions.compacted = max(revisions.compacted, read_revision_key(meta[name])[0])
-    revisions.revision = max(revisions.revision, revisions.compacted)
     revisions.obsolete.history_start = max(0, revisions.compacted)
-    revisions.next_number = last.number + 1 if last else 1
+    missing_revision, lease_of = _convert_keys(database, revisions, add_rows)
     store.applied = int.from_bytes(meta.get(b"consistent_index", b""), "big")
     for _, value in database.bucket(b"lease"):
         lease = decode(pb.StoredLease, value)
@@ -106,10 +125,56 @@ def _fill(applier: V3Applier, database: DatabaseReader) -> list[str]:
     for key, _ in database.bucket(b"alarm"):
         alarm = decode(AlarmMember, key)
         store.alarms.raised.add((alarm.alarm, alarm.memberID))
-    for field, value in store.metadata():
-        rows.set_metadata(field, value)
-    applier.store = MvccStore(rows)  # a new store builds its indexes from the rows
-    return [missing_leases_note(orphans)] if orphans else []
+    return Flaws(missing_revision, orphans)
+
+
+def _convert_keys(
+    database: DatabaseReader, revisions: Revisions, add_rows: Callable[[list[Row]], None]
+) -> tuple[int, dict[bytes, int]]:
+    """Converts the bucket "key" into rows, and advances `revisions` to its end.
+
+    Returns `Flaws.missing_revision`, and the lease of each key that has one.
+    """
+    lease_of: dict[bytes, int] = {}
+    missing_revision = 0
+    last_revision = max(FIRST_REVISION, revisions.compacted)
+    number = 1
+    batch: list[Row] = []
+    batch_bytes = 0
+    for bucket_key, value in database.bucket(b"key"):
+        revision, position, deleted = read_revision_key(bucket_key)
+        if revision > last_revision:
+            if revision > last_revision + 1 or position:
+                missing_revision = revision if position else revision - 1
+            last_revision = revision
+        if not value:
+            # `etcdutl snapshot restore --bump-revision` writes a revision with an empty value.
+            revisions.bumped_to = revision
+            continue
+        kv = decode(KeyValue, value)
+        if not kv.key or not (deleted or 0 < kv.create_revision <= kv.mod_revision == revision):
+            raise ValueError(f"the change at revision {revision} is invalid")
+        if kv.lease and not deleted:
+            lease_of[kv.key] = kv.lease
+        else:
+            lease_of.pop(kv.key, None)
+        # The store's parsers rely on its own encoding.
+        encoded = (
+            encode_deletion(kv.key)
+            if deleted
+            else encode_kv(kv.key, kv.create_revision, revision, kv.version, kv.value, kv.lease)
+        )
+        batch.append(Row(number, revision, position, deleted, encoded))
+        number += 1
+        batch_bytes += len(encoded)
+        if batch_bytes >= SNAPSHOT_CHUNK_BYTES:
+            add_rows(batch)
+            batch = []
+            batch_bytes = 0
+    add_rows(batch)
+    revisions.revision = last_revision
+    revisions.next_number = number
+    return missing_revision, lease_of
 
 
 def missing_leases_note(orphans: Mapping[bytes, int]) -> str:
@@ -129,16 +194,6 @@ def missing_leases_note(orphans: Mapping[bytes, int]) -> str:
         " `etcdctl lease revoke ID` deletes them sooner; a key that is put again without a lease"
         " stays"
     )
-
-
-def _row(number: int, pair: tuple[bytes, bytes]) -> Row:
-    """Converts an entry of the "key" bucket into the encoding that the store relies on."""
-    revision, position, deleted = read_revision_key(pair[0])
-    kv = decode(KeyValue, pair[1])
-    if not kv.key:
-        raise ValueError(f"revision {revision} has no key")
-    encoded = encode_deletion(kv.key) if deleted else encode(kv)
-    return Row(number, revision, position, deleted, encoded)
 
 
 def alarm_notes(store: MvccStore) -> list[str]:

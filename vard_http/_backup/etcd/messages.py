@@ -47,6 +47,7 @@ class EtcdHardState(Message):
     """Mirrors raftpb.HardState."""
 
     term: Annotated[int, 1, UINT64] = 0
+    vote: Annotated[int, 2, UINT64] = 0
     commit: Annotated[int, 3, UINT64] = 0
 
 
@@ -81,8 +82,12 @@ class EtcdSnapshot(Message):
 
 
 class EtcdRequest(Message):
-    """Mirrors etcdserverpb.Request, a v2 request. Only a SYNC has a `time`."""
+    """Mirrors etcdserverpb.Request, a v2 request. Only a SYNC has a `time`.
 
+    The unused fields are listed because etcd always writes them, and known ones decode faster.
+    """
+
+    id: Annotated[int, 1, UINT64] = 0
     method: Annotated[bytes, 2] = b""
     path: Annotated[bytes, 3] = b""
     value: Annotated[bytes, 4] = b""
@@ -91,8 +96,11 @@ class EtcdRequest(Message):
     prev_index: Annotated[int, 7, UINT64] = 0
     prev_exist: Annotated[bool | None, 8] = None
     expires: Annotated[int, 9] = 0
+    wait: Annotated[bool, 10] = False
+    since: Annotated[int, 11, UINT64] = 0
     recursive: Annotated[bool, 12] = False
     sorted: Annotated[bool, 13] = False
+    quorum: Annotated[bool, 14] = False
     time: Annotated[int, 15] = 0
     refresh: Annotated[bool, 17] = False
 

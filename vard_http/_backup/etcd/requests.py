@@ -30,6 +30,8 @@ NORMAL: Final = 0
 CONFIGURATION: Final = 1
 
 _METHODS: Final = frozenset({b"PUT", b"POST", b"DELETE", b"QGET", b"SYNC"})
+_NO_STREAM: Final = b"\x80\x01\x00"
+"""Most Requests end with this field 16, whose tag of two bytes would take the slow decoder."""
 _ATTRIBUTES: Final = re.compile(rb"/0/members/[0-9a-f]{1,16}/attributes")
 
 # These are the values of raftpb.ConfChangeType.
@@ -37,6 +39,8 @@ _ADD: Final = 0
 _REMOVE: Final = 1
 _UPDATE: Final = 2
 _ADD_LEARNER: Final = 3
+
+_Request = pb.ConfChange | pb.EtcdRequest | pb.InternalRequest | None
 
 
 def replay_log(
@@ -50,27 +54,9 @@ def replay_log(
 
     Without etcd's `release`, it uses the cluster version of the v2 store, or else `stored_version`,
     which is that of the database. Returns notes for the operator.
-
-    The log has no timestamps except in SYNC requests, which etcd writes every 0.5 s while any key
-    has a TTL. The estimated times affect only the TTLs that watchers see in the event history.
     """
     requests = [_decode_entry(entry) for entry in entries]
-    for entry, request, now in zip(entries, requests, _estimate_times(requests), strict=True):
-        try:
-            match request:
-                case pb.ConfChange():
-                    _apply_conf_change(store, request)
-                case pb.EtcdRequest():
-                    _apply(store, command_of(request, now))
-                case pb.InternalRequest(version_set=pb.VersionSet(version=version)):
-                    store.set(members.VERSION, version, now=now)
-                case pb.InternalRequest(attributes_set=pb.AttributesSet() as published):
-                    attributes = decode(pb.Attributes, published.attributes)
-                    urls = [url.decode() for url in attributes.client_urls]
-                    value = members.attributes(attributes.name.decode(), urls)
-                    _apply(store, v2.Set(now, members.attributes_path(published.member), value))
-        except ValueError as error:
-            raise _invalid_entry(entry, str(error)) from error
+    _replay_v2(store, entries, requests)
     node = store.peek(members.VERSION)
     version_text = (node.value or b"").decode("latin-1") if isinstance(node, v2.Node) else ""
     releases = [release] if release else possible_releases(version_text or stored_version)
@@ -84,9 +70,37 @@ def replay_log(
     return replay.notes()
 
 
-def _decode_entry(
-    entry: pb.EtcdEntry,
-) -> pb.ConfChange | pb.EtcdRequest | pb.InternalRequest | None:
+def replay_members(store: Store, entries: Sequence[pb.EtcdEntry]) -> None:
+    """Applies only the changes of membership. Raises TransferError for an invalid one."""
+    changes = [entry for entry in entries if entry.kind == CONFIGURATION]
+    _replay_v2(store, changes, [*map(_decode_entry, changes)])
+
+
+def _replay_v2(store: Store, entries: Sequence[pb.EtcdEntry], requests: Sequence[_Request]) -> None:
+    """Applies what changes the v2 store.
+
+    The log has no timestamps except in SYNC requests, which etcd writes every 0.5 s while any key
+    has a TTL. The estimated times affect only the TTLs that watchers see in the event history.
+    """
+    for entry, request, now in zip(entries, requests, _estimate_times(requests), strict=True):
+        try:
+            match request:
+                case pb.EtcdRequest():
+                    _apply(store, command_of(request, now))
+                case pb.ConfChange():
+                    _apply_conf_change(store, request)
+                case pb.InternalRequest(version_set=pb.VersionSet(version=version)):
+                    store.set(members.VERSION, version, now=now)
+                case pb.InternalRequest(attributes_set=pb.AttributesSet() as published):
+                    attributes = decode(pb.Attributes, published.attributes)
+                    urls = [url.decode() for url in attributes.client_urls]
+                    value = members.attributes(attributes.name.decode(), urls)
+                    _apply(store, v2.Set(now, members.attributes_path(published.member), value))
+        except ValueError as error:
+            raise _invalid_entry(entry, str(error)) from error
+
+
+def _decode_entry(entry: pb.EtcdEntry) -> _Request:
     """Returns the request in an entry, or None for an empty entry. Raises TransferError."""
     try:
         if entry.kind == CONFIGURATION:
@@ -97,7 +111,7 @@ def _decode_entry(
             return None
         # Nothing marks the message type, so try the older one first.
         with contextlib.suppress(DecodeError):
-            request = decode(pb.EtcdRequest, entry.data)
+            request = decode(pb.EtcdRequest, entry.data.removesuffix(_NO_STREAM))
             if request.method in _METHODS:
                 return request
         internal = decode(pb.InternalRequest, entry.data)
@@ -129,10 +143,10 @@ def _apply(store: Store, command: v2.Command) -> None:
         and store.peek(command.path.rpartition(b"/")[0]) is None
     ):
         return  # these are the attributes of a member that has been removed
-    with contextlib.suppress(
-        StoreError
-    ):  # the request failed in etcd too, and its client got the error
+    try:
         v2.apply(store, command)
+    except StoreError:
+        return  # The request failed in etcd too, and its client got the error.
 
 
 def command_of(request: pb.EtcdRequest, now: int) -> v2.Command:
@@ -194,7 +208,8 @@ def _apply_conf_change(store: Store, change: pb.ConfChange) -> None:
         others = [other for other in cluster.members.values() if other.id != member]
         if any(url in other.peer_urls for other in others for url in urls):
             return
-    encoded = encode_change_context(ChangeContext(tuple(urls)))
+    is_learner = kind == _ADD_LEARNER or (kind == _UPDATE and bool(existing and existing.learner))
+    encoded = encode_change_context(ChangeContext(tuple(urls), learner=is_learner))
     members.apply_change(store, Change("remove" if kind == _REMOVE else "update", member, encoded))
 
 

@@ -6,6 +6,7 @@ Recovery.)
 """
 
 import re
+from collections.abc import Callable
 from datetime import datetime
 from pathlib import Path
 from typing import Final
@@ -88,6 +89,20 @@ class _RootOnly(msgspec.Struct, rename="pascal"):
     root: _Node
 
 
+class _SystemChildren(msgspec.Struct):
+    system: _Node | None = msgspec.field(default=None, name="0")
+
+
+class _SystemRoot(msgspec.Struct, rename="pascal"):
+    children: _SystemChildren
+
+
+class _SystemOnly(msgspec.Struct, rename="pascal"):
+    """Has only the directory /0 with the members. The decoder skips all else quickly."""
+
+    root: _SystemRoot
+
+
 class _Store(msgspec.Struct, rename="pascal"):
     root: _Node
     watcher_hub: _Hub
@@ -97,6 +112,17 @@ class _Store(msgspec.Struct, rename="pascal"):
 
 def restore_snapshot(store: Store, path: Path, position: Position) -> None:
     """Loads a snapshot file, which must be at `position`, into `store`. Raises TransferError."""
+    _restore(store, path, position, read_store)
+
+
+def restore_members(store: Store, path: Path, position: Position) -> None:
+    """Works like `restore_snapshot`, but loads only the records of the members."""
+    _restore(store, path, position, _read_members)
+
+
+def _restore(
+    store: Store, path: Path, position: Position, parse: Callable[[bytes], StoreSnapshot]
+) -> None:
     try:
         file = decode(SnapshotFile, path.read_bytes())
         if not file.data or extend(0, file.data) != file.crc:
@@ -105,7 +131,7 @@ def restore_snapshot(store: Store, path: Path, position: Position) -> None:
         metadata = decode(SnapshotMetadata, snapshot.metadata)
         if Position(metadata.index, metadata.term) != position:
             raise damaged(path, "its contents do not match its file name")
-        store.restore(encode_store_snapshot(read_store(snapshot.data)))
+        store.restore(encode_store_snapshot(parse(snapshot.data)))
     except OverflowError:
         raise damaged(path, "it has a number of more than 64 bits") from None
     except DecodeError as error:
@@ -131,6 +157,14 @@ def read_store(text: bytes) -> StoreSnapshot:
         root.children.setdefault(name, Directory(Node(None, 0, 0, 0), {}, 0))
     history = _contiguous_suffix([_read_event(event) for event in events], stored.current_index)
     return StoreSnapshot(stored.current_index, stored.stats, history, root)
+
+
+def _read_members(text: bytes) -> StoreSnapshot:
+    image = Store().freeze()
+    system = msgspec.json.decode(text, type=_SystemOnly).root.children.system
+    if system is not None:
+        image.root.children[b"0"] = _directory(system)
+    return image
 
 
 def read_root(text: bytes) -> Directory:

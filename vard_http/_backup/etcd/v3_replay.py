@@ -11,6 +11,7 @@ from typing import Final
 
 import bcrypt
 
+from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.apply_rules import (
     OPEN_RPCS_WARNING,
     ApplyRules,
@@ -49,23 +50,19 @@ _SALT_FORMAT: Final = "$2a${cost}${digits:.21}."
 
 
 class V3Replay:
-    """Replays a log that one of `releases` has written. Where they differ, the oldest decides.
-
-    Later releases reject more, so this choice keeps every Put and Txn that any has accepted.
-    """
+    """Replays a log that one of `releases` has written."""
 
     def __init__(self, store: MvccStore, releases: Sequence[Release]) -> None:
         self._store = store
         self._rules = [ApplyRules(release, store) for release in sorted(releases)]
-        self._first_differences: dict[Release, int] = {}
-        """For each release that would decide otherwise, this has the first such entry's index."""
         self._may_log_hashes = max(releases) >= _FIRST_TO_LOG_HASHES
         self._drops_ranges = min(releases) < _FIRST_TO_REPLAY_RANGES
 
     def apply(self, entry: EtcdEntry, request: InternalRequest) -> None:
         """Applies a logged request to the v3 store, unless the store already reflects it.
 
-        Raises ValueError for a request that etcd would not have proposed.
+        Raises ValueError for a request that etcd would not have proposed, and TransferError if the
+        releases differ in whether they reject it.
         """
         store = self._store
         if entry.index <= store.applied:
@@ -93,26 +90,19 @@ class V3Replay:
 
     def notes(self) -> list[str]:
         was_open = self._store.auth.enabled and has_open_rpcs(self._rules[0].release)
-        return self._release_notes() + ([f"warning: {OPEN_RPCS_WARNING}"] if was_open else [])
-
-    def _release_notes(self) -> list[str]:
-        """Returns a warning if the result depends on the release."""
-        if not self._first_differences:
-            return []
-        release, index = min(self._first_differences.items())
-        version = ".".join(map(str, release))
-        return [
-            f"warning: this copy is exact only if etcd was older than {version}, which changed"
-            f" whether entry {index} of its log is rejected; the directory does not name the"
-            " release, so for a later one, repeat `vard-http import` with --etcd-version"
-        ]
+        return [f"warning: {OPEN_RPCS_WARNING}"] if was_open else []
 
     def _is_accepted(self, entry: EtcdEntry, header: Header, write: Message) -> bool:
         oldest, *later = self._rules
         is_accepted = oldest.accepts(header, write)
         for rules in later:
             if rules.accepts(header, write) != is_accepted:
-                self._first_differences.setdefault(rules.release, entry.index)
+                version = ".".join(map(str, rules.release))
+                raise TransferError(
+                    f"etcd {version} changed whether entry {entry.index} of the log is rejected,"
+                    " and the directory does not name its release; give that to `vard-http import"
+                    " --etcd-version`"
+                )
         return is_accepted
 
     def _prepare(self, entry: EtcdEntry, header: Header, write: Message) -> None:

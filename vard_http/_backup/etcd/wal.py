@@ -31,6 +31,10 @@ _HAS_PADDING: Final = 1 << 63
 _SECTOR_BYTES: Final = 512
 _MAX_TORN_RECORD_BYTES: Final = 1 << 26
 """A larger record that exceeds its file counts as damage. One within the file has no limit."""
+_SEGMENT_BYTES: Final = 64_000_000
+"""etcd begins a new file once a write has reached this size."""
+_V3_WRITE_TAGS: Final = (b"\x22", b"\x32")
+"""An InternalRaftRequest with a Put (field 4) or a Txn (field 6) begins with one of these."""
 
 
 class Wal(msgspec.Struct, frozen=True):
@@ -43,8 +47,8 @@ class Wal(msgspec.Struct, frozen=True):
     state: pb.EtcdHardState
     snapshots: frozenset[pb.Position]
     entries: Sequence[pb.EtcdEntry]
-    is_torn: bool = False
-    """The last file has data after the last valid record: a torn write, or the rest of the log."""
+    doubt: str = ""
+    """Says why the log may go on after these entries. A crash looks just like such damage."""
 
 
 class _Kind(IntEnum):
@@ -70,16 +74,23 @@ def wal_files(directory: Path) -> list[Path]:
     return names
 
 
-def read_wal(files: Sequence[Path]) -> Wal:
+def files_from(files: Sequence[Path], index: int) -> Sequence[Path]:
+    """Returns the files from the one that has entry `index`. Each is named for its first entry."""
+    earlier = [path for path in files if int(path.stem[17:], 16) <= index]
+    return files[max(0, len(earlier) - 1) :]
+
+
+def read_wal(files: Sequence[Path], applied: int = 0) -> Wal:
     """Reads all records in `files`, up to one that looks torn by a crash.
 
+    The v3 values up to the index `applied` are in the database, so those entries come back empty.
     Raises TransferError for a wrong checksum or a malformed record.
     """
     identities: set[bytes] = set()
     state = pb.EtcdHardState()
     snapshots: set[pb.Position] = set()
     entries: list[pb.EtcdEntry] = []
-    is_torn = False
+    doubt = ""
     try:
         for path, record in _records(files):
             try:
@@ -87,7 +98,10 @@ def read_wal(files: Sequence[Path]) -> Wal:
                     case _Kind.IDENTITY:
                         identities.add(record.data)
                     case _Kind.ENTRY:
-                        entries.append(decode(pb.EtcdEntry, record.data))
+                        entry = decode(pb.EtcdEntry, record.data)
+                        if entry.index <= applied and entry.data.startswith(_V3_WRITE_TAGS):
+                            entry.data = b""
+                        entries.append(entry)
                     case _Kind.STATE:
                         state = decode(pb.EtcdHardState, record.data)
                     case _Kind.SNAPSHOT:
@@ -100,26 +114,29 @@ def read_wal(files: Sequence[Path]) -> Wal:
             except DecodeError as error:
                 raise damaged(path, str(error)) from error
     except _TornWrite:
-        is_torn = True
+        doubt = f"{files[-1]} is torn or damaged there"
+    else:
+        if files[-1].stat().st_size > _SEGMENT_BYTES:
+            doubt = f"{files[-1]} is full, and the next file is missing"
     member = decode(pb.WalMetadata, b"".join(identities))
-    return Wal(member, state, frozenset(snapshots), entries, is_torn)
+    return Wal(member, state, frozenset(snapshots), entries, doubt)
 
 
-def entries_after(entries: Sequence[pb.EtcdEntry], start: int) -> list[pb.EtcdEntry]:
-    """Returns the log after index `start`, without replaced entries.
+def entries_after(entries: Sequence[pb.EtcdEntry], start: pb.Position) -> list[pb.EtcdEntry]:
+    """Returns the log after the snapshot at `start`, without replaced entries.
 
     Raises TransferError for a gap.
     """
     log: list[pb.EtcdEntry] = []
     for entry in entries:
-        offset = entry.index - start - 1
-        if offset < 0:
-            log.clear()  # This entry has replaced all later ones too.
+        offset = entry.index - start.index - 1
+        if offset < 0 or entry.term < start.term:
+            log.clear()  # This entry, or the snapshot, has replaced all later ones too.
             continue
         if offset > len(log):
             raise TransferError(
-                f"etcd's log lacks entry {start + len(log) + 1}; use another member's data"
-                " directory"
+                f"etcd's log lacks entry {start.index + len(log) + 1}; use another member's"
+                " data directory"
             )
         del log[offset:]
         log.append(entry)
@@ -138,8 +155,13 @@ def _records(files: Sequence[Path]) -> Iterator[tuple[Path, pb.Record]]:
     """
     crc = 0
     for path in files:
+        content = path.read_bytes()
         try:
-            for record, intact in _frames(path, path.read_bytes()):
+            for start, end in _frames(path, content):
+                try:
+                    record = decode(pb.Record, content[start:end])
+                except DecodeError as error:
+                    raise _unreadable(path, content, start, end, str(error)) from error
                 if record.kind == _Kind.CRC:
                     if crc not in (0, record.crc):
                         raise damaged(path, "it does not continue the file before it")
@@ -147,9 +169,7 @@ def _records(files: Sequence[Path]) -> Iterator[tuple[Path, pb.Record]]:
                     continue
                 crc = extend(crc, record.data)
                 if crc != record.crc:
-                    if not intact:
-                        raise _TornWrite
-                    raise damaged(path, "a checksum is wrong")
+                    raise _unreadable(path, content, start, end, "a checksum is wrong")
                 yield path, record
         except _TornWrite:
             if path != files[-1]:  # a crash can tear only the end of the last file
@@ -157,36 +177,34 @@ def _records(files: Sequence[Path]) -> Iterator[tuple[Path, pb.Record]]:
             raise
 
 
-def _frames(path: Path, content: bytes) -> Iterator[tuple[pb.Record, bool]]:
-    """Yields each record, and whether it appears completely written by etcd's own test.
-
-    Raises _TornWrite and TransferError.
-    """
+def _frames(path: Path, content: bytes) -> Iterator[tuple[int, int]]:
+    """Yields where each record starts and ends. Raises _TornWrite and TransferError."""
     position = 0
     end = len(content)
     while position < end:
-        if end - position < _FRAME_HEADER_BYTES:
+        start = position + _FRAME_HEADER_BYTES
+        if start > end:
             raise _TornWrite
-        length = int.from_bytes(content[position : position + _FRAME_HEADER_BYTES], "little")
+        length = int.from_bytes(content[position:start], "little")
         if not length:
             if content.count(0, position) < end - position:
                 raise _TornWrite
             return
         size = length & _SIZE_MASK
-        padding = (length >> _SIZE_BITS) & _PADDING_MASK if length & _HAS_PADDING else 0
-        if size > max(_MAX_TORN_RECORD_BYTES, end - position):
+        if size > _MAX_TORN_RECORD_BYTES and size > end - position:
             raise damaged(path, f"it declares a record of {size} bytes at {position}")
-        start = position + _FRAME_HEADER_BYTES
+        padding = (length >> _SIZE_BITS) & _PADDING_MASK if length & _HAS_PADDING else 0
         position = start + size + padding
         if position > end:
             raise _TornWrite
-        intact = not _has_unwritten_sector(content, start, position)
-        try:
-            yield decode(pb.Record, content[start : start + size]), intact
-        except DecodeError as error:
-            if not intact:
-                raise _TornWrite from error
-            raise damaged(path, f"the record at {start}: {error}") from error
+        yield start, start + size
+
+
+def _unreadable(path: Path, content: bytes, start: int, end: int, why: str) -> Exception:
+    """Returns the error for an invalid record, which is torn by etcd's own test or damaged."""
+    if _has_unwritten_sector(content, start, end):
+        return _TornWrite()
+    return damaged(path, f"in the record at {start}, {why}")
 
 
 def _has_unwritten_sector(content: bytes, start: int, end: int) -> bool:

@@ -15,7 +15,7 @@ from vard_http._backup.continuous.pieces import (
     segments_after,
 )
 from vard_http._backup.continuous.reading import load_segment, verify_piece
-from vard_http._backup.errors import KeyNeeded, TransferError
+from vard_http._backup.errors import KeyNeeded, NoChecksum, TransferError
 from vard_http._backup.locations.location import Archived, StoredFile
 from vard_http._backup.locations.times import format_time
 from vard_http._backup.locations.transfer import Source
@@ -99,11 +99,17 @@ def _load_file(report: Report, source: Source, file: StoredFile) -> None:
             time_ns = reader.header.time_ns or time_ns
         else:
             report.kind = "unknown"
-            replay.machine.restore(read_file(source, file, None).chunks())
+            try:
+                content = read_file(source, file, None)
+            except NoChecksum as error:
+                _add_problem(report, str(error))
+                content = read_file(source, file, None, skip_hash_check=True)
+            replay.machine.restore(content.chunks())
             report.kind = "etcd snapshot"
         _count(report, replay)
     report.time = time = format_time(time_ns)
-    report.restorable = [Range(replay.revision, time, replay.revision, time)]
+    if not report.problems:
+        report.restorable = [Range(replay.revision, time, replay.revision, time)]
 
 
 def inspect_location(source: Source, cluster: str) -> list[Report]:

@@ -11,7 +11,7 @@ from vard_http._backup.archive import Content
 from vard_http._backup.continuous import segment
 from vard_http._backup.continuous.pieces import Piece
 from vard_http._backup.errors import DamagedFile, TransferError
-from vard_http._backup.etcd import read_snapshot_file
+from vard_http._backup.etcd.snapshot_file import read_snapshot_file
 from vard_http._backup.locations.address import is_url
 from vard_http._backup.locations.location import StoredFile
 from vard_http._backup.locations.times import format_time

@@ -1,0 +1,44 @@
+"""Records which files of etcd a member's data was taken from. The record is a format."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from vard_http._storage.errors import StorageError, unusable
+from vard_http._util.files import atomic_write, is_present
+
+ORIGIN: Final = "vard.db-etcd"
+
+Origin = Mapping[str, str]
+"""Maps the ID of each member of etcd to the fingerprint of its files at the time of the import."""
+
+
+def has_etcd_files(data_dir: Path) -> bool:
+    """Returns whether `data_dir` is a data directory of etcd. Raises StorageError."""
+    try:
+        return any(is_present(data_dir / "member" / name) for name in ("snap", "wal"))
+    except OSError as error:
+        raise unusable(data_dir, error) from error
+
+
+def read_origin(data_dir: Path) -> Origin:
+    """Returns the record, which is empty unless the data is from etcd. Raises StorageError."""
+    path = data_dir / ORIGIN
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=dict[str, str])
+    except FileNotFoundError:
+        return {}
+    except OSError as error:
+        raise unusable(data_dir, error) from error
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise StorageError(
+            f"{path} is unreadable ({error}); move it away, and etcd's files too"
+        ) from error
+
+
+def write_origin(data_dir: Path, origin: Origin) -> None:
+    """Replaces the record atomically. Raises OSError."""
+    with atomic_write(data_dir / ORIGIN) as file:
+        file.write(msgspec.json.encode(origin))
