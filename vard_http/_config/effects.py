@@ -4,6 +4,7 @@ etcd ignores these or logs a warning, and the operator goes on relying on them.
 """
 
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Final
 
 from vard_http._config.listeners import TLS_SCHEMES, TlsSide, tls_sides, urls_of
@@ -56,8 +57,10 @@ def check_effects(config: Config, raw_values: Mapping[str, RawValue], *, gateway
 
 def _without_effect(config: Config, *, gateway: bool) -> Iterator[_Finding]:
     is_proxy = config.proxy != "off"
-    for name in ("wal-dir", "experimental-enable-v2v3"):
-        yield name, f"{ETCD_SETTINGS[name].no_effect}; remove it"
+    if config.wal_dir and not any(Path(config.wal_dir).glob("*.wal")):
+        yield "wal-dir", "it has no log of etcd, and this server's is in --data-dir; remove it"
+    v2v3 = "experimental-enable-v2v3"
+    yield v2v3, f"{ETCD_SETTINGS[v2v3].no_effect}; remove it"
     if config.enable_v2:
         yield "v2-deprecation", "v2 is still served; set --enable-v2=false, or remove it"
     if gateway or is_proxy:

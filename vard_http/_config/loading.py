@@ -235,6 +235,7 @@ def _finalize(config: Config, raw_values: RawValues, warnings: list[str]) -> Con
     return replace(
         config,
         data_dir=f"{config.name}.vard" if uses_default_directory else config.data_dir,
+        etcd_default_dir=f"{config.name}.etcd" if uses_default_directory else "",
         snapshot_count=config.snapshot_count or _DEFAULTS.snapshot_count,
         self_signed_cert_validity=config.self_signed_cert_validity or 1,
         max_request_bytes=min(config.max_request_bytes, MAX_REQUEST_BYTES_CEILING),

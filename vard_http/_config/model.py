@@ -38,6 +38,7 @@ class Config:
 
     name: str = _setting("name")
     data_dir: str = _setting("data-dir")
+    wal_dir: str = _setting("wal-dir")
     snapshot_count: int = _setting("snapshot-count")
     quota_backend_bytes: int = _setting("quota-backend-bytes")
     quota_mode: str = _setting("quota-mode")
@@ -183,6 +184,8 @@ class Config:
     corrupt_check_time: int = _setting("corrupt-check-time")
     force_new_cluster: bool = _setting("force-new-cluster")
 
+    etcd_default_dir: str = ""
+    """If no data directory is set, this is the one that etcd would use."""
     warnings: tuple[str, ...] = ()
     """Holds one-line warnings to show to the operator before the server starts."""
 

@@ -8,9 +8,9 @@ from vard_http._rejoin.start.facts import (
     BackupsUnknown,
     Data,
     Flags,
-    Local,
     NewerBackup,
     NoData,
+    Stored,
 )
 from vard_http._rejoin.start.outcomes import Cause, Exit, Proof, Reason
 from vard_http._replica.cluster.incarnation import describe_incarnation, describe_peers
@@ -32,6 +32,10 @@ _TEXTS: Final = {
         "the member at {peers} may have backups of this cluster; its log has the choices"
     ),
     Cause.NOT_RESTORED_YET: "{flags.restorer} has to restore the backup first",
+    Cause.PEERS_HAVE_ETCD_DATA: (
+        "the member at {peers} has etcd's data, but {flags.data_dir} has none; give this member the"
+        " --data-dir that its etcd had, or see the log of that one"
+    ),
     Cause.NO_PEERS: (
         "--initial-cluster has no other member; list all present members there. If this is the only"
         " one, stop it and put its vard.db back. If that is lost, move the data directory away, and"
@@ -102,7 +106,7 @@ _TEXTS: Final = {
 }
 
 
-def explain(reason: Reason, local: Local, flags: Flags, reports: Reports) -> str:
+def explain(reason: Reason, local: NoData | Stored, flags: Flags, reports: Reports) -> str:
     if reason.cause is Cause.BACKUPS and isinstance(local, NoData):
         return _explain_backups(local, flags)
     if reason.cause is Cause.NOT_ADDED and flags.auto_resize:
@@ -159,7 +163,7 @@ def _explain_backups(local: NoData, flags: Flags) -> str:
     )
 
 
-def exit_error(outcome: Exit, local: Local, flags: Flags, reports: Reports) -> StartError:
+def exit_error(outcome: Exit, local: NoData | Stored, flags: Flags, reports: Reports) -> StartError:
     ours = _ours(local)
     theirs = _theirs(outcome, reports)
     match outcome.cause, local:
@@ -232,7 +236,7 @@ def _backup_command(flags: Flags) -> str:
     return shell_line(["vard-http", "backup", "--data-dir", flags.data_dir, "FILE"])
 
 
-def _ours(local: Local) -> str:
+def _ours(local: NoData | Stored) -> str:
     return describe_incarnation(
         local.incarnation if isinstance(local, NoData) else local.claim.incarnation
     )

@@ -1,6 +1,7 @@
 """Reads the facts of a start from the configuration, the log and the notes."""
 
 from collections.abc import Collection, Iterable, Iterator
+from pathlib import Path
 from typing import Final
 from zlib import crc32
 
@@ -18,6 +19,7 @@ from vard_http._rejoin.start.facts import Data, Flags, LogFacts
 from vard_http._replica import ServerReplica
 from vard_http._replica.cluster.logged import read_logged
 from vard_http._statemachine import MemberRecord
+from vard_http._storage.etcd_origin import read_origin
 from vard_http._storage.notes import Notes, OutdatedNote
 from vard_http.raft import NORMAL
 from vard_http.raft.state import State
@@ -65,6 +67,7 @@ def read_data(
     """
     state = replica.raft.state
     claim = replica.incarnation_guard.claim()
+    is_restored = replica.incarnation_guard.is_restored
     members = read_logged(replica).members
     verdict = _valid_verdict(replica, notes, members.get(replica.me))
     indexes = {
@@ -82,7 +85,8 @@ def read_data(
             has_conflict=state.has_conflict,
         ),
         is_new=state.current_term == BOOTSTRAP_TERM and not state.snapshot.index,
-        is_restored=replica.incarnation_guard.is_restored,
+        is_restored=is_restored,
+        is_from_etcd=is_restored and bool(read_origin(Path(replica.settings.data_dir))),
         has_started_raft=replica.has_started,
         is_serving=replica.published.done(),
         superseded_by=notes.superseded_by if claim.incarnation == notes.incarnation else None,

@@ -33,6 +33,7 @@ from vard_http._rejoin.start.outcomes import (
     Wait,
 )
 from vard_http._rejoin.survey import survey
+from vard_http._rejoin.wait_log import LOG_INTERVAL_SECONDS, WaitLog
 from vard_http._rejoin.waiting_port import WaitingPort
 from vard_http._replica import ServerReplica
 from vard_http._replica.cluster.incarnation import random_id
@@ -49,7 +50,6 @@ log = Logger("rejoin")
 
 RETRY_SECONDS: Final = 0.25
 TIMEOUT_SECONDS: Final = 10.0
-LOG_INTERVAL_SECONDS: Final = 10.0
 
 QUEUED_SECONDS: Final = 2.0
 """Several members may wait for their turn to join, and each survey costs all a TLS handshake."""
@@ -117,7 +117,7 @@ class Repair:
         )
         self.is_first_start = False
         """`run` has found that no member has any data."""
-        self._logged = ("", 0.0)
+        self._explain = WaitLog("this member has no usable data and is waiting").explain
         self._waiting_since: float | None = None
 
     async def run(self, sockets: Sequence[BoundSocket]) -> Identity | None:
@@ -265,13 +265,6 @@ class Repair:
     async def _set_aside(self) -> None:
         if place := await asyncio.to_thread(set_aside.move_database, self._data_dir):
             log.warning("the old files are set aside, and may be deleted", directory=str(place))
-
-    def _explain(self, reason: str) -> None:
-        now = asyncio.get_running_loop().time()
-        last_reason, logged_at = self._logged
-        if reason != last_reason or now - logged_at > LOG_INTERVAL_SECONDS:
-            self._logged = (reason, now)
-            log.warning("this member has no usable data and is waiting", reason=reason)
 
 
 async def wait_until_rejoined(replica: ServerReplica) -> None:

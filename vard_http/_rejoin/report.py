@@ -57,6 +57,36 @@ class ListedMember(msgspec.Struct, frozen=True):
         return self.has_published or self.acknowledged > 0
 
 
+class EtcdLog(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes etcd's files on a member that has no data of its own yet."""
+
+    cluster_id: Id
+    member_id: Id
+    name: str
+    last_entry: tuple[int, int]
+    """The term and the index at which the log ends, committed or not."""
+    revision: int
+    members: tuple[ListedMember, ...]
+    """This and `removed` are as of `last_entry`."""
+    removed: frozenset[Id] = frozenset()
+    fingerprint: str
+    doubt: str = ""
+    """Why the log may lack entries that the member has acknowledged."""
+
+    @property
+    def lists_itself(self) -> bool:
+        return any(member.id == self.member_id for member in self.members)
+
+    @property
+    def is_usable(self) -> bool:
+        """Returns whether a cluster could begin with this log, and its member as the leader."""
+        voters = (member.id for member in self.members if member.is_voter)
+        return not self.doubt and self.member_id in voters
+
+    def others(self, member_id: str) -> list[ListedMember]:
+        return [member for member in self.members if member.id != member_id and member.peer_urls]
+
+
 class Report(msgspec.Struct, frozen=True):
     """Holds one member's view of its cluster."""
 
@@ -96,6 +126,10 @@ class Report(msgspec.Struct, frozen=True):
     """The term and the index of the last entry on its disk."""
     version: str = ""
     """Its release, if it has a directory. 0.13 omits this."""
+    etcd_log: EtcdLog | None = None
+    """It waits to start on these files of etcd."""
+    origin: Mapping[str, str] = {}
+    """If its data is from etcd, this has the fingerprint of each member's files at that time."""
 
     @property
     def has_directory(self) -> bool:

@@ -30,6 +30,7 @@ from vard_http._replica.cluster.join import SslContextFactory
 from vard_http._replica.cluster.logged import read_logged
 from vard_http._replica.cluster.succession import predecessors, rejoining
 from vard_http._statemachine import MemberRecord
+from vard_http._storage.etcd_origin import Origin
 from vard_http._util.logger import Logger
 from vard_http.raft import Raft
 
@@ -77,6 +78,7 @@ class Supervisor:
         replaces_members: bool,
         make_context: SslContextFactory | None = None,
         has_force_flag: bool = False,
+        origin: Origin | None = None,
     ) -> None:
         """Starts without any recorded acknowledgements.
 
@@ -84,6 +86,7 @@ class Supervisor:
         """
         self._make_context = make_context
         self._has_force_flag = has_force_flag
+        self._origin = origin or {}
         self._replica = replica
         self._raft = raft
         self._reconfiguration = replica.reconfiguration
@@ -144,6 +147,7 @@ class Supervisor:
             cannot_commit=replica.leadership.cannot_commit,
             stored_entry=None if stored_term is None else (stored_term, raft_log.durable_index),
             version=__version__,
+            origin=self._origin,
         )
 
     async def _check_sender(self, lost: int, token: int) -> None:

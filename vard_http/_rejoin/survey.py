@@ -81,7 +81,7 @@ async def _ask(client: HttpClient, url: str, query: Query) -> Report | NoReport:
         report = REPORTS.decode_reply(*await REPORTS.post(client, url, msgspec.json.encode(query)))
         return TOO_OLD if await _is_too_old(client, url, report) else report
     except Unsupported:
-        return NoReport(f"status 404, so it is no member, or it {handshake.TOO_OLD}")
+        return NoReport(f"status 404, so it is etcd or no member, or it {handshake.TOO_OLD}")
     except CallFailed as error:
         return NoReport(str(error), _silence(error))
     except (OSError, TlsError, ValueError) as error:

@@ -59,6 +59,9 @@ log = Logger("start")
 
 EMPTY_SNAPSHOT = raft.SnapshotMeta(0, 0, raft.Configuration(()))
 
+JOINING_STATE = raft.HardState(term=1, vote=0, commit=0)
+"""With this and an empty log, a member waits for a leader, and never becomes a candidate."""
+
 HISTORY_DISK_DIVISOR = 32
 """The key history may use at most 1/32 of the disk, because a snapshot can hold another copy."""
 
@@ -300,7 +303,7 @@ def _write_initial_state(config: Config, storage: Storage) -> None:
     identity = storage.identity
     is_founder = identity.node_id in members and identity.cluster_id == cluster_id(members)
     if config.initial_cluster_state == "existing" or (config.auto_rejoin and not is_founder):
-        storage.append((), raft.HardState(term=1, vote=0, commit=0))
+        storage.append((), JOINING_STATE)
         return
     if identity.cluster_id != cluster_id(members):
         raise StartError(

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from vard_http._api.common.route_table import Route
@@ -53,6 +54,7 @@ from vard_http._standby.service import StandbyService
 from vard_http._standby.startup import (
     once_seeded,
 )
+from vard_http._storage.etcd_origin import read_origin
 from vard_http._ui import WebUi
 from vard_http._ui.peer_relay import PATH as UI_RELAY_PATH
 from vard_http._ui.peer_relay import PeerRelay
@@ -169,6 +171,7 @@ def rejoin(
         replaces_members=config.auto_rejoin,
         make_context=make_context,
         has_force_flag=config.force_new_cluster,
+        origin=read_origin(Path(config.data_dir)),
     )
     initial = config.initial_cluster
     urls = [url for name in initial if name != config.name for url in initial[name]]

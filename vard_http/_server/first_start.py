@@ -1,4 +1,4 @@
-"""What only a new cluster does: looking for its backups, restoring one, and enabling auth."""
+"""What only a new cluster does: looking for etcd's data or its backups, and enabling auth."""
 
 import asyncio
 import contextlib
@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import orjson
 
@@ -21,12 +21,31 @@ from vard_http._rejoin.start.facts import Backups
 from vard_http._replica import ServerReplica, StartError
 from vard_http._statemachine.mvcc.auth.auth_store import ROOT
 from vard_http._storage import exists
+from vard_http._storage.etcd_origin import has_etcd_files
 from vard_http._util.logger import Logger
 from vard_http._util.user_text import read_password_file
+
+if TYPE_CHECKING:
+    from vard_http._server.etcd_start import EtcdStart
 
 log = Logger("start")
 
 RETRY_SECONDS: Final = 1.0
+
+
+def find_etcd_files(config: Config) -> "EtcdStart | None":
+    """Looks for the files that etcd would use with these flags. Raises StartError, StorageError."""
+    directories = [config.data_dir]
+    # A standby may run beside the etcd that it follows.
+    if config.etcd_default_dir and not config.standby_of:
+        directories.append(config.etcd_default_dir)
+    directory = next(filter(has_etcd_files, map(Path, directories)), None)
+    if directory is None:
+        return None
+    # The import is late, because it loads the backup commands.
+    from vard_http._server.etcd_start import EtcdStart
+
+    return EtcdStart(config, directory)
 
 
 def backup_search(config: Config) -> Callable[[str], Backups] | None:

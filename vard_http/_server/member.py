@@ -10,7 +10,7 @@ import asyncio
 import importlib
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import AsyncExitStack, ExitStack
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -45,6 +45,7 @@ from vard_http._server.first_start import (
     backup_search,
     enable_auth,
     enable_auth_after_takeover,
+    find_etcd_files,
     read_root_password,
     restore_as_only_member,
 )
@@ -75,6 +76,7 @@ from vard_http._util import threads
 from vard_http._util.logger import Logger
 
 if TYPE_CHECKING:
+    from vard_http._server.etcd_start import EtcdStart
     from vard_http._server.v2_on_v3 import V2OnV3
 
 log = Logger("server")
@@ -167,6 +169,12 @@ class Member:
             await self.stop()
             raise
 
+    @cached_property
+    def etcd_start(self) -> "EtcdStart | None":
+        """Is set if the member is to start on etcd's data. Raises StartError or StorageError."""
+        found = find_etcd_files(self.config)
+        return found if found is not None and found.is_due else None
+
     def bind(self) -> None:
         """Reads the certificates and keys, and binds all ports.
 
@@ -206,14 +214,16 @@ class Member:
         """Returns whether `discover` can need other members to run."""
         config = self.config
         has_cofounders = config.initial_cluster_state == "new" and len(config.initial_cluster) > 1
-        return self.is_new and (has_cofounders or config.auto_rejoin)
+        return self.is_new and (has_cofounders or config.auto_rejoin or bool(self.etcd_start))
 
     async def discover(self) -> None:
         """Finds the cluster of a new member, and waits until that member may start.
 
         Raises ConfigError, DiscoveryError, StartError or StorageError.
         """
-        if self.is_new:
+        if self.etcd_start:
+            await self.etcd_start.run(self.sockets["peer"], self.peer_tls)
+        elif self.is_new:
             self.config = await discover_cluster(self.config)
             if self.may_wait_for_peers or self.config.backup_dir:
                 await self._find_identity()

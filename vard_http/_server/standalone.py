@@ -47,8 +47,10 @@ async def run_member(config: Config) -> signal.Signals | None:
 
 async def _run_once(member: Member) -> signal.Signals | None:
     try:
-        member.bind()
         member.spawn(run_watchdog())
+        if member.etcd_start:
+            await unless_stopped(member.etcd_start.wait_for_etcd())  # It has the same ports.
+        member.bind()
         await member.answer_probes()
         # Only a new member waits here. For the others no signal handler is installed yet, so that
         # a signal ends the process even while it loads a large data directory.

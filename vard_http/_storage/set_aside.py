@@ -35,6 +35,11 @@ def has_had_data(data_dir: Path) -> bool:
     return any(is_present(data_dir / name) for name in (*_SIGNS_OF_DATA, DIRECTORY))
 
 
+def own_files(data_dir: Path) -> list[Path]:
+    """Returns the database and the files that belong to it, as far as they exist."""
+    return [data_dir / name for name in _OWN_FILES if is_present(data_dir / name)]
+
+
 def move_database(data_dir: Path) -> Path | None:
     """Returns where the files are now, or None if there were none. Raises StorageError.
 

@@ -13,6 +13,7 @@ class Settings(TypedDict, total=False):
     """Settings has a key for each flag of `vard-http`, with underscores in place of hyphens."""
 
     name: str
+    wal_dir: str | PathLike[str]
     snapshot_count: int
     quota_backend_bytes: int
     quota_mode: str

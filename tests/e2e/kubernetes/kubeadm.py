@@ -5,18 +5,17 @@ from __future__ import annotations
 import contextlib
 import json
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 
 from tests.e2e.kubernetes import workload
 from tests.e2e.kubernetes.apiserver import ApiServer
-from tests.e2e.kubernetes.nodes import Node, initial_cluster
+from tests.e2e.kubernetes.nodes import Node
 from tests.e2e.kubernetes.pods import (
     ETCD_COMMAND,
     MANIFESTS,
     Network,
     Pod,
-    image_variables,
     read_manifests,
     start_all,
 )
@@ -26,7 +25,6 @@ from tests.e2e.kubernetes.validation import validate_manifests
 from tests.e2e.kubernetes.workload import Ledger
 
 OBJECTS_PER_STEP = 20
-REVISION_BUMP = 1_000_000_000
 
 TRANSIENT_ERRORS = ("unhealthy cluster", "not enough started members", "in sync with leader")
 """A membership change fails with these until the previous member has started and caught up."""
@@ -132,35 +130,28 @@ def run_new_cluster(programs: Programs, directory: Path) -> None:
 
 
 def run_replacement(programs: Programs, directory: Path) -> None:
-    """Replaces real etcd under an apiserver, by a snapshot and a restore with a revision bump."""
+    """Replaces real etcd under an apiserver, by changing only the program in the manifests."""
     etcd = find_program("etcd")
-    snapshot = directory / "etcd.db"
     with contextlib.closing(Cluster(programs, directory)) as cluster:
         with step("start three members of etcd from kubeadm's manifest"):
             for _ in cluster.nodes:
                 cluster.add_member(OLD_ETCD_TAG, etcd)
         apiserver = cluster.create_apiserver()
         ledger = Ledger(apiserver)
-        with step("write through the apiserver"), running(apiserver):
-            _write(ledger, "before")
-        with step("take a snapshot, and restore it on each node"):
-            cluster.etcdctl("snapshot", "save", snapshot)
-            for pod in cluster.pods:
-                pod.kill()
-            for pod in cluster.pods:
-                _restore(snapshot, pod, cluster.nodes)
-        with step("start vard_http from the same manifests"):
-            for pod in cluster.pods:
-                pod.command = [*ETCD_COMMAND, *pod.arguments]
-            start_all(cluster.pods)
-        with step("write through the apiserver, and verify"), running(apiserver):
-            _write(ledger, "after")
-            objects = ledger.verify()
-        response = json.loads(cluster.etcdctl("get", "any", "--write-out=json"))
-        revision = response["header"]["revision"]
-        if revision <= REVISION_BUMP:
-            raise Failure(f"the revision {revision} was not bumped")
-    print(f"Passed: etcd was replaced, with {objects} objects intact at revision {revision}.")
+        with running(apiserver):
+            with step("write through the apiserver"):
+                _write(ledger, "before")
+            with step("start vard_http from the same manifests, one node after the other"):
+                for pod in cluster.pods:
+                    pod.terminate()
+                    pod.command = [*ETCD_COMMAND, *pod.arguments]
+                    pod.start()
+                for pod in cluster.pods:
+                    pod.await_probes()
+            with step("write through the same apiserver, and verify"):
+                _write(ledger, "after")
+                objects = ledger.verify()
+    print(f"Passed: etcd was replaced, with {objects} objects intact.")
 
 
 @contextlib.contextmanager
@@ -179,19 +170,6 @@ def running(apiserver: ApiServer) -> Iterator[None]:
 def _write(ledger: Ledger, prefix: str) -> None:
     for number in range(OBJECTS_PER_STEP):
         ledger.create(workload.config_map(f"{prefix}-{number}"))
-
-
-def _restore(snapshot: Path, pod: Pod, nodes: Sequence[Node]) -> None:
-    data = Path(pod.flag("data-dir"))
-    data.rename(f"{data}.before")
-    flags = [
-        f"--data-dir={data}",
-        f"--name={pod.flag('name')}",
-        pod.relocate(f"--initial-cluster={initial_cluster(nodes)}"),
-        f"--bump-revision={REVISION_BUMP}",
-        "--mark-compacted",
-    ]
-    run(["vard-http", "restore", snapshot, *flags], {"PATH": image_variables()["PATH"]})
 
 
 def _check_preflight(cluster: Cluster) -> None:

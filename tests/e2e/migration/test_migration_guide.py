@@ -80,7 +80,7 @@ def assert_migrated(server: Server) -> None:
 
 @pytest.mark.ci
 def test_a_stopped_etcd_with_v2_and_v3_data_migrates_to_vard_and_back(tmp_path: Path) -> None:
-    convert, start, *_ = guide_commands("With etcd stopped")
+    convert, start, *_ = guide_commands("The offline import")
     save, restore, copy, *_ = guide_commands("Back to etcd")
     with ExitStack() as stack:
         old = stack.enter_context(running_cluster("etcd", 3, [STABLE_LEADER]))
@@ -188,7 +188,7 @@ def test_a_dump_carries_hidden_keys_back_to_etcd_without_listing_them(tmp_path: 
 
 
 def test_a_cluster_is_restored_from_a_snapshot_of_a_running_etcd(tmp_path: Path) -> None:
-    _, _, save, restore = guide_commands("With etcd stopped")
+    _, _, save, restore = guide_commands("The offline import")
     with start_server("etcd") as etcd:
         fill(etcd)
         url = etcd.endpoint.client_url
@@ -198,7 +198,7 @@ def test_a_cluster_is_restored_from_a_snapshot_of_a_running_etcd(tmp_path: Path)
         new = [GuideServer("vard", member, members=3) for member in members]
         for server in new:
             stack.enter_context(server)
-        start = guide_commands("With etcd stopped")[1]
+        start = guide_commands("The offline import")[1]
         for number, server in enumerate(new, 1):
             command = for_member(number, restore, members, tmp_path)
             run_command(command, {"etcd.db": str(tmp_path / "etcd.db")})

@@ -310,18 +310,6 @@ def test_the_only_copy_is_salvaged(tmp_path):
 
 
 @pytest.mark.etcd
-def test_a_directory_of_etcd_is_imported(tmp_path):
-    with start_server("etcd") as server:
-        write(server, "key", "kept")
-        server.terminate()
-        server.kind = "vard"
-        run(*advised(failure_of(server), "import", DIR=tmp_path / "imported"))
-        server.extra_flags = [f"--data-dir={tmp_path / 'imported'}"]
-        server.start()
-        assert_healthy([server])
-        assert value_of(server, "key") == "kept"
-
-
 def test_a_wrong_peer_url_is_updated():
     unused = lease_port()
     with closing(Cluster("vard", 3, [STABLE_LEADER])) as cluster:

@@ -11,6 +11,7 @@ from tests.harness.clients.v3 import get, put
 from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.membership import NO_RECONFIG_CHECK, add_member, remove_member
 from tests.harness.servers.processes import Server, start_server
+from tests.harness.servers.repairs import failure_of
 from tests.harness.waiting import wait_until
 
 VERDICTS = ("permanently removed", "ID mismatch")
@@ -19,7 +20,7 @@ VERDICTS = ("permanently removed", "ID mismatch")
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("removes_only_member", [False, True])
-def test_a_restore_with_etcds_tool_leads_to_the_working_command(tmp_path, removes_only_member):
+def test_a_restore_with_etcds_tool_works_once_the_old_data_is_gone(tmp_path, removes_only_member):
     snapshot = tmp_path / "snapshot.db"
     with start_server("vard") as server:
         data = server.directory / "data"
@@ -44,13 +45,10 @@ def test_a_restore_with_etcds_tool_leads_to_the_working_command(tmp_path, remove
         restore_snapshot(snapshot, tmp_path / "restored")
         shutil.copytree(tmp_path / "restored/member", data / "member")
 
-        server.spawn()
-        assert server.wait_end() == 1
-        assert "move it away and run `vard-http snapshot restore`" in server.log()
-        assert ("also has this server's vard.db" in server.log()) == removes_only_member
-
-        shutil.move(data, tmp_path / "away")
-        subprocess.run(ours, check=True)
+        if removes_only_member:
+            assert "there are two stores" in failure_of(server)
+            for path in data.glob("vard.db*"):
+                path.rename(tmp_path / path.name)
         server.start()
         assert get(server, "key") == "saved"
 

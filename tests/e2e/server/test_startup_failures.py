@@ -89,12 +89,3 @@ def test_a_foreign_file_is_rejected_and_left_unchanged(
     before = path.read_bytes()
     assert reason in start_failure(newcomer)
     assert path.read_bytes() == before
-
-
-@pytest.mark.etcd
-def test_an_etcd_data_directory_is_rejected(newcomer: Server) -> None:
-    with start_server("etcd") as etcd:
-        etcd.kill()
-        newcomer.extra_flags = (f"--data-dir={etcd.directory / 'data'}",)
-        assert "is an etcd data directory" in start_failure(newcomer)
-        etcd.start()

@@ -17,6 +17,10 @@ ACTIVE = [
 def test_each_setting_has_a_field_of_the_right_type() -> None:
     hints = get_type_hints(Config)
     config = Config()
-    assert list(hints) == [*(setting.field_name for setting in ACTIVE), "warnings"]
+    assert list(hints) == [
+        *(setting.field_name for setting in ACTIVE),
+        "etcd_default_dir",
+        "warnings",
+    ]
     for name, hint in hints.items():
         assert isinstance(getattr(config, name), get_origin(hint) or hint), name

@@ -7,8 +7,8 @@ Start with outcomes.py.
 """
 
 from vard_http._rejoin.report import Reports
-from vard_http._rejoin.start import force, with_data, without_data
-from vard_http._rejoin.start.facts import Data, DataToForce, Flags, Local, NoData
+from vard_http._rejoin.start import force, from_etcd, with_data, without_data
+from vard_http._rejoin.start.facts import Data, DataToForce, EtcdData, Flags, Local, NoData
 from vard_http._rejoin.start.outcomes import Outcome
 
 
@@ -20,6 +20,8 @@ def decide_start(local: Local, flags: Flags, reports: Reports) -> Outcome:
     match local:
         case NoData():
             return without_data.decide(local, flags, reports)
+        case EtcdData():
+            return from_etcd.decide(local, flags, reports)
         case DataToForce():
             return force.decide(local, flags, reports)
         case Data():

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from vard_http._rejoin.report import EntryDigest, ListedMember, NoReport, Report
+from vard_http._rejoin.report import EntryDigest, EtcdLog, ListedMember, NoReport, Report
 from vard_http.raft.incarnation import Incarnation, IncarnationClaim
 
 
@@ -63,6 +63,14 @@ class NoData:
 
 
 @dataclass(frozen=True, kw_only=True)
+class EtcdData:
+    """Describes a member that has never had data of its own, and finds etcd's in `directory`."""
+
+    log: EtcdLog
+    directory: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
 class Stored:
     """Says whose data the directory has, according to the whole log."""
 
@@ -117,6 +125,8 @@ class Data(Stored):
     """It has never heard of an election."""
     is_restored: bool = False
     """This process has started on a restored directory that had never been used."""
+    is_from_etcd: bool = False
+    """Its members were etcd's, whatever the flags say."""
     has_started_raft: bool = False
     is_serving: bool = False
     superseded_by: Incarnation | None = None
@@ -125,4 +135,4 @@ class Data(Stored):
     had_diverged: bool = False
 
 
-Local = NoData | DataToForce | Data
+Local = NoData | EtcdData | DataToForce | Data

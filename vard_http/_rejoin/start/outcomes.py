@@ -1,5 +1,6 @@
 """The results of `decide_start`. `rejoin.messages` has the text and the remedy of each cause."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 
@@ -24,6 +25,14 @@ class Cause(Enum):
     LEADER_DOES_NOT_REPAIR = auto()
     OLD_ID_LISTED = auto()
     DUPLICATE = auto()
+    PEERS_HAVE_ETCD_DATA = auto()
+
+    # With etcd's files
+    ETCD_MEMBERS_MISSING = auto()
+    ETCD_LOGS_IN_DOUBT = auto()
+    ETCD_NOT_IMPORTED_YET = auto()
+    ETCD_SUPERSEDED = auto()
+    REMOVED_FROM_ETCD = auto()
 
     # Why --force-new-cluster is ignored
     FLAG_LEFT_SET = auto()
@@ -127,4 +136,30 @@ class Replace:
     member_id: str
 
 
-Outcome = Resume | Force | FollowFlags | Bootstrap | Join | Replace | Wait | Outdated | Exit
+@dataclass(frozen=True)
+class ImportEtcd:
+    """Tells the member to import etcd's files. `origin` is that of `Report`."""
+
+    origin: Mapping[str, str]
+
+
+@dataclass(frozen=True)
+class AwaitCopy:
+    """Tells the member to start empty under its ID in etcd, since another one has imported."""
+
+    origin: Mapping[str, str]
+
+
+Outcome = (
+    Resume
+    | Force
+    | FollowFlags
+    | Bootstrap
+    | Join
+    | Replace
+    | ImportEtcd
+    | AwaitCopy
+    | Wait
+    | Outdated
+    | Exit
+)

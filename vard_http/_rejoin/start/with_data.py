@@ -71,7 +71,7 @@ def _check_directory(local: Data, flags: Flags) -> Exit | Outdated | None:
     if local.was_outdated:
         return Outdated(Proof.STORED_VERDICT)
     is_restored_alone = local.is_restored and len(local.members) == 1 < len(flags.initial_cluster)
-    if is_restored_alone and not (flags.restorer or local.has_started_raft):
+    if is_restored_alone and not (flags.restorer or local.is_from_etcd or local.has_started_raft):
         # It would be its own quorum, and serve old data beside the cluster of its flags.
         return Exit(Cause.RESTORED_ALONE)
     return None

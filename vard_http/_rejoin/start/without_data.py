@@ -20,6 +20,9 @@ from vard_http._rejoin.start.outcomes import (
 def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
     peers = responses(reports)
     silent = tuple(url for url in reports if url not in peers)
+    with_etcd = tuple(url for url, report in peers.items() if report.etcd_log is not None)
+    if with_etcd and not any(report.members for report in peers.values()):
+        return Wait(Cause.PEERS_HAVE_ETCD_DATA, with_etcd)
     if not flags.auto_rejoin:
         return _without_repair(local, peers, silent)
     if rejecting := tuple(url for url, report in peers.items() if report.is_duplicate):

@@ -1,0 +1,177 @@
+"""Starts a member on etcd's data directory, which it only reads.
+
+Each member ends up with a database that appears in one step, after the record of its origin. A kill
+therefore leaves either a member that starts over, or an ordinary one.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Final
+
+from vard_http._backup.errors import EtcdRuns, TransferError
+from vard_http._backup.etcd.directory import EtcdDirectory, open_directory
+from vard_http._backup.etcd.files import EtcdFiles
+from vard_http._backup.new_cluster import ClusterPlan, import_directory
+from vard_http._backup.target_directory import remove_scratch, staged_database
+from vard_http._config import Config
+from vard_http._config.identity import format_id
+from vard_http._listener import BoundSocket
+from vard_http._listener.tls import TlsContexts
+from vard_http._rejoin.etcd_comparison import compare_logs
+from vard_http._rejoin.etcd_messages import explain_two_stores
+from vard_http._rejoin.reading import list_member, read_flags
+from vard_http._rejoin.report import EtcdLog, Report
+from vard_http._rejoin.start.facts import EtcdData
+from vard_http._rejoin.start.outcomes import AwaitCopy, ImportEtcd
+from vard_http._rejoin.wait_log import WaitLog
+from vard_http._rejoin.waiting_port import WaitingPort
+from vard_http._replica import StartError
+from vard_http._replica.start import JOINING_STATE
+from vard_http._storage import Identity, create_storage, exists, set_aside
+from vard_http._storage.etcd_origin import read_origin, write_origin
+from vard_http._storage.lock import DirectoryLock
+from vard_http._util import threads
+from vard_http._util.files import create_directory
+from vard_http._util.logger import Logger
+
+log = Logger("start")
+
+RETRY_SECONDS: Final = 0.25
+
+ETCD_EXIT_SECONDS: Final = 2.0
+"""etcd releases its files first, and then gives its peers a second before it closes their port."""
+
+
+class EtcdStart:
+    """Deals with the files of etcd that a member has found in `directory`."""
+
+    def __init__(self, config: Config, directory: Path) -> None:
+        """Checks that the member may use them, or ignore them. Raises StartError, StorageError."""
+        self._config = config
+        self._data_dir = Path(config.data_dir)
+        self._files = EtcdFiles(directory, Path(config.wal_dir) if config.wal_dir else None)
+        origin = read_origin(self._data_dir)
+        is_in_repair = config.auto_rejoin and origin and set_aside.has_had_data(self._data_dir)
+        self.is_due = not (exists(self._data_dir) or is_in_repair)
+        """The member has never had data of its own, and has to `run`."""
+        if self.is_due:
+            self._require_vacant()
+        elif directory != self._data_dir and not origin:
+            log.warning(f"ignoring etcd's {directory}, because {self._data_dir} has other data")
+        elif self._read_fingerprint() not in origin.values():
+            raise StartError(explain_two_stores(config.data_dir, str(directory)))
+
+    def _require_vacant(self) -> None:
+        if self._config.standby_of:
+            raise StartError(
+                f"{self._data_dir} is etcd's data directory; give a standby one of its own"
+            )
+        if remains := set_aside.own_files(self._data_dir):
+            raise StartError(
+                f"{remains[0]} shows that this member has had data of its own, which is newer than"
+                " etcd's; put its vard.db back, or move vard.db* away on all members to start on"
+                " etcd's data again"
+            )
+
+    def _read_fingerprint(self) -> str:
+        """Returns the fingerprint of the files, or "" if they are no longer complete."""
+        try:
+            return self._files.fingerprint()
+        except (TransferError, FileNotFoundError):
+            return ""
+
+    async def wait_for_etcd(self) -> None:
+        """Returns once no etcd runs on the files, and so on the ports. Raises StartError."""
+        if not self._is_in_use():
+            return
+        wait_log = WaitLog("waiting to start on etcd's data")
+        while self._is_in_use():
+            wait_log.explain(
+                f"etcd still runs on {self._files.data_dir}; stop it, or give this member another"
+                " --data-dir to start an empty store"
+            )
+            await asyncio.sleep(RETRY_SECONDS)
+        await asyncio.sleep(ETCD_EXIT_SECONDS)
+
+    def _is_in_use(self) -> bool:
+        try:
+            with self._files.locked():
+                return False
+        except EtcdRuns:
+            return True
+        except TransferError as error:
+            raise self._failure(error) from error
+
+    async def run(self, sockets: Sequence[BoundSocket], tls: TlsContexts) -> None:
+        """Creates the member's database. Raises StartError, StorageError and OSError."""
+        await self.wait_for_etcd()
+        try:
+            with ExitStack() as locks:
+                etcd, own = await threads.in_thread(self._read_log, locks)
+                local = EtcdData(log=own, directory=str(self._files.data_dir))
+                port = WaitingPort(Report(own.cluster_id, is_pristine=False, etcd_log=own))
+                async with port.listening(sockets, tls):
+                    task = await compare_logs(local, read_flags(self._config), tls.client_context)
+                    await threads.in_thread(self._create_database, etcd, own, task)
+        except TransferError as error:
+            raise self._failure(error) from error
+
+    def _failure(self, error: TransferError) -> StartError:
+        return StartError(
+            f"cannot start on etcd's data: {error} (docs/guides/migration.md#the-offline-import)"
+        )
+
+    def _read_log(self, locks: ExitStack) -> tuple[EtcdDirectory, EtcdLog]:
+        etcd = locks.enter_context(open_directory(self._files))
+        cluster = etcd.read_cluster()
+        voters = [id for id, member in cluster.members.items() if not member.learner]
+        own = EtcdLog(
+            cluster_id=format_id(etcd.cluster_id),
+            member_id=format_id(etcd.member_id),
+            name=self._config.name,
+            last_entry=(etcd.last.term, etcd.last.index),
+            revision=etcd.revision,
+            members=tuple(list_member(member, voters) for member in cluster.members.values()),
+            removed=frozenset(map(format_id, cluster.removed)),
+            fingerprint=self._files.fingerprint(),
+            doubt=etcd.doubt,
+        )
+        log.info(
+            "found etcd's data",
+            directory=str(self._files.data_dir),
+            term=etcd.last.term,
+            index=etcd.last.index,
+        )
+        return etcd, own
+
+    def _create_database(
+        self, etcd: EtcdDirectory, own: EtcdLog, task: ImportEtcd | AwaitCopy
+    ) -> None:
+        identity = Identity(etcd.cluster_id, etcd.member_id, self._config.name)
+        create_directory(self._data_dir)
+        with ExitStack() as stack:
+            stack.callback(DirectoryLock(self._data_dir).release)
+            if exists(self._data_dir):
+                raise StartError(f"another process has started on {self._data_dir}")
+            remove_scratch(self._data_dir)
+            write_origin(self._data_dir, task.origin)
+            staging = stack.enter_context(staged_database(self._data_dir))
+            if isinstance(task, ImportEtcd):
+                _import(etcd, own, identity, staging)
+            else:
+                log.info("another member has imported etcd's data, and will send it")
+                with closing(create_storage(staging, identity)) as storage:
+                    storage.recover()
+                    storage.append((), JOINING_STATE)
+
+
+def _import(etcd: EtcdDirectory, own: EtcdLog, identity: Identity, staging: Path) -> None:
+    log.info("importing etcd's data, because this member has the latest log")
+    members = {int(member.id, 16): member.peer_urls for member in own.members}
+    learners = frozenset(int(member.id, 16) for member in own.members if not member.is_voter)
+    imported = import_directory(etcd, staging, ClusterPlan(identity, members, learners))
+    for warning in imported.notes:
+        log.warning(warning.removeprefix("warning: "))
+    log.info("imported etcd's data", revision=imported.revision, v2_index=imported.v2_index)
