@@ -15,7 +15,7 @@ from vard_http._rejoin.survey import survey
 from vard_http._rejoin.wait_log import WaitLog
 from vard_http._replica import StartError
 
-RETRY_SECONDS: Final = 0.1
+RETRY_SECONDS: Final = 0.25
 TIMEOUT_SECONDS: Final = 10.0
 
 
@@ -25,6 +25,7 @@ async def compare_logs(
     """Returns what this member has to do. Raises StartError."""
     wait_log = WaitLog("waiting to start on etcd's data")
     reports: Reports = {}
+    was_complete = False
     while True:
         peers = _peers_to_ask(local, flags, reports)
         reports = await survey(peers, Query(), TIMEOUT_SECONDS, make_context)
@@ -33,9 +34,15 @@ async def compare_logs(
                 return outcome
             case Exit():
                 raise StartError(explain(outcome, local, reports))
-            case Wait(cause) if cause is not Cause.UNDECIDED:
+            case Wait(Cause.UNDECIDED):
+                continue
+            case Wait(Cause.ETCD_MEMBERS_MISSING, urls) if was_complete:
+                # The importer is silent while it loads, and nobody should be told to leave it out.
+                wait_log.explain(f"{', '.join(urls)} is loading or has stopped; see its log")
+            case Wait(cause):
+                was_complete = cause is Cause.ETCD_NOT_IMPORTED_YET
                 wait_log.explain(explain(outcome, local, reports))
-                await asyncio.sleep(RETRY_SECONDS)
+        await asyncio.sleep(RETRY_SECONDS)
 
 
 def _peers_to_ask(local: EtcdData, flags: Flags, reports: Reports) -> list[tuple[str, ...]]:

@@ -171,11 +171,13 @@ def test_each_member_has_etcds_revisions_leases_alarms_and_accounts(seed):
             history.run(60, commits=True)
             rng.choice(cluster.followers()).kill()
             history.run(60, commits=True)
-        expected = content_of(*download(leader))
+        # etcd's own members can differ, because followers skip the Ranges that make a Txn fail.
+        states = {server: content_of(*download(server)) for server in cluster.alive()}
         for server in cluster.alive():
             server.kill()
         for server in cluster.servers:
             server.extra_flags = (*server.extra_flags, *KEEP_ALARMS)
         replace_program(cluster.servers)
+        (expected,) = (state for each, state in states.items() if "importing" in each.log())
         for server in cluster.servers:
             assert content_of(*download(server)) == expected

@@ -12,6 +12,7 @@ from vard_http._backup.etcd.bbolt import DatabaseReader
 from vard_http._protobuf import administration as admin
 from vard_http._protobuf import messages as pb
 from vard_http._protobuf.protobuf import decode
+from vard_http._statemachine.mvcc.keys.etcd_rows import read_revision_key
 
 KEYS = (b"a", b"a\xff", b"b", b"c", b"d")
 USERS = ("ann", "bob")
@@ -168,9 +169,16 @@ def content_of(snapshot, hashed):
     bucket = DatabaseReader(io.BytesIO(snapshot), "the snapshot").bucket
     auth = dict(bucket(b"auth"))
     roles = [decode(admin.Role, value) for _, value in bucket(b"authRoles")]
+    _, compacted, _ = hashed
+
+    def is_compacted(key):
+        """Later releases of 3.5 keep a deletion at the compacted revision, and do not hash it."""
+        revision, _, is_deletion = read_revision_key(key)
+        return is_deletion and revision <= compacted
+
     return {
         "hash": hashed,
-        "rows": [(key, hash(value)) for key, value in bucket(b"key")],
+        "rows": [(key, hash(value)) for key, value in bucket(b"key") if not is_compacted(key)],
         "leases": list(bucket(b"lease")),
         "alarms": list(bucket(b"alarm")),
         "auth": (any(auth.get(b"authEnabled", b"")), auth[b"authRevision"]),
