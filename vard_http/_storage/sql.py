@@ -3,6 +3,7 @@
 import sqlite3
 from collections.abc import Callable, Sequence
 from itertools import chain
+from operator import length_hint
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,12 @@ BUSY_TIMEOUT_MS = 60_000
 
 _ROWS_PER_STATEMENT = 64
 _MAX_COPIED_BYTES = 1 << 10
+
+_MAX_RETAINED_BYTES = 32 << 10
+"""sqlite3 caches 128 statements, and each keeps a copy of its last parameters.
+
+Each number of rows makes another statement, so large values would retain hundreds of megabytes.
+"""
 
 Query = Callable[[str, Sequence[object]], list[tuple[Any, ...]]]
 """A Query runs SQL with parameters: it is `Database.query` or `Database.read`."""
@@ -95,7 +102,14 @@ def insert_rows(
         row_placeholders = f"({', '.join('?' * len(batch[0]))})"
         placeholders = ", ".join([row_placeholders] * len(batch))
         parameters = [*chain.from_iterable(batch)]
-        connection.execute(f"INSERT OR ROLLBACK INTO {table} VALUES {placeholders}", parameters)
+        insert = f"INSERT OR ROLLBACK INTO {table}"
+        if sum(map(length_hint, parameters)) <= _MAX_RETAINED_BYTES:
+            connection.execute(f"{insert} VALUES {placeholders}", parameters)
+        else:
+            # The second run inserts nothing, and frees the parameters of the first.
+            sql = f"{insert} SELECT * FROM (VALUES {placeholders}) LIMIT ?"
+            connection.execute(sql, [*parameters, len(batch)])
+            connection.execute(sql, [None] * len(parameters) + [0])
 
 
 def delete_rows(
