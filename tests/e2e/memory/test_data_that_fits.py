@@ -58,13 +58,6 @@ def draw(seed):
     )
 
 
-def drawn_case(seed):
-    case = draw(seed)
-    is_flood = case.api == "v2" and 3 * case.clients * case.value_bytes > case.limit_mib << 20
-    reason = "the budget misses unwritten key history, timed-out proposals and gaps in the heap"
-    return pytest.param(case, id=f"seed-{seed}", marks=pytest.mark.xfail(is_flood, reason=reason))
-
-
 def send(case, server, number, value):
     """Writes a key, or deletes it if `value` is None. Overload may fail the call."""
     key = f"{number % case.keys:0{case.name_bytes}}"
@@ -107,7 +100,7 @@ def write_all(case, servers, numbers, deletions):
         pytest.param(Case(1000, 40_000, 16, 5000), id="overwrites", marks=pytest.mark.ci),
         pytest.param(Case(10, 200_000, 100, 1500, limit_mib=400, sync_ms=200), id="slow-disk"),
         pytest.param(Case(1400, 40_000, 16, 2800, misses_writes=True), id="catching-up"),
-        *(drawn_case(seed) for seed in range(12)),
+        *(pytest.param(draw(seed), id=f"seed-{seed}") for seed in range(12)),
     ],
 )
 def test_no_member_is_killed_and_all_serve_afterwards(case, tmp_path):

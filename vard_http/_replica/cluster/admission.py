@@ -91,7 +91,7 @@ class Admission:
         while forwarded and now - forwarded[0][0] > self._hold_seconds:
             forwarded.popleft()
         reachable = self._leadership.leader_reachable
-        while forwarded and reachable:
+        while forwarded and reachable and not self._raft.state.is_backlogged:
             _, message = forwarded.popleft()
             self._step(self._me, message)
         if self.changes:

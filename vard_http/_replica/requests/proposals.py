@@ -156,12 +156,13 @@ class Proposals:
             self._remove_withdrawn()
         self._collect_batches()
         if self.queued and self._leadership.leader_reachable:
-            count = len(self.queued)
-            if not self._raft.state.is_leader:
-                # What a slow link cannot carry now waits here, where it can still time out.
-                count = find_batch_end(
-                    self.queued, 0, self._transport.room(self._raft.state.leader_id)
-                )
+            # What the disk or a slow link cannot take now waits here, where it can still time out.
+            state = self._raft.state
+            if state.is_leader:
+                room = state.settings.max_unstable_bytes
+            else:
+                room = self._transport.room(state.leader_id)
+            count = find_batch_end(self.queued, 0, room)
             if self._raft.propose(self.queued[:count]):
                 self.queued = self.queued[count:]
         self._has_backlog = bool(self.queued)
