@@ -11,7 +11,7 @@ from loadtest.cluster import Cluster
 from loadtest.results import Failure, Measurement
 from loadtest.servers import VARD, Server
 
-Suite = Literal["v3", "json", "v2", "slow-v3", "slow-v2", "locust", "startup"]
+Suite = Literal["v3", "json", "v2", "slow-v3", "slow-v2", "locust", "commands", "startup"]
 
 MAIN_SYNC_MS = 2.0
 """The main results add this to each sync, which is typical of a cloud's network disks."""

@@ -123,7 +123,7 @@ def _references(suite: Suite, options: argparse.Namespace) -> list[Server]:
     releases = [servers.release(version) for version in options.release]
     if options.no_reference:
         return releases
-    needs_v2 = suite in ("v2", "slow-v2", "locust")
+    needs_v2 = suite in ("v2", "slow-v2", "locust", "commands")
     commands = (options.v2_reference or ["etcd"]) if needs_v2 else options.reference
     references = [servers.reference(command) for command in commands]
     if len({each.name for each in references}) < len(references):

@@ -30,6 +30,7 @@ _TITLES: Mapping[Suite, str] = {
     "json": "The JSON gateway of v3 (built-in listener)",
     "v2": "The v2 API (built-in listener)",
     "locust": "Simulated users",
+    "commands": "Commands and client calls",
     "startup": "Start-up",
 }
 _SLOW_DISK_TITLES: Mapping[Suite, str] = {

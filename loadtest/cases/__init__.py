@@ -8,6 +8,7 @@ from dataclasses import replace
 from loadtest.case import Group, Row, Suite
 from loadtest.cases import (
     backup,
+    commands,
     distance,
     floods,
     json_gateway,
@@ -35,6 +36,7 @@ GROUPS: tuple[Group, ...] = (
     *v2.GROUPS,
     *slow_disk.GROUPS,
     *mix.GROUPS,
+    *commands.GROUPS,
     *startup.GROUPS,
 )
 
