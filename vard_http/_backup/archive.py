@@ -27,12 +27,12 @@ from vard_http._statemachine.mvcc.keys.revisions import FIRST_REVISION
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.snapshot import snapshot_applied_index, snapshot_revision
 from vard_http._statemachine.v2 import (
-    Directory,
     Node,
     Store,
     StoreSnapshotError,
     encode_store_snapshot,
 )
+from vard_http._statemachine.v2.tree import walk
 from vard_http._storage.opening import is_in_data_directory
 from vard_http._util.files import atomic_write
 from vard_http._util.sizes import MAX_MESSAGE_BYTES
@@ -41,8 +41,6 @@ T = TypeVar("T")
 
 SUFFIX: Final = ".backup"
 MAGIC: Final = b"vard-http backup\n"
-SUBTREE_MARKER: Final = b"v2 subtree\n"
-"""Precedes an archive that has only some v2 keys, so that nothing restores it as a backup."""
 
 VERSIONS: Final = (1, 2)
 """Version 2 adds the appliers' state, such as the v3 store (_statemachine/appliers.py).
@@ -300,16 +298,7 @@ def read_nodes(backup: bytes, name: str, top: bytes) -> tuple[Header, list[tuple
     """
     content = read_content(io.BytesIO(backup), name, [])
     top = top.rstrip(b"/")
-    stack = [(top, content.store.peek(KEYS_PREFIX + top))]
-    nodes = []
-    while stack:
-        path, entry = stack.pop()
-        if isinstance(entry, Directory):
-            stack += [(b"%b/%b" % (path, name), child) for name, child in entry.children.items()]
-            entry = entry.node
-        if path and entry is not None:
-            nodes.append((path, entry))
-    return content.header, nodes
+    return content.header, list(walk(content.store.peek(KEYS_PREFIX + top), top))
 
 
 Progress = Callable[[int], None]

@@ -3,20 +3,18 @@
 from collections.abc import Generator, Iterator
 from itertools import chain
 
-from msgspec.structs import replace
-
 from vard_http._api.common.request import Request, Response, message_response, without_cors
 from vard_http._api.common.scans import download_timeout_seconds, flush_history, unless_replaced
 from vard_http._api.http.service import Service
 from vard_http._api.v2.admin_access import require_administrator
 from vard_http._api.v2.form import Form
-from vard_http._backup.archive import SUBTREE_MARKER, VERSIONS, Header, write_archive
+from vard_http._backup import subtree
+from vard_http._backup.archive import VERSIONS, Header, write_archive
 from vard_http._backup.locations.times import truncate_time
 from vard_http._backup.scheduled.preconditions import incarnation_tag
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica import ReplicaError, ServerReplica
-from vard_http._statemachine.v2.snapshot import encode_store_snapshot
-from vard_http._statemachine.v2.tree import only_below
+from vard_http._statemachine.v2.tree import find, walk
 
 
 async def authorize(service: Service, request: Request) -> Response | None:
@@ -48,13 +46,12 @@ async def backup(service: Service, request: Request) -> Response:
     return Response(200, (content_type, service.v2_api.cluster_id), parts=parts, cors=False)
 
 
-def _subtree_parts(replica: ServerReplica, top: bytes) -> Generator[bytes, None, None]:
-    """Returns SUBTREE_MARKER, and then the parts of a backup with only the v2 nodes below `top`."""
-    whole = replica.store.freeze()
-    root = only_below(whole.root, KEYS_PREFIX + top.rstrip(b"/"))
-    header = Header(VERSIONS[0], replica.cluster_id, replica.applied, replica.term, whole.index)
-    parts = write_archive(header, encode_store_snapshot(replace(whole, history=[], root=root)))
-    return (part for part in chain([SUBTREE_MARKER], parts))
+def _subtree_parts(replica: ServerReplica, top: bytes) -> Iterator[bytes]:
+    store = replica.store.freeze()
+    top = top.rstrip(b"/")
+    nodes = walk(find(store.root, KEYS_PREFIX + top), top)
+    rows = ((path, node.value, node.modified, node.expires) for path, node in nodes)
+    return subtree.encode(rows, store.index)
 
 
 async def backup_parts(

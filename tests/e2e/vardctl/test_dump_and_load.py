@@ -8,13 +8,14 @@ import stat
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from tests.e2e.vardctl.dumps import read_document
 from tests.harness.clients import v2, v3
 from tests.harness.clients.vardctl import run
 from tests.harness.servers.processes import Server, start_server
-from vard_http._backup import TransferError
+from vard_http._backup import TransferError, subtree
 from vard_http._backup.archive import read_nodes
 from vard_http._vardctl.apis.subtree import read_subtree
 from vard_http.client import Client
@@ -284,7 +285,11 @@ def test_a_subtree_is_sent_without_the_other_keys_and_is_no_backup(
     client.set("/other", "v" * 100_000)
     v3.put(server, "other", "v" * 100_000)
     body = v2.get(server, "/vard/backup?v2-subtree=/app").body
-    assert b"one" in body
+    rows, _ = subtree.decode(body)
+    assert [row[:2] for row in rows] == [(b"/app", None), (b"/app/name", b"one")]
+    for end in range(len(body) - 1):
+        with pytest.raises(msgspec.DecodeError):
+            subtree.decode(body[:end])
     assert len(body) < 10_000
     with pytest.raises(TransferError):
         read_nodes(body, "the file", b"/app")

@@ -5,7 +5,7 @@ collector need not traverse it. Walks use explicit stacks, because keys may be n
 Python's recursion limit.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -116,20 +116,18 @@ def new_root() -> Directory:
     return root
 
 
-def only_below(root: Directory, path: bytes) -> Directory:
-    """Returns a root with only the node at `path`, which it shares, and the directories above."""
-    result = target = new_root()
-    *parents, last = split(path)
-    for name in parents:
-        child = root.children.get(name)
-        if not isinstance(child, Directory):
-            return result
-        root = child
-        copy = target.children[name] = Directory(child.node, {}, 0)
-        target = copy
-    if last in root.children:
-        target.children[last] = root.children[last]
-    return result
+def walk(top: Node | Directory | None, path: bytes) -> Iterator[tuple[bytes, Node]]:
+    """Yields the nodes at and below `top` with their paths. One with an empty `path` is omitted."""
+    if top is not None and path:
+        yield path, top.node if isinstance(top, Directory) else top
+    stack = [(path, top)] if isinstance(top, Directory) else []
+    while stack:
+        parent, directory = stack.pop()
+        for name, child in directory.children.items():
+            path = b"%b/%b" % (parent, name)
+            if isinstance(child, Directory):
+                stack.append((path, child))
+            yield path, child.node if isinstance(child, Directory) else child
 
 
 class Tree:

@@ -14,6 +14,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from vard_http._backup import TransferError, subtree
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 from vard_http.client import ApiError, Client, InvalidAnswer, Response, Unauthorized
 from vard_http.client._tree import (
@@ -68,7 +69,6 @@ def read_subtree(
     """
     if source == "listing":
         return Subtree(*_read_listing(client, key, hidden), "a listing was requested")
-    # A member of 0.13 ignores the query, and sends a whole backup.
     target = f"/vard/backup?v2-subtree={quote(key)}"
     request = Request("GET", target, repeatable=True, hold=_BACKUP_TIMEOUT_SECONDS)
     response = client.call(Call(request, lambda response: response, final=True))
@@ -92,27 +92,36 @@ def _read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[
 
 
 def _read_backup(client: Client, key: bytes, response: Response) -> Subtree:
-    from vard_http._backup import TransferError  # these two import the whole server
-    from vard_http._backup.archive import SUBTREE_MARKER, read_nodes
-
-    try:
-        header, nodes = read_nodes(response.body.removeprefix(SUBTREE_MARKER), "the backup", key)
-    except TransferError as error:
-        raise InvalidAnswer(str(error)) from error
+    nodes, index = _decode(response.body, key)
     if not nodes and key != b"/":
         client.get(text_of(key), quorum=True)  # raises the server's own error for the missing key
     sent_at, now = _server_times_ns(response)
     # A node that has come due during the transfer may have been refreshed meanwhile.
-    expired = {path for path, node in nodes if node.expires and node.expires <= sent_at}
+    expired = {path for path, _, _, expires in nodes if expires and expires <= sent_at}
     tree: Tree = {}
-    for path, node in nodes:
+    for path, value, modified, expires in nodes:
         if expired and not expired.isdisjoint((path, *parents(path))):
             continue  # the node or one of its parents is about to be deleted
         ttl = None
-        if node.expires:
-            ttl = max(1, -((now - node.expires) // NANOSECONDS_PER_SECOND))  # rounds up
-        tree[path] = TreeEntry(node.value, ttl, node.modified)
-    return Subtree(tree, header.etcd_index)
+        if expires:
+            ttl = max(1, -((now - expires) // NANOSECONDS_PER_SECOND))  # rounds up
+        tree[path] = TreeEntry(value, ttl, modified)
+    return Subtree(tree, index)
+
+
+def _decode(body: bytes, key: bytes) -> tuple[list[subtree.Row], int]:
+    """Returns the nodes and the etcd index in a member's response. Raises InvalidAnswer."""
+    try:
+        if body.startswith(b"["):
+            return subtree.decode(body)
+        # A member of 0.13 ignores the query, and sends a whole backup.
+        from vard_http._backup.archive import read_nodes  # This imports the whole server.
+
+        header, nodes = read_nodes(body, "the backup", key)
+    except (TransferError, msgspec.DecodeError) as error:
+        raise InvalidAnswer(str(error)) from error
+    rows = [(path, node.value, node.modified, node.expires) for path, node in nodes]
+    return rows, header.etcd_index
 
 
 def _server_times_ns(response: Response) -> tuple[int, int]:
