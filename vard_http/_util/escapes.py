@@ -26,7 +26,7 @@ def escape_name(name: str) -> str:
 
 def one_line(text: str) -> str:
     """Escapes only line breaks, so that a pipe gets one line and every other byte unchanged."""
-    return re.sub(r"[\n\r]", _escape, text)
+    return re.sub(r"[\n\r]", _escape, text) if "\n" in text or "\r" in text else text
 
 
 def _escape(match: re.Match[str]) -> str:

@@ -5,7 +5,8 @@ control characters are escaped there. A pipe or a file gets keys and values unch
 """
 
 import sys
-from typing import NamedTuple
+from collections.abc import Iterable
+from typing import NamedTuple, TextIO
 
 import click
 
@@ -25,11 +26,31 @@ class Styled(NamedTuple):
 def write(*parts: str | Styled, end: str = "\n", err: bool = False) -> None:
     """Writes a line to standard output, or with `err` to standard error."""
     stream = sys.stderr if err else sys.stdout
-    if stream is not None and stream.isatty():  # None: the process was started without it
-        text = "".join(map(_for_terminal, parts))
+    if stream is None:  # The process was started without it.
+        return
+    if stream.isatty():
+        texts = list(map(_for_terminal, parts))
     else:
-        text = "".join(part if isinstance(part, str) else part.text for part in parts)
-    click.echo((text + end).encode(errors="surrogateescape"), nl=False, err=err)
+        texts = [part if isinstance(part, str) else part.text for part in parts]
+    _write_texts(stream, ("".join(texts) + end,))
+
+
+def write_lines(lines: Iterable[str]) -> None:
+    """Works like `write` for each line, but a pipe or a file gets them in few system calls."""
+    if sys.stdout is None or sys.stdout.isatty():
+        for line in lines:
+            write(line)
+    else:
+        _write_texts(sys.stdout, (f"{line}\n" for line in lines))
+
+
+def _write_texts(stream: TextIO, texts: Iterable[str]) -> None:
+    stream.flush()
+    try:
+        for text in texts:
+            stream.buffer.write(text.encode("utf-8", "surrogateescape"))
+    finally:
+        stream.buffer.flush()
 
 
 def _for_terminal(part: str | Styled) -> str:

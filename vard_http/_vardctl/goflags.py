@@ -8,7 +8,6 @@ flag that follows a positional argument is positional too, as in `set key -5`.
 The arguments are rewritten as `--flag=value ... -- argument ...` and then passed to click.
 """
 
-import difflib
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -90,6 +89,8 @@ def _no_help_topic(args: list[str], group: click.Command, ctx: click.Context) ->
     if equivalent := equivalent_of([*ctx.command_path.split()[1:], *args]):
         message += f"\nDid you mean `{equivalent}`?"
     elif isinstance(group, click.Group):
+        import difflib  # Only a mistake needs it, and every command would pay for the import.
+
         matches = difflib.get_close_matches(name, group.list_commands(ctx), n=1)
         message += f"\nDid you mean {matches[0]}?" if matches else ""
     return CommandError(_NO_HELP_TOPIC_EXIT_CODE, message)

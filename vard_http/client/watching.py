@@ -16,6 +16,7 @@ that request may reach another member, so the watcher also opens a probe watch (
 It does not simply reconnect, because the server may have dropped the history since `after`.
 """
 
+from collections import deque
 from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import Generic, Literal, TypeAlias, TypeVar
@@ -96,6 +97,8 @@ class BaseWatcher(Generic[T]):
         """All events up to this index have been delivered; -1 until the start index is known."""
         self.has_resumed = False
         """Becomes true when a member accepts the watch after a failover."""
+        self.queue: deque[T] = deque()
+        """Holds the items that have arrived, if a response can have several."""
         self._endpoints = endpoints
         self._endpoint = ""
         self._open: Open | None = None
@@ -112,6 +115,10 @@ class BaseWatcher(Generic[T]):
 
     def poll(self, seconds: float) -> Operation[T | None]:
         """Waits up to `seconds` for an item. Returns None earlier if the member has failed."""
+        raise NotImplementedError
+
+    def take_queued(self) -> T:
+        """Works like `next` while `queue` has an item. It needs no I/O, and so no event loop."""
         raise NotImplementedError
 
     def next(self) -> Operation[T]:

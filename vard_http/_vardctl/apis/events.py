@@ -62,9 +62,9 @@ def _print_simple(event: KeyEvent) -> None:
     if event.node.get("dir"):
         return  # this format shows only values, and a directory has none
     if event.action == "delete":
-        echo(f"PrevNode.Value: {_shown_value(event.prev_node or {})}")
+        echo(f"PrevNode.Value: {shown_value(event.prev_node or {})}")
     else:
-        echo(_shown_value(event.node))
+        echo(shown_value(event.node))
 
 
 def _print_extended(event: KeyEvent) -> None:
@@ -73,7 +73,7 @@ def _print_extended(event: KeyEvent) -> None:
     echo(f"Created-Index: {node.get('createdIndex', 0)}")
     echo(f"Modified-Index: {node.get('modifiedIndex', 0)}")
     if event.prev_node is not None:
-        echo(f"PrevNode.Value: {_shown_value(event.prev_node)}")
+        echo(f"PrevNode.Value: {shown_value(event.prev_node)}")
     echo(f"TTL: {node.get('ttl', 0)}")
     if "lease" in node:
         echo(f"Lease: {node['lease']}")
@@ -81,7 +81,7 @@ def _print_extended(event: KeyEvent) -> None:
         echo(f"Object: {printable_path(raw(node['object']))}")
     echo(f"Index: {event.index}")
     if event.action != "delete":
-        echo(f"\n{_shown_value(node)}")
+        echo(f"\n{shown_value(node)}")
 
 
 def _print_json(event: KeyEvent) -> None:
@@ -110,7 +110,7 @@ def _etcdctl_node(node: Node) -> Node:
     return result
 
 
-def _shown_value(node: Node) -> str:
+def shown_value(node: Node) -> str:
     """Returns a node's value. A terminal gets the name of a binary Kubernetes object instead."""
     value = _node_value(node)
     if "object" in node and sys.stdout.isatty():

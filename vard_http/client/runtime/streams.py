@@ -54,6 +54,12 @@ class _Reader(Generic[Item]):
         fetching = self._fetching  # read once, because another thread may replace it
         return self._index_before_item if fetching and fetching.done() else index
 
+    def watcher_with_queue(self) -> BaseWatcher[Item] | None:
+        """Returns the source, if the next item is in its queue and no task uses it."""
+        source = self._source
+        is_idle = self._fetching is None
+        return source if is_idle and isinstance(source, BaseWatcher) and source.queue else None
+
     async def start(self) -> None:
         """Starts the source, unless that was done before."""
         self._adopt_running_loop()
@@ -185,6 +191,9 @@ class Watch(Blocking, Stream[Item], Iterator[Item]):
         wait_for(self._begin())
 
     def __next__(self) -> Item:
+        # A change of threads would take longer than all other work for an event.
+        if not self._closed and (watcher := self._reader.watcher_with_queue()):
+            return watcher.take_queued()
         try:
             return wait_for(self._next(), undo=self._reader.put_back)
         except StopAsyncIteration:

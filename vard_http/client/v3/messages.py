@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from base64 import b64decode, b64encode
+from base64 import b64encode
+from binascii import a2b_base64
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -161,8 +162,8 @@ def read_keys(kvs: Iterable[Mapping[str, Any]]) -> Iterator[KeyValue]:
     """Decodes the key-value pairs of a response or an event."""
     for kv in kvs:
         yield KeyValue(
-            b64decode(kv["key"]),
-            b64decode(kv.get("value", "")),
+            a2b_base64(kv["key"]),
+            a2b_base64(kv.get("value", "")),
             int(kv.get("lease", 0)),
             int(kv["mod_revision"]),
             int(kv.get("create_revision", 0)),

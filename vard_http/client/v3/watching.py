@@ -6,7 +6,6 @@ the watcher sends it a linearizable read every ten seconds, which succeeds only 
 leader. If another member responds, as behind a load balancer, it also opens a probe watch.
 """
 
-from collections import deque
 from collections.abc import Mapping
 from dataclasses import replace
 from http import HTTPStatus
@@ -83,14 +82,13 @@ class Watcher(BaseWatcher[Event]):
         self._lines = LineSplitter()
         self._token = api.token
         """The token with which the current stream was opened."""
-        self._events: deque[Event] = deque()
 
     def start(self) -> Operation[None]:
         if self.after < 0:
             self.after = (yield from self._history.sample_if_needed(None)).revision
 
     def poll(self, seconds: float) -> Operation[Event | None]:
-        if not self._events and self._gap is None:
+        if not self.queue and self._gap is None:
             try:
                 yield from self._receive(seconds)
             except Compacted as gap:
@@ -99,13 +97,18 @@ class Watcher(BaseWatcher[Event]):
                 if isinstance(error, Refused) and not error.is_transient:
                     raise
                 yield from self._fail_over()
-        if not self._events:
+        if not self.queue:
             if self._gap is not None:
                 raise Compacted(self.after + 1, self._gap.revision)
             return None
-        event = self._events.popleft()
+        return self.take_queued()
+
+    def take_queued(self) -> Event:
+        queue = self.queue
+        event = queue[0]
         # Several events can share a revision, which is complete only after the last of them.
-        self.after = self._events[0].kv.revision - 1 if self._events else event.kv.revision
+        self.after = queue[1].kv.revision - 1 if len(queue) > 1 else event.kv.revision
+        del queue[0]  # After a call such as `popleft`, Ctrl-C could lose the event.
         return event
 
     def _receive(self, seconds: float) -> Operation[None]:
@@ -136,7 +139,7 @@ class Watcher(BaseWatcher[Event]):
             raise ClusterUnavailable({self._endpoint: "the member has ended the stream"})
         # A member that is cut off still sends progress notifications, but with the same revision.
         is_within_message = response.body and not response.body.endswith(b"\n")
-        if self._events or self.after > position or is_within_message:
+        if self.queue or self.after > position or is_within_message:
             yield from self._end_silence()
         else:
             yield from self._check_silence()
@@ -197,10 +200,10 @@ class Watcher(BaseWatcher[Event]):
         self._confirm_member()
         for event in result.get("events", ()):
             (kv,) = read_keys((event["kv"],))
-            self._events.append(Event(kv, event.get("type") == "DELETE"))
-            self._history.record_event(kv, deleted=self._events[-1].deleted)
+            self.queue.append(Event(kv, event.get("type") == "DELETE"))
+            self._history.record_event(kv, deleted=self.queue[-1].deleted)
             if "prev_kv" in event:
-                (self._events[-1].previous,) = read_keys((event["prev_kv"],))
+                (self.queue[-1].previous,) = read_keys((event["prev_kv"],))
         is_progress_notification = not result.get("events") and not result.get("created")
-        if is_progress_notification and not self._events:
+        if is_progress_notification and not self.queue:
             self.after = max(self.after, header.revision)

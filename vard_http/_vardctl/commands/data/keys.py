@@ -4,16 +4,17 @@ With the v2 API they behave as etcdctl's commands do.
 """
 
 from collections.abc import Sequence
-from itertools import repeat
+from itertools import chain
 from typing import Final
 
 import click
 
 from vard_http._util.escapes import one_line
 from vard_http._util.formatting import pluralize, printable_path
+from vard_http._util.terminal import write_lines
 from vard_http._vardctl.api import api_flags
 from vard_http._vardctl.apis.backends import keyspace_of, pass_keyspace
-from vard_http._vardctl.apis.events import print_event
+from vard_http._vardctl.apis.events import print_event, shown_value
 from vard_http._vardctl.apis.keyspace import Conditions, Keyspace
 from vard_http._vardctl.apis.v3.keyspace import V3Keyspace
 from vard_http._vardctl.goflags import GO_INT, GoCommand
@@ -70,9 +71,11 @@ def get(
     if not prefix:
         print_event(session, keyspace.get(key, quorum=quorum, sort=sort))
         return
-    for event in keyspace.get_prefix(key, quorum=quorum):
-        if session.options.output == "simple":
-            echo(one_line(event.node["key"]))
+    events = keyspace.get_prefix(key, quorum=quorum)
+    if session.options.output == "simple":
+        write_lines(f"{one_line(each.node['key'])}\n{shown_value(each.node)}" for each in events)
+        return
+    for event in events:
         print_event(session, event)
 
 
@@ -134,13 +137,17 @@ def ls(
         if event.node.get("dir") and not event.node.get("nodes"):
             keyspace.explain_empty_result(key)
         return
-    is_empty = True
     names = keyspace.list_names(key, recursive=recursive, sort=sort, quorum=quorum, slash=slash)
-    for name, summary in keyspace.with_objects(names) if long else zip(names, repeat("")):
-        is_empty = False
-        echo(one_line(f"{name}  {printable_path(raw(summary))}" if summary else name))
-    if is_empty:
+    if long:
+        names = (
+            f"{name}  {printable_path(raw(summary))}" if summary else name
+            for name, summary in keyspace.with_objects(names)
+        )
+    first = next(names, None)
+    if first is None:
         keyspace.explain_empty_result(key)
+    else:
+        write_lines(map(one_line, chain([first], names)))
 
 
 @click.command("set", cls=GoCommand)
