@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._util.memory_limit import is_small_limit
 
 NEW_CHUNKS_PER_FREEZE: Final = 32
 """The heap is frozen again each time the index has grown by this many chunks of keys."""
@@ -29,24 +30,27 @@ _M_MMAP_THRESHOLD: Final = -3
 _M_ARENA_MAX: Final = -8
 
 _MMAP_THRESHOLD_BYTES: Final = 4 << 20
+_LOW_MMAP_THRESHOLD_BYTES: Final = 512 << 10
 _TRIM_THRESHOLD_BYTES: Final = 16 << 20
 
 
-def tune_allocation(*, has_memory_limit: bool = False) -> None:
+def tune_allocation(limit_bytes: int) -> None:
     """Makes garbage collection rarer, and lets malloc reuse the buffers of large requests.
 
     By default glibc returns such buffers to the kernel at once. The page faults for the next one
     then cost more than filling it.
 
     Under a memory limit, all threads share one heap. Otherwise no other thread could reuse what
-    the start has allocated, such as the recovered log.
+    the start has allocated, such as the recovered log. A small limit cannot afford the gaps that
+    large values leave in that heap, so they get mappings of their own.
     """
     gc.set_threshold(YOUNG_OBJECTS_PER_COLLECTION)
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:
-        mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD_BYTES)
+        is_small = is_small_limit(limit_bytes)
+        mallopt(_M_MMAP_THRESHOLD, _LOW_MMAP_THRESHOLD_BYTES if is_small else _MMAP_THRESHOLD_BYTES)
         mallopt(_M_TRIM_THRESHOLD, _TRIM_THRESHOLD_BYTES)
-        if has_memory_limit:
+        if limit_bytes:
             mallopt(_M_ARENA_MAX, 1)
 
 

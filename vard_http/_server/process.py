@@ -79,7 +79,7 @@ def exit_by_signal(received: signal.Signals) -> int:
 def prepare_process(config: Config) -> None:
     """Raises the limit on open files, and tunes the memory, for a member, proxy or gateway."""
     raise_open_file_limit()
-    tune_allocation(has_memory_limit=memory_limit_bytes(config.memory_limit_bytes) > 0)
+    tune_allocation(memory_limit_bytes(config.memory_limit_bytes))
 
 
 def max_connections() -> int:

@@ -71,13 +71,18 @@ def catch_up_factor(limit_bytes: int) -> int:
     return min(max(1, limit_bytes // _BYTES_PER_CATCH_UP_FACTOR), _MAX_CATCH_UP_FACTOR)
 
 
+def is_small_limit(limit_bytes: int) -> bool:
+    """Returns whether a member must give up speed to stay within this limit. 0 means no limit."""
+    return 0 < limit_bytes < _SMALL_LIMIT_BYTES
+
+
 def log_buffer_divisor(limit_bytes: int) -> int:
     """Returns by how much to shrink the Raft log in memory, and the buffers that replicate it.
 
     With their usual sizes, a leader and a follower that catches up exceed a small limit that keys
     have filled. 0 means no limit.
     """
-    return _SMALL_LOG_DIVISOR if 0 < limit_bytes < _SMALL_LIMIT_BYTES else 1
+    return _SMALL_LOG_DIVISOR if is_small_limit(limit_bytes) else 1
 
 
 def index_bytes(keys: int, key_bytes: int, leases: int) -> int:

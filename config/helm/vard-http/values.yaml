@@ -77,7 +77,7 @@ autoCompactionMode: ""
 autoCompactionRetention: 1h  # "" or 0 turns it off.
 initialClusterToken: ""
 logLevel: ""
-quotaMode: recover  # Or alarm.
+quotaMode: ""  # recover, which is the default, or alarm
 extraArgs: []  # Any flags, such as --quota-backend-bytes=8589934592.
 extraEnvVars: []
 extraEnvVarsCM: ""

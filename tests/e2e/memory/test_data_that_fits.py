@@ -21,6 +21,7 @@ pytestmark = pytest.mark.timeout(1800)
 
 MAX_KEYS = 5000
 CATCH_UP_SECONDS = 600
+RETRY_SECONDS = 1
 
 
 class Case(NamedTuple):
@@ -88,7 +89,7 @@ def write_all(case, servers, numbers, deletions):
             assert_alive(servers)
             return send(case, servers[number % len(servers)], number, value)
 
-        wait_until(succeeds, "a write", CATCH_UP_SECONDS)
+        wait_until(succeeds, "a write", CATCH_UP_SECONDS, interval=RETRY_SECONDS)
 
     with ThreadPoolExecutor(case.clients) as pool:
         list(pool.map(write, numbers))

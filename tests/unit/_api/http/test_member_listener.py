@@ -257,3 +257,23 @@ async def test_grpc_can_have_a_listener_of_its_own():
         writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         assert (await reader.readexactly(4))[3] == 4  # The fourth byte is the type SETTINGS.
         writer.transport.abort()
+
+
+async def test_a_large_request_counts_from_its_head_and_a_rejected_body_is_not_kept(aiohttp_client):
+    size = 1_000_000
+    put = request_bytes("PUT", "/v2/keys/k", {"Content-Type": FORM}, b"value=".ljust(size, b"v"))
+    async with serving(AIOHTTP, aiohttp_client) as api:
+        budget = api.member.memory
+        budget.limit = size * 3 // 2
+        reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
+        writer.write(put[:1000])
+        await until(lambda: budget.used_bytes >= size)
+        # The budget would close one of the connections if it held both bodies.
+        async with connection(api, put + VERSION) as rejected:
+            response, unread = await read_response(rejected)
+            assert response.status == 429
+            assert (await read_response(rejected, unread))[0].status == 200
+        writer.write(put[1000:])
+        assert (await read_response(reader))[0].status == 201
+        writer.close()
+        await until(lambda: budget.used_bytes == 0)
