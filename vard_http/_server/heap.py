@@ -34,7 +34,7 @@ _LOW_MMAP_THRESHOLD_BYTES: Final = 512 << 10
 _TRIM_THRESHOLD_BYTES: Final = 16 << 20
 
 
-def tune_allocation(limit_bytes: int) -> None:
+def tune_allocation(limit_bytes: int = 0) -> None:
     """Makes garbage collection rarer, and lets malloc reuse the buffers of large requests.
 
     By default glibc returns such buffers to the kernel at once. The page faults for the next one

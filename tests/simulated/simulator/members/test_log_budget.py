@@ -34,7 +34,7 @@ def durable_log_bytes(host):
 def test_writers_wait_for_the_snapshot_and_none_fails(seed):
     rng = random.Random(seed)
     value = "v" * rng.choice([20_000, 50_000])
-    clients = rng.choice([4, 8])
+    clients = rng.choice([4, 30])
     sync_seconds = [rng.choice([FAST_SECONDS, 0.005, 0.02]) for _ in range(3)]
     keys = DATA_BYTES // len(value)
     numbers = iter(range(2 * keys))
@@ -65,7 +65,7 @@ def test_writers_wait_for_the_snapshot_and_none_fails(seed):
             most = max(most, *map(durable_log_bytes, world.hosts))
         assert not failures
         assert leader.replica.term == term
-        assert most <= BUDGET_BYTES + 2 * BACKLOG_BYTES + clients * len(value)
+        assert most <= BUDGET_BYTES + 3 * BACKLOG_BYTES
         await asyncio.sleep(3)
         assert len({host.replica.machine.digest() for host in world.hosts}) == 1
 
