@@ -216,6 +216,8 @@ class Content(msgspec.Struct, frozen=True):
     notes: Sequence[str] = ()
     time_ns: int = 0
     """When the state was current, if its source says so."""
+    lacks_v2: bool = False
+    """The cluster had v2 data, but withheld it from this snapshot."""
 
     @property
     def store(self) -> Store:

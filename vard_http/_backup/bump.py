@@ -1,8 +1,8 @@
-"""Raises the v3 revision of restored data, for `restore --bump-revision`.
+"""Raises v3's revision and v2's index in restored data, for `restore --bump-revision`.
 
-A restore takes the revision back, which clients with a cache, such as Kubernetes' controllers, do
-not notice. If the revision is instead higher than any that they have seen, and everything before it
-is compacted, their watches fail and they read their keys again.
+A restore takes both back. Fencing tokens would be used again, and clients with a cache, such as
+Kubernetes' controllers, would miss changes. If the counters are instead higher than any that
+clients have seen, and no earlier event is kept, their watches fail and they read their keys again.
 
 Clients may have seen the revisions of a cluster that was itself restored with a bump. So the bump
 is repeated until the result is above those too, as far as the backup location shows them.
@@ -10,7 +10,7 @@ is repeated until the result is above those too, as far as the backup location s
 
 import re
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -31,8 +31,10 @@ from vard_http._statemachine.mvcc.snapshot import (
 MAX_REVISION: Final = (1 << 63) - (1 << 48)
 """A revision is a signed 64-bit number, and later writes need some of that range too."""
 
-MAX_MARGIN: Final = 500_000_000
-"""Half of the usual --bump-revision. A cluster at full speed needs hours for this many writes."""
+DEFAULT_BUMP: Final = 1_000_000_000
+
+MAX_MARGIN: Final = DEFAULT_BUMP // 2
+"""A cluster at full speed needs hours for this many writes."""
 
 
 class _WithV3Header:
@@ -76,17 +78,18 @@ def sufficient_amount(revision: int, amount: int, highest: int) -> int:
 def bump_above_location(
     content: Content, amount: int, source: Source, file: StoredFile | None
 ) -> Content:
-    """Works like `bump_revision`, but the result is above every revision in the source's location.
+    """Works like `bump_revision`, but the result is above every state in the source's location.
 
     `file` is the single file that the content is from, if any. Other members may read a copy of it
     from another directory, so there the operator has to give all of them the larger amount.
     """
     if file is not None and not re.search(STAMP_PATTERN, file.name):
         return bump_revision(content, amount)  # The operator has named it, so it is in no location.
-    highest, notes = _highest_revision(source, is_optional=file is not None)
+    (lead, position), notes = _furthest_state(source, content, is_optional=file is not None)
+    highest = content.revision + lead
     total = total_bump(content.revision, amount, highest)
     if total > amount:
-        found = f"{source.location.path()} has a backup of revision {highest}"
+        found = f"{source.location.path()} has a backup of {position}"
         if file is not None:
             total = sufficient_amount(content.revision, amount, highest)
             raise TransferError(
@@ -97,8 +100,21 @@ def bump_above_location(
     return bump_revision(msgspec.structs.replace(content, notes=[*content.notes, *notes]), total)
 
 
-def _highest_revision(source: Source, *, is_optional: bool) -> tuple[int, list[str]]:
-    """Returns the highest revision of any cluster in a location, and notes on what is unknown."""
+class _Lead(NamedTuple):
+    """Says by how much a counter in a location is ahead of the restored one, and its value."""
+
+    distance: int = 0
+    position: str = ""
+
+
+def _furthest_state(
+    source: Source, content: Content, *, is_optional: bool
+) -> tuple[_Lead, list[str]]:
+    """Returns the greatest lead of any cluster in a location, and notes on what is unknown.
+
+    The names of a continuous backup lack v2's index. It rises with the log's, and with the revision
+    at a restore.
+    """
     unknown = "--bump-revision cannot take {} into account"
     try:
         catalog = read_catalog(source)
@@ -106,29 +122,44 @@ def _highest_revision(source: Source, *, is_optional: bool) -> tuple[int, list[s
         if not is_optional:
             raise
         # The permission to read one file need not include its neighbours.
-        return 0, [f"{unknown.format('the other backups beside this file')}: {error}"]
-    pieces = (piece for timeline in catalog.timelines for piece in timeline.pieces)
+        return _Lead(), [f"{unknown.format('the other backups beside this file')}: {error}"]
+    pieces = [piece for timeline in catalog.timelines for piece in timeline.pieces]
     revisions = [*(piece.revision for piece in pieces), *(one.revision for one in catalog.singles)]
+    counters = (
+        ("revision", content.revision, revisions),
+        ("v2 index", content.store.index, [single.v2_index for single in catalog.singles]),
+        ("log index", content.index, [piece.index for piece in pieces]),
+    )
+    leads = [
+        _Lead(max(found) - own, f"{name} {max(found)}") for name, own, found in counters if found
+    ]
     notes = [unknown.format(f"the unreadable {each.file.name}") for each in catalog.unreadable]
-    return max(revisions, default=0), notes
+    return max(leads, default=_Lead()), notes
 
 
 def bump_revision(content: Content, amount: int) -> Content:
-    """Returns the content with a revision that is higher by `amount`, and compacted there.
+    """Returns the content with both counters higher by `amount`, and without earlier events.
 
-    Keys keep their revisions. Raises TransferError if the revision would be too high.
+    Keys keep their revisions and indexes. The v2 store of `content` is changed in place. Raises
+    TransferError if a counter would be too high.
     """
     header = first_v3_chunk(content.applier_chunks) or empty_snapshot()
     old = snapshot_revision(header)
     new = old + amount
-    if new > MAX_REVISION:
+    old_index = content.store.index
+    if max(new, old_index + amount) > MAX_REVISION:
         raise TransferError(
             f"--bump-revision is too large: the revision is {old}, and its limit is {MAX_REVISION}"
         )
+    content.store.skip_to(old_index + amount)
+    note = (
+        f"raised the v3 revision from {old} to {new}, and v2's index from {old_index} to"
+        f" {content.store.index}; watchers must read their keys again"
+    )
     return msgspec.structs.replace(
         content,
         applier_chunks=_WithV3Header(content.applier_chunks, with_revision(header, new)),
         # Members with different bumps have different data, so they must not form one cluster.
         seed=f"{content.seed}+{amount}",
-        notes=[*content.notes, f"raised the v3 revision from {old} to {new}, and compacted there"],
+        notes=[*content.notes, note],
     )

@@ -102,7 +102,7 @@ class GoFlagsCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         flags = {
-            name
+            name: str(option.name)
             for option in self.params
             if isinstance(option, click.Option) and option.is_flag
             for name in option.opts
@@ -114,9 +114,13 @@ class GoFlagsCommand(click.Command):
                 plain.append(argument)
                 continue
             try:
-                plain += [name] if parse_bool(value) else []
+                is_true = parse_bool(value)
             except ValueError:
                 raise click.UsageError(f"{name} is true or false, not {value!r}", ctx) from None
+            if is_true:
+                plain.append(name)
+            else:
+                ctx.default_map = {**(ctx.default_map or {}), flags[name]: False}
         return super().parse_args(ctx, plain)
 
 

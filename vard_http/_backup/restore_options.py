@@ -6,6 +6,7 @@ from typing import Any, Final
 import click
 
 from vard_http._backup import options
+from vard_http._backup.bump import DEFAULT_BUMP
 from vard_http._backup.locations.times import parse_time
 from vard_http._command_line.json_output import json_option
 from vard_http._gocompat.govalues import parse_duration, parse_unsigned
@@ -28,6 +29,12 @@ _OPTIONS: Final = (
     options.identity_option,
     options.cluster_option,
     click.option(
+        "--config-file",
+        type=options.parse_path,
+        metavar="FILE",
+        help="The member's settings, which give the next five options.",
+    ),
+    click.option(
         "--data-dir",
         type=options.parse_path,
         metavar="DIR",
@@ -47,15 +54,20 @@ _OPTIONS: Final = (
         "--bump-revision",
         "bump",
         type=parse_unsigned,
-        default="0",
+        default=str(DEFAULT_BUMP),
         metavar="N",
-        help="Add N to the v3 revision, so that it does not go back, and add it again until the"
-        " result is well above every revision in the backup location. Needs --mark-compacted.",
+        help="Add N to v3's revision and to v2's index, so that they do not go back, and add it"
+        " again until they are well above those in the backup location. 0 restores the exact state"
+        " (default: a billion, but 0 for `snapshot restore`).",
     ),
     click.option(
         "--mark-compacted",
         is_flag=True,
-        help="Compact at the raised revision, so that watchers read their keys again.",
+        default=None,
+        help="No effect: a raised revision is always compacted, so that watchers read again.",
+    ),
+    click.option(
+        "--discard-v2", is_flag=True, help="Accept a snapshot from which v2's data was withheld."
     ),
     click.option(
         "--skip-hash-check", is_flag=True, help="Accept a snapshot of etcd whose checksum is wrong."

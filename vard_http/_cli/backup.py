@@ -5,9 +5,11 @@ import sys
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 import click
 import msgspec
+from click.core import ParameterSource
 
 from vard_http._backup import archive, options
 from vard_http._backup.alarms import alarms_in, describe_alarm
@@ -41,6 +43,7 @@ from vard_http._backup.stopped_member import read_member
 from vard_http._backup.target_directory import prepare_target
 from vard_http._command_line.json_output import json_option
 from vard_http._command_line.spellings import connection_option
+from vard_http._config import ConfigError, load
 from vard_http._config.identity import format_id
 from vard_http._migration.online import import_online
 from vard_http._server.heap import tune_allocation
@@ -48,6 +51,14 @@ from vard_http._util import terminal
 from vard_http._vardctl.main import session_for
 from vard_http._vardctl.output.console import CommandError
 from vard_http.client import Client
+
+_MEMBER_OPTIONS: Final = (
+    "data_dir",
+    "name",
+    "initial_cluster",
+    "initial_cluster_token",
+    "peer_urls",
+)
 
 
 @click.command("backup")
@@ -184,13 +195,15 @@ def restore(
     to_time: int | None,
     identity_files: Sequence[Path],
     cluster: str,
+    config_file: Path | None,
     data_dir: Path | None,
     name: str,
     initial_cluster: str,
     initial_cluster_token: str,
     peer_urls: str,
     bump: int,
-    mark_compacted: bool,
+    mark_compacted: bool | None,
+    discard_v2: bool,
     skip_hash_check: bool,
     wal_dir: str | None,
 ) -> dict[str, object]:
@@ -199,14 +212,17 @@ def restore(
     FILE is a backup of vard-http, or was written by `etcdctl snapshot save`. It may also be a
     backup location, a directory or s3://BUCKET/PREFIX/, whose newest state is the default.
 
-    It takes the options of `etcdutl snapshot restore`, and is also `vard-http snapshot restore`.
+    It takes the options of `etcdutl snapshot restore`. `vard-http snapshot restore` is the same
+    command, but like etcd's it raises no counter by default.
     """
-    if bool(bump) != mark_compacted:
-        raise click.UsageError("--bump-revision needs --mark-compacted, and the other way round")
+    if mark_compacted not in (None, bool(bump)):
+        raise click.UsageError("a revision is marked compacted if and only if it is bumped")
     if to_revision is not None and to_time is not None:
         raise click.UsageError("--to-revision is not allowed with --to-time")
     if wal_dir:
         print_status("--wal-dir has no effect: the log is in the data directory")
+    if config_file is not None:
+        data_dir, name, initial_cluster, initial_cluster_token, peer_urls = _member_in(config_file)
     data_dir = data_dir or Path(f"{name}.vard")
     prepare_target(data_dir)
     tune_allocation()
@@ -228,6 +244,12 @@ def restore(
                 f"{file} holds only revision {content.revision}; other revisions need the location"
                 " of a continuous backup"
             )
+        if content.lacks_v2 and not discard_v2:
+            raise TransferError(
+                f"{file} lacks v2's keys and users, because it was saved without a login under"
+                " --unauthenticated-api=v3; restore a file of `vardctl backup`, or give"
+                " --discard-v2"
+            )
         if content.time_ns:
             print_status(
                 f"restoring {describe_state(content.revision, content.time_ns)}, in {file}"
@@ -236,6 +258,30 @@ def restore(
         content = bump_above_location(content, bump, source, stored)
     plan = plan_cluster(name, initial_cluster, initial_cluster_token, content, peer_urls)
     return _create_member(data_dir, plan, content)
+
+
+def _member_in(config_file: Path) -> tuple[Path, str, str, str, str]:
+    """Returns the values of _MEMBER_OPTIONS in a member's settings. Raises TransferError.
+
+    The token stays empty. The file's own would give the new members the IDs of the old ones.
+    """
+    context = click.get_current_context()
+    for option in context.command.params:
+        is_given = context.get_parameter_source(str(option.name)) is ParameterSource.COMMANDLINE
+        if is_given and option.name in _MEMBER_OPTIONS:
+            raise click.UsageError(f"{option.opts[0]} is not allowed with --config-file")
+    try:
+        config = load([f"--config-file={config_file}"], {})
+    except ConfigError as error:
+        raise TransferError(str(error)) from error
+    if config.uses_discovery:
+        raise TransferError(
+            f"{config_file} does not list the members, because it uses discovery; give --data-dir,"
+            " --name and --initial-cluster instead"
+        )
+    members = (f"{name}={url}" for name, urls in config.initial_cluster.items() for url in urls)
+    peer_urls = ",".join(config.initial_advertise_peer_urls)
+    return Path(config.data_dir).absolute(), config.name, ",".join(members), "", peer_urls
 
 
 @click.command("inspect")

@@ -100,10 +100,13 @@ def _with_command_first(argv: Sequence[str]) -> Sequence[str]:
 
 
 def _without_etcdutl_spelling(argv: Sequence[str]) -> Sequence[str]:
-    """Translates `snapshot restore` and `snapshot status`. As with etcdutl, flags may precede."""
+    """Translates `snapshot restore` and `snapshot status`. As with etcdutl, flags may precede.
+
+    etcd's command restores the exact state, unless it is given another --bump-revision.
+    """
     for at in range(len(argv)):
         if tuple(argv[at : at + 2]) == ("snapshot", "restore"):
-            return ["restore", *argv[:at], *argv[at + 2 :]]
+            return ["restore", "--bump-revision=0", *argv[:at], *argv[at + 2 :]]
         if tuple(argv[at : at + 2]) == ("snapshot", "status"):
             return ["inspect", *argv[:at], *argv[at + 2 :]]
     return argv

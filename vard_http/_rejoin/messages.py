@@ -151,9 +151,8 @@ def _explain_backups(local: NoData, flags: Flags) -> str:
             ]
         )
         restore = (
-            f"stop all members, and run `vard-http restore {source} {target} --bump-revision"
-            " 1000000000 --mark-compacted` on each, with its own name and directory but the"
-            " same backup"
+            f"stop all members, and run `vard-http restore {source} {target}` on each, with its own"
+            " name and directory but the same backup"
         )
     state = "from an older state than" if flags.restorer else "empty beside"
     return (

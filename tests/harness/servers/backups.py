@@ -11,7 +11,7 @@ from pathlib import Path
 import pyrage
 
 from tests.harness.in_process.v3_rows import MemoryRows
-from tests.harness.servers.transfers import run
+from tests.harness.servers.transfers import EXACT, run
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from vard_http._backup.stopped_member import read_member
@@ -53,7 +53,7 @@ def inspect(*arguments, status=0):
 def restored(*arguments):
     """Runs `vard-http restore`, and returns what the new data directory holds."""
     with tempfile.TemporaryDirectory() as directory:
-        run("restore", *arguments, "--data-dir", directory)
+        run("restore", EXACT, *arguments, "--data-dir", directory)
         return state_in(Path(directory))
 
 
@@ -97,4 +97,4 @@ def keys(*arguments):
 def rejection(*arguments, status=1):
     """Returns the message of a restore that must fail."""
     with tempfile.TemporaryDirectory() as directory:
-        return run("restore", *arguments, "--data-dir", directory, status=status)
+        return run("restore", EXACT, *arguments, "--data-dir", directory, status=status)

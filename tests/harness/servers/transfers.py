@@ -16,6 +16,7 @@ from tests.harness.servers.processes import Server
 from tests.harness.servers.stable_clusters import STABLE_LEADER
 from vard_http._cli.main import main
 
+EXACT = "--bump-revision=0"
 JSON = {"Content-Type": "application/json"}
 AS_ROOT = {"Authorization": "Basic cm9vdDpzZWNyZXQ="}
 """This header authenticates as root with the password "secret"."""
@@ -38,7 +39,11 @@ def run(*arguments: object, status: int = 0) -> str:
 
 @contextlib.contextmanager
 def cluster_created_by(size: int, command: str, *arguments: object) -> Iterator[Cluster]:
-    """Runs a cluster whose data directories were created by `command`: "restore" or "import"."""
+    """Runs a cluster whose data directories were created by `command`: "restore" or "import".
+
+    A restore is exact, unless `arguments` have a --bump-revision.
+    """
+    arguments = (EXACT, *arguments) if command == "restore" else arguments
     cluster = Cluster("vard", size, [STABLE_LEADER])
     flag = "--data-dir" if command == "restore" else "--into"
     try:

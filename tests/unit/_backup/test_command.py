@@ -47,9 +47,9 @@ def test_each_command_has_its_help(command: str, capsys: pytest.CaptureFixture[s
         (["backup"], "Missing argument 'FILE'"),
         (["backup", "--endpoint", "http://x:1", "--data-dir", "d", "f"], "not allowed with"),
         (["restore", "--data-dir", "d"], "Missing argument 'FILE'"),
-        (["restore", "f", "--bump-revision", "5"], "needs --mark-compacted"),
-        (["restore", "f", "--mark-compacted"], "needs --mark-compacted"),
-        (["restore", "f", "--bump-revision=5", "--mark-compacted=false"], "needs --mark-compacted"),
+        (["snapshot", "restore", "f", "--mark-compacted"], "marked compacted"),
+        (["restore", "f", "--config-file=c", "--name=n"], "--name is not allowed with"),
+        (["restore", "f", "--bump-revision=5", "--mark-compacted=false"], "marked compacted"),
         (["restore", "f", "--bump-revision=-5", "--mark-compacted"], "Invalid value"),
         (["restore", "f", "--skip-hash-check=maybe"], "is true or false"),
         (["snapshot", "save", "f"], "vard-http snapshot restore"),
@@ -100,7 +100,7 @@ def test_a_backup_is_restored_and_backed_up_again(
     backup: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     data_dir = tmp_path / "data"
-    assert main(["restore", str(backup), "--data-dir", str(data_dir)]) == 0
+    assert main(["snapshot", "restore", str(backup), "--data-dir", str(data_dir)]) == 0
     assert "one of 1, at revision 1, v2 index 26" in capsys.readouterr().err
     assert main(["backup", "--data-dir", str(data_dir), str(tmp_path / "again")]) == 0
     assert "bytes (Raft index 70, term 5)" in capsys.readouterr().err

@@ -70,7 +70,7 @@ def test_a_wrong_checksum_needs_skip_hash_check(snapshot):
 
 def test_a_snapshot_of_a_bumped_etcd_is_read_and_bumped_again(snapshot):
     write_file(snapshot, bump=500)
-    run("restore", snapshot, "--data-dir", "once")
+    run("snapshot", "restore", snapshot, "--data-dir", "once")
     run("restore", snapshot, "--data-dir", "twice", *BUMP)
     assert (v3_state("once"), v3_state("twice")) == ((505, 505, 3), (1505, 1505, 3))
 

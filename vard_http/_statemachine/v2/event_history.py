@@ -32,13 +32,16 @@ class EventHistory:
     values. Every event from `start_index` on is present.
     """
 
-    def __init__(self, events: Iterable[Event] = ()) -> None:
+    def __init__(self, events: Iterable[Event] = (), index: int = 0) -> None:
+        """Begins with the `events` that lead up to `index`. There may be none, after a restore."""
         self._events: deque[Event] = deque()
         self._sizes: deque[int] = deque()
         self.size = 0
         self.start_index = 0
         for event in events:
             self.add(event)
+        if index and not self._events:
+            self.start_index = index + 1
 
     def add(self, event: Event) -> None:
         """Appends the next event, and evicts the oldest ones if a limit is exceeded."""

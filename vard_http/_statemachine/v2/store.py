@@ -199,7 +199,7 @@ class Store(Keyspace):
         self.stats = content.stats
         self.recursive_gets = 0
         self.blocked_creates = 0
-        self.history = EventHistory(content.history)
+        self.history = EventHistory(content.history, content.index)
         self._report_accounts()
         if self._hub.count:
             if self.history.start_index > old_index + 1:
@@ -207,6 +207,11 @@ class Store(Keyspace):
             for event in self.history.since(old_index + 1):
                 if not event.refresh:
                     self._hub.notify_missed(event)
+
+    def skip_to(self, index: int) -> None:
+        """Raises the index, and forgets all events, so that an earlier waitIndex gets error 401."""
+        self.index = index
+        self.history = EventHistory((), index)
 
     def _publish(self, event: Event, removed: Directory | None = None) -> Event:
         self.history.add(event)

@@ -87,6 +87,8 @@
 {{- $arguments := list (list $place .snapshotFilename | compact | join "/") }}
 {{- with int64 .bumpRevision }}
 {{- $arguments = concat $arguments (list (printf "--bump-revision=%d" .) "--mark-compacted") }}
+{{- else }}
+{{- $arguments = append $arguments "--bump-revision=0" }}
 {{- end }}
 --initial-restore={{ range concat $arguments .extraArgs }}{{ regexReplaceAll `[\s'"\\]` . `\$0` }} {{ end }}
 {{- end }}

@@ -42,7 +42,7 @@ async def open_old_directories(world, rng):
             run_command("backup", "--data-dir", host.directory, path)
             host.set_disk({})
             cluster = f"--initial-cluster={host.flags['initial-cluster']}"
-            run_command("restore", path, "--data-dir", host.directory, cluster)
+            run_command("restore", "--bump-revision=0", path, "--data-dir", host.directory, cluster)
         host.start()
         if rng.random() < 0.7:
             await asyncio.sleep(rng.choice((0.003, 0.02, 1)) * rng.random())

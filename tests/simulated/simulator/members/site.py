@@ -56,7 +56,7 @@ class Site:
         """`source` has the arguments of `vard-http restore` that choose a state."""
         host.set_disk({})
         cluster = ("--name", host.name, "--initial-cluster", self.initial_cluster)
-        run_command("restore", *source, "--data-dir", host.directory, *cluster)
+        run_command("restore", "--bump-revision=0", *source, "--data-dir", host.directory, *cluster)
 
     def start(self):
         for host in self.hosts:

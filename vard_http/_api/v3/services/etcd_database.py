@@ -8,6 +8,7 @@ from typing import Final
 
 import orjson
 
+from vard_http._api.v3.services.snapshot_trailer import write_trailer
 from vard_http._config.identity import format_id
 from vard_http._gocompat.bbolt import DatabaseWriter
 from vard_http._protobuf import administration as pb
@@ -22,6 +23,7 @@ from vard_http._statemachine.mvcc.keys.etcd_rows import (
 )
 from vard_http._statemachine.mvcc.keys.readers import Pause
 from vard_http._statemachine.mvcc.store import MvccStore
+from vard_http._statemachine.v2 import StoreSnapshot
 
 _LEASES_PER_SLICE: Final = 1000
 
@@ -87,8 +89,8 @@ class EtcdDatabase:
                     crc = item
                 yield item
 
-    def file(self) -> Iterator[bytes | Pause]:
-        """Yields the file in parts of bounded size.
+    def file(self, v2: StoreSnapshot | None) -> Iterator[bytes | Pause]:
+        """Yields the file in parts of bounded size, with `v2` in its trailer.
 
         The file starts with meta pages that depend on everything after them. A first pass therefore
         only computes the layout, and yields empty parts.
@@ -97,7 +99,11 @@ class EtcdDatabase:
         for pause in self._fill(layout):
             yield pause or b""
         meta_pages = layout.finish()
-        self.size = layout.size
+        size = layout.size
+        for part in write_trailer(v2):
+            size += len(part)
+            yield b""
+        self.size = size
         pages = [meta_pages]
         writer = DatabaseWriter(pages.append)
         for pause in self._fill(writer):
@@ -109,6 +115,7 @@ class EtcdDatabase:
         if writer.finish() != meta_pages:
             raise AssertionError("the store has changed between the two passes of a snapshot")
         yield b"".join(pages)
+        yield from write_trailer(v2)
 
     def _fill(self, writer: DatabaseWriter) -> Iterator[Pause | None]:
         """Writes all buckets. It yields the pauses of their reads, and None after each slice."""

@@ -42,6 +42,7 @@ from vard_http._statemachine.mvcc import errors
 from vard_http._statemachine.mvcc.errors import UNAVAILABLE, Status, StatusError
 from vard_http._statemachine.mvcc.keys.etcd_rows import hash_kv
 from vard_http._statemachine.mvcc.keys.readers import Pause
+from vard_http._statemachine.v2 import StoreSnapshot
 from vard_http._storage import StorageError
 
 _BLOB_BYTES: Final = 32 << 10
@@ -252,27 +253,32 @@ class MaintenanceService(RpcService):
         on_learner=OnLearner.SERVE,
     )
     async def snapshot(self, stream: ServerStream, request: pb.SnapshotRequest) -> None:
-        """Streams this member's v3 state as an etcd database file, followed by its SHA-256.
+        """Streams this member's state as an etcd database file, followed by its SHA-256.
 
         Nothing is written to disk: pages are generated as fast as the client reads them. Compacted
         rows cannot be deleted meanwhile, so a client that stalls or is very slow gets an error.
         """
+        machine = self._replica.machine
         async with self._snapshot_slots.hold(host_of(stream.call.peer)):
             with pinned(self._backend.store) as store:
                 database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
+                v2 = None if self._backend.protection.protects_only_v2 else machine.image()
+                size = store.size + machine.stored_bytes
                 try:
-                    async with asyncio.timeout(download_timeout_seconds(self._replica, store.size)):
-                        await self._send_database(stream, database)
+                    async with asyncio.timeout(download_timeout_seconds(self._replica, size)):
+                        await self._send_database(stream, database, v2)
                 except TimeoutError:
                     raise _TOO_SLOW.error() from None
 
-    async def _send_database(self, stream: ServerStream, database: EtcdDatabase) -> None:
+    async def _send_database(
+        self, stream: ServerStream, database: EtcdDatabase, v2: StoreSnapshot | None
+    ) -> None:
         """Sends the file in blobs, then its digest. Raises TimeoutError if the client stalls."""
         version = self._claim.storage_version
         digest = hashlib.sha256()
         sent = 0
         buffer = bytearray()
-        async for part in scan(self._replica, database.file()):
+        async for part in scan(self._replica, database.file(v2)):
             digest.update(part)
             buffer += part
             # Only the last blob of the file may be shorter than _BLOB_BYTES.

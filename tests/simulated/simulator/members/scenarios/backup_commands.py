@@ -41,7 +41,7 @@ def _require_refusal(command, *arguments):
 def _restore(world, *source):
     """Returns the content of the directory that the command creates."""
     directory = new_path(world).with_name("restored")
-    run_command("restore", *source, "--data-dir", directory)
+    run_command("restore", "--bump-revision=0", *source, "--data-dir", directory)
     return read_member(directory)
 
 
@@ -178,8 +178,8 @@ async def _selects_states(cluster, locations, rng):
         (file, "--to-revision", 2),
         (file, "--to-time", format_time(moment)),
         (file, "--cluster", "abc"),
-        (file, "--bump-revision", _BUMP),
-        (file, "--mark-compacted"),
+        (file, "--bump-revision", _BUMP, "--mark-compacted=false"),
+        (file, "--bump-revision", 0, "--mark-compacted"),
         (file, "--bump-revision", 1 << 63, "--mark-compacted"),
         (location.address, "--to-revision", 2, "--to-time", format_time(moment)),
         (location.address, "--to-revision", 5),
@@ -210,7 +210,7 @@ def _check_occupied(world, host, file):
     require(host.image == image, "intact_data_is_kept", "a command has changed the directory")
     volume = new_path(world).parent
     write_image(volume, {"lost+found/kept": b"", ".vard-http.1.partial/vard.db": b""})
-    run_command("restore", file, "--data-dir", volume)
+    run_command("restore", "--bump-revision=0", file, "--data-dir", volume)
     names = sorted(map(str, read_image(volume)))
     require(names == ["lost+found/kept", "vard.db"], "restores_are_exact", names)
 

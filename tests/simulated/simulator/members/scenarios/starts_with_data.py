@@ -138,7 +138,7 @@ async def _has_another_members_directory(cluster, disks, rng):
 async def _is_restored_alone(cluster, disks, rng):
     host = cluster.hosts[0]
     alone = ("--name", host.name, "--initial-cluster", f"{host.name}={host.peer_url}")
-    run_command("restore", disks.backup, "--data-dir", host.directory, *alone)
+    run_command("restore", "--bump-revision=0", disks.backup, "--data-dir", host.directory, *alone)
     host.boot()
     await host.exits("was restored as a cluster of one member")
 

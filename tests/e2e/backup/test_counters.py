@@ -1,0 +1,106 @@
+"""A restore keeps both APIs' data and protection, and takes neither counter back."""
+
+import json
+
+import pytest
+
+from tests.harness.clients import v3
+from tests.harness.clients.etcd_tools import etcdctl, restore_snapshot
+from tests.harness.clients.v2 import get, value_of, write
+from tests.harness.servers.cluster import Cluster
+from tests.harness.servers.processes import Server, start_server
+from tests.harness.servers.transfers import AS_ROOT, cluster_created_by, enable_auth, only, run
+from vard_http._backup.etcd import read_snapshot_file
+from vard_http._backup.snapshot_v2 import with_v2_data
+from vard_http._backup.stopped_member import read_member
+
+pytestmark = pytest.mark.ci
+
+BILLION = 10**9
+
+
+def index_of_write(server):
+    with server.connect() as connection:
+        response = connection.request("PUT", "/v2/keys/token?value=1", {})
+    return json.loads(response.body)["node"]["modifiedIndex"]
+
+
+def save_snapshot(server, file, *login):
+    etcdctl("--endpoints", server.endpoint.client_url, *login, "snapshot", "save", file)
+
+
+def test_one_command_on_each_machine_restores_with_higher_counters(tmp_path):
+    backup = tmp_path / "backup"
+    with start_server("vard") as old:
+        write(old, "_hidden", "kept")
+        revision = v3.put(old, "key", "kept")
+        run("backup", "--endpoints", old.endpoint.client_url, backup)
+        lost_index = max(index_of_write(old) for _ in range(20))
+    cluster = Cluster("vard", 2, [])
+    try:
+        for server in cluster.servers:
+            settings = {
+                "name": server.endpoint.name,
+                "data-dir": str(server.directory / "data"),
+                "initial-advertise-peer-urls": server.endpoint.peer_url,
+                "initial-cluster": cluster.initial_cluster,
+            }
+            (tmp_path / "member.yaml").write_text(json.dumps(settings))
+            run("restore", backup, "--config-file", tmp_path / "member.yaml")
+        cluster.start()
+        for server in cluster.servers:
+            assert (value_of(server, "_hidden"), v3.get(server, "key")) == ("kept", "kept")
+            for index in (lost_index - 20, lost_index + 1):
+                resumed = get(server, f"/v2/keys/token?wait=true&waitIndex={index}")
+                assert json.loads(resumed.body)["errorCode"] == 401
+        assert index_of_write(server) > BILLION
+        assert v3.put(server, "key", "new") == revision + BILLION + 1
+    finally:
+        cluster.close()
+
+
+def test_the_counters_rise_above_a_location_in_which_only_v2_is_ahead(tmp_path):
+    with start_server("vard") as server:
+        for _ in range(2):
+            run("backup", "--endpoints", server.endpoint.client_url, tmp_path)
+            index = max(index_of_write(server) for _ in range(30))
+    restore = ("restore", min(tmp_path.iterdir()), "--data-dir", tmp_path / "data")
+    advice = run(*restore, "--bump-revision=10", status=1)
+    assert "has a backup of v2 index" in advice
+    run(*restore, *advice.partition("give ")[2].split()[:2])
+    assert read_member(tmp_path / "data").store.index > index - 30
+
+
+@pytest.mark.etcd
+def test_a_snapshot_has_v2s_keys_and_users_but_etcd_does_not_pass_them_on(tmp_path):
+    file = tmp_path / "saved.db"
+    with start_server("vard") as server:
+        write(server, "_hidden/key", "x" * 100_000)
+        v3.put(server, "key", "v3")
+        enable_auth(server)
+        save_snapshot(server, file, "--user=root:secret")
+    with cluster_created_by(1, "restore", file) as new, only(new).connect() as connection:
+        assert connection.request("GET", "/v2/auth/users", {}).status == 401
+        assert b"x" * 100_000 in connection.request("GET", "/v2/keys/_hidden/key", AS_ROOT).body
+    with Server("etcd") as etcd:
+        restore_snapshot(file, etcd.directory / "data")
+        etcd.start()
+        assert v3.get(etcd, "key") == "v3"
+        save_snapshot(etcd, tmp_path / "later.db")
+        etcd.terminate()
+        for later in (tmp_path / "later.db", etcd.directory / "data/member/snap/db"):
+            content = read_snapshot_file(later, tmp_path, skip_hash_check=True)
+            assert with_v2_data(content, later).store.index == 0
+
+
+@pytest.mark.etcd
+def test_an_open_v3_api_does_not_give_away_protected_v2_data(tmp_path):
+    file = tmp_path / "saved.db"
+    with start_server("vard", ["--unauthenticated-api=v3"]) as server:
+        write(server, "key", "confidential")
+        enable_auth(server)
+        save_snapshot(server, file)
+    assert b"confidential" not in file.read_bytes()
+    restore = ("restore", file, "--data-dir", tmp_path / "data")
+    assert "give --discard-v2" in run(*restore, status=1)
+    run(*restore, "--discard-v2")
