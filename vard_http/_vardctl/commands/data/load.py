@@ -68,6 +68,11 @@ _CONFLICT_ADVICE: Final = {
     help="[default: detected from the first character of the file]",
 )
 @click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
+@click.option(
+    "--assume-complete",
+    is_flag=True,
+    help="Accept a YAML dump of 0.12 or earlier, which does not show whether it was cut short.",
+)
 @api_flags
 @pass_session
 def load(
@@ -77,6 +82,7 @@ def load(
     mode: Mode,
     file_format: FileFormat | None,
     dry_run: bool,
+    assume_complete: bool,
 ) -> None:
     """Load a FILE written by `vardctl dump` into the cluster.
 
@@ -89,8 +95,11 @@ def load(
     try:
         text = file.read()
         dumped = parse_file(text, file_format)
-        if may_be_cut(text, dumped):
-            echo_error("This YAML dump is from 0.12 or earlier, so it is not known to be complete")
+        if may_be_cut(text, dumped) and not assume_complete:
+            raise DocumentError(
+                "a YAML dump of 0.12 or earlier does not show whether it was cut short; check that"
+                " it ends with the last key, and give --assume-complete"
+            )
         # A v3 dump selects v3 by itself, unless the user has chosen an API.
         uses_v3 = (not session.options.api and dumped.api == V3_API) or session.select(False, True)
         transfer = V3Transfer(session) if uses_v3 else V2Transfer(session)
