@@ -79,7 +79,7 @@ class V3Copier:
     def _run_pass(self) -> _Comparison:
         self._leases.begin_pass()
         comparison = _Comparison(self._source.revision())
-        for wanted, existing in _join(self._source.all_keys(), self._target.all_keys()):
+        for wanted, existing in join_by_key(self._source.all_keys(), self._target.all_keys()):
             if wanted is not None:
                 comparison.total += 1
                 self._copy_key(wanted, existing, comparison)
@@ -139,7 +139,7 @@ class V3Copier:
         return report
 
 
-def _join(
+def join_by_key(
     left: Iterator[KeyValue], right: Iterator[KeyValue]
 ) -> Iterator[tuple[KeyValue | None, KeyValue | None]]:
     """Pairs the entries of two sorted sequences by key. A side that lacks a key has None."""

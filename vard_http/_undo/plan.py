@@ -114,7 +114,7 @@ class SkipReason(StrEnum):
 
 
 class UndoPlan(NamedTuple):
-    writes: list[Write]
+    writes: Sequence[Write]
     """Deletions come first, because a new v2 key may be in the place of an old directory."""
     skipped: dict[bytes, SkipReason]
     unknown_prefixes: tuple[bytes, ...]

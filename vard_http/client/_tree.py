@@ -115,7 +115,7 @@ def move_subtree(tree: Tree, top: bytes, to: bytes) -> Tree:
     return {path: entry for path, entry in paths if path}
 
 
-def hidden_roots(tree: Tree) -> list[bytes]:
+def hidden_roots(tree: Iterable[bytes]) -> list[bytes]:
     """Returns the nodes whose name begins with "_", which a listing of their parent would omit."""
     paths = {each for path in tree for each in (path, *parents(path))}
     return sorted(path for path in paths if posixpath.basename(path).startswith(b"_"))

@@ -36,9 +36,41 @@ from vard_http._backup.recovery.rebuild import Rebuild
 from vard_http._backup.recovery.spool import Spool
 from vard_http._backup.recovery.target import Target, describe_state
 from vard_http._backup.snapshot_v2 import with_v2_data
-from vard_http._backup.status import progress_bar
+from vard_http._backup.status import print_status, progress_bar
 from vard_http._backup.target_directory import scratch_directory
 from vard_http._util import clocks
+
+
+def read_state(
+    source: Source,
+    file: StoredFile | None,
+    target: Target,
+    cluster: str,
+    data_dir: Path,
+    *,
+    skip_hash_check: bool = False,
+) -> Content:
+    """Returns the state at `target` in `file`, or without one in the source's location.
+
+    Raises TransferError and OSError.
+    """
+    if file is None:
+        print_status(f"looking for {target} in {source.location.path()}")
+        return read_location(source, target, cluster, data_dir)
+    path = source.location.path(file.name)
+    if target.time_ns is not None or cluster:
+        raise TransferError(
+            f"--to-time and --cluster need a backup location, but {path} is a single file"
+        )
+    content = read_file(source, file, data_dir, skip_hash_check=skip_hash_check)
+    if target.revision not in (None, content.revision):
+        raise TransferError(
+            f"{path} holds only revision {content.revision}; other revisions need the location of a"
+            " continuous backup"
+        )
+    if content.time_ns:
+        print_status(f"restoring {describe_state(content.revision, content.time_ns)}, in {path}")
+    return content
 
 
 def read_file(
@@ -93,7 +125,7 @@ def read_location(source: Source, target: Target, cluster: str, data_dir: Path) 
             if each.incarnation == timeline.incarnation and each.timeline not in others
         ]
     _require_past(catalog, target)
-    content = _read_state(source, catalog._replace(singles=singles), timeline, target, data_dir)
+    content = _read_chosen(source, catalog._replace(singles=singles), timeline, target, data_dir)
     notes = [f"skipped: {each.error}" for each in catalog.unreadable]
     if timeline is not None and timeline is not lineage[-1]:
         parent = lineage[lineage.index(timeline) + 1].label
@@ -126,7 +158,7 @@ def _require_past(catalog: Catalog, target: Target) -> None:
         raise TransferError(f"--to-time is in the future, at {moment}; check its zone")
 
 
-def _read_state(
+def _read_chosen(
     source: Source, catalog: Catalog, timeline: Timeline | None, target: Target, data_dir: Path
 ) -> Content:
     """Returns the state at `target`, from the timeline or from a single backup.
@@ -200,7 +232,14 @@ def _read_timeline(source: Source, timeline: Timeline, target: Target, data_dir:
     notes = [*(f"skipped: {reason}" for reason in rebuild.damage.values()), note]
     seed = f"{timeline.id:x}-{replay.term}-{replay.index}-{replay.revision}"
     return Content(
-        replay.machine, timeline.cluster_id, replay.index, replay.term, seed, chunks, notes
+        replay.machine,
+        timeline.cluster_id,
+        replay.index,
+        replay.term,
+        seed,
+        chunks,
+        notes,
+        rebuild.reached_ns,
     )
 
 

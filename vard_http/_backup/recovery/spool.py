@@ -4,7 +4,6 @@ import os
 import tempfile
 import weakref
 from collections.abc import Iterable, Iterator
-from itertools import pairwise
 from pathlib import Path
 
 from vard_http._backup.target_directory import scratch_parent
@@ -33,6 +32,9 @@ class Spool:
     def __len__(self) -> int:
         return len(self._offsets) - 1
 
+    def __getitem__(self, position: int) -> bytes:
+        start = self._offsets[position]
+        return os.pread(self._file.fileno(), self._offsets[position + 1] - start, start)
+
     def __iter__(self) -> Iterator[bytes]:
-        for start, end in pairwise(self._offsets):
-            yield os.pread(self._file.fileno(), end - start, start)
+        return map(self.__getitem__, range(len(self)))

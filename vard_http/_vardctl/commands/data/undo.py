@@ -5,15 +5,17 @@ import time
 from collections.abc import Iterator
 from contextlib import nullcontext
 from datetime import UTC, datetime
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
+from vard_http._backup.locations.times import format_time
 from vard_http._command_line.json_output import write_json
-from vard_http._undo.plan import CurrentKey, SkipReason, UndoPlan, Write, plan_undo
+from vard_http._undo.plan import CurrentKey, Past, SkipReason, UndoPlan, Write, plan_undo
 from vard_http._util.formatting import pluralize, printable_path
-from vard_http._util.shell import shell_word
+from vard_http._util.shell import shell_line, shell_word
 from vard_http._vardctl.apis.backends import pass_keyspace
+from vard_http._vardctl.apis.backups import Backup, backup_options
 from vard_http._vardctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState, Moment, Scope
 from vard_http._vardctl.apis.v3 import undo as v3_undo
 from vard_http._vardctl.apis.v3.leases import format_lease
@@ -33,6 +35,7 @@ from vard_http._vardctl.commands.data.diff import (
 )
 from vard_http._vardctl.completion import complete_key
 from vard_http._vardctl.options import (
+    optional_value_option,
     prefix_option,
     scope_of,
     show_secrets_option,
@@ -61,13 +64,32 @@ _MAX_DIFFS: Final = 100
 _FLAGS: Final = {Scope.KEY: "", Scope.SUBTREE: "-r ", Scope.PREFIX: "--prefix "}
 
 
+class _Undo(NamedTuple):
+    """Holds a plan, and what the command needs to know about the source of its values."""
+
+    plan: UndoPlan
+    when: str
+    """Names the past state in messages."""
+    moment: Moment
+    """The key history has to keep the values since then."""
+    arguments: str
+    """These select the same keys and the same state again."""
+    read_at: float
+    past: Past
+    """Says what the source lacks. Its keys are not used."""
+
+
 @click.command("undo")
-@click.argument("key_at_time", metavar="KEY@WHEN", shell_complete=complete_key)
+@click.argument("key_at_time", metavar="KEY@WHEN", required=False, shell_complete=complete_key)
 @subtree_option
 @prefix_option
 @yes_option
 @click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
 @history_from_option
+@backup_options("--from", "Take the old values from this backup file or location.")
+@optional_value_option(
+    "--at", metavar="WHEN", help="With --from: a time, an age or a v3 revision. [default: newest]"
+)
 @click.option(
     "--ignore-leases",
     is_flag=True,
@@ -79,7 +101,9 @@ _FLAGS: Final = {Scope.KEY: "", Scope.SUBTREE: "-r ", Scope.PREFIX: "--prefix "}
 def undo(
     session: Session,
     keyspace: Keyspace,
-    key_at_time: str,
+    key_at_time: str | None,
+    backup: Backup | None,
+    at: str | None,
     yes: bool,
     dry_run: bool,
     history_from: str | None,
@@ -94,6 +118,9 @@ def undo(
     written only if it has not changed since it was shown. Keys whose lease or TTL has ended are
     skipped, and so are new keys that have one. Without KEY, @WHEN means all keys.
 
+    With --from, the argument is only KEY, and the default is all keys. The old values come from a
+    backup, which is rebuilt in $TMPDIR. Keys that it lacks are deleted. Users do not change.
+
     In v3, nothing is written unless all keys fit into the quota, the memory and the disk. A value
     that is too large for a request is named and left out. An interrupted run can be repeated.
 
@@ -101,12 +128,58 @@ def undo(
     time can stand for several states in which the keys differ, nothing is written, and the status
     is 4 too.
     """
-    key, when = split_key_at_time(key_at_time)
     scope = scope_of(recursive=recursive, prefix=prefix)
+    if backup is None and at is None:
+        key, when = split_key_at_time(key_at_time or "")
+        planned = _plan_from_history(
+            session, keyspace, key, scope, when, history_from, ignore_leases=ignore_leases
+        )
+    elif backup is not None and history_from is None:
+        key = key_at_time or ""
+        if key_at_time == "":
+            raise command_error(ExitCode.BAD_ARGUMENTS, "KEY is empty; for all keys, leave it out")
+        planned = _plan_from_backup(session, backup, key, scope, at, ignore_leases=ignore_leases)
+    else:
+        reason = "--at needs --from, and --from is not allowed with --history-from"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+    plan, when, moment, arguments, read_at, past = planned
+
+    _print_plan(plan, when, show_secrets, shortens=sys.stdout.isatty() and not dry_run)
+    if session.options.json:
+        write_json({"revision": past.revision, "plan": list(_plan_records(plan))})
+    report_expired(past)
+    if past.is_complete and not (plan.writes or plan.skipped or plan.directories):
+        echo_error(
+            f"Nothing to undo in {keyspace.name}: no key here differs from what it was at {when}"
+        )
+    _warn_of_deletions(plan, key, scope, when, past.latest_revision)
+    if (plan.writes or plan.directories) and not dry_run:
+        if session.options.api == V3:
+            v3_undo.require_space(session, raw(key), moment, plan.writes, arguments)
+            results = v3_undo.write_all(session.v3, plan.writes)
+        else:
+            results = ((write, _try_write(keyspace, write, read_at)) for write in plan.writes)
+        if not yes:
+            _confirm(plan)
+        _apply(plan, results, arguments)
+        _create_directories(session, plan)
+    if not past.is_complete or SkipReason.DIRECTORY in plan.skipped.values():
+        raise command_error(ExitCode.SERVER_ERROR, "not all keys can be restored")
+
+
+def _plan_from_history(
+    session: Session,
+    keyspace: Keyspace,
+    key: str,
+    scope: Scope,
+    when: str,
+    history_from: str | None,
+    *,
+    ignore_leases: bool,
+) -> _Undo:
     moment = parse_when(when)
-    is_v3 = session.options.api == V3
     with history_session(session, history_from) as history:
-        if is_v3:
+        if session.options.api == V3:
             await_standby(session, history, raw(key))
         past = read_past(type(keyspace)(history), key, moment, scope)
     if not (past.keys or past.directories) and keyspace.history_hint(key, moment):
@@ -119,29 +192,32 @@ def undo(
     leases = {old.lease for old in past.keys.values() if old.lease}
     live_leases = {lease for lease in leases if session.v3.time_to_live(lease)}
     plan = plan_undo(past, present, live_leases, ignore_leases=ignore_leases)
+    arguments = _arguments(key, scope, _fixed(moment))
+    return _Undo(plan, when, moment, arguments, read_at, past._replace(revision=moment.revision))
 
-    _print_plan(plan, when, show_secrets, shortens=sys.stdout.isatty() and not dry_run)
-    if session.options.json:
-        write_json({"revision": moment.revision, "plan": list(_plan_records(plan))})
-    report_expired(past)
-    if past.is_complete and not (plan.writes or plan.skipped or plan.directories):
-        echo_error(
-            f"Nothing to undo in {keyspace.name}: no key here differs from what it was at {when}"
-        )
-    _warn_of_deletions(plan, key, scope, when, past.latest_revision)
-    if (plan.writes or plan.directories) and not dry_run:
-        argument = _arguments(key, scope, _fixed(moment))
-        if is_v3:
-            v3_undo.require_space(session, raw(key), moment, plan.writes, argument)
-            results = v3_undo.write_all(session.v3, plan.writes)
-        else:
-            results = ((write, _try_write(keyspace, write, read_at)) for write in plan.writes)
-        if not yes:
-            _confirm(plan)
-        _apply(plan, results, argument)
-        _create_directories(session, plan)
-    if not past.is_complete or SkipReason.DIRECTORY in plan.skipped.values():
-        raise command_error(ExitCode.SERVER_ERROR, "not all keys can be restored")
+
+def _plan_from_backup(
+    session: Session, backup: Backup, key: str, scope: Scope, at: str | None, *, ignore_leases: bool
+) -> _Undo:
+    from vard_http._vardctl.commands.data import undo_from_backup  # imports most of the server
+
+    is_v3 = session.select(False, True)
+    moment = None if at is None else parse_when(at)
+    if moment and moment.revision is not None and not is_v3:
+        reason = "a backup is not searched by v2's index: give --at a time"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+    make_plan = undo_from_backup.plan_v3 if is_v3 else undo_from_backup.plan_v2
+    with backup.open(moment) as opened:
+        plan, latest = make_plan(session, opened, key, scope, ignore_leases=ignore_leases)
+    revision = opened.revision if is_v3 else None
+    when = str(revision or (format_time(opened.time_ns) if opened.time_ns else "the backup"))
+    # A location grows, and its newest state may have this command's own writes by the next run.
+    words = ["--from", backup.address, *(["--at", when] if opened.is_from_location else [])]
+    words += [f"--identity={identity}" for identity in backup.identities]
+    words += [f"--cluster={backup.cluster}"] if backup.cluster else []
+    arguments = _FLAGS[scope] + shell_line([*words, key] if key else words)
+    past = Past({}, plan.unknown_prefixes, latest or None, revision=revision)
+    return _Undo(plan, when, Moment(latest), arguments, time.monotonic(), past)
 
 
 def _fixed(moment: Moment) -> str:
@@ -161,8 +237,10 @@ def _current_key(state: KeyState) -> CurrentKey:
 
 
 def _print_plan(plan: UndoPlan, when: str, show_secrets: bool, *, shortens: bool) -> None:
-    shown = sorted(plan.writes)[: _MAX_DIFFS if shortens else None]
-    for write in shown:
+    keys = sorted((write.key, position) for position, write in enumerate(plan.writes))
+    shown = keys[: _MAX_DIFFS if shortens else None]
+    for _, position in shown:
+        write = plan.writes[position]
         current = write.current
         values = (current.value, write.value)
         decode = decodes_by_default(*values, show_secrets=show_secrets)

@@ -8,6 +8,7 @@ from vard_http._kubernetes.display import to_yaml
 from vard_http._kubernetes.export import manifest, top_level
 from vard_http._kubernetes.objects import CLAIMS, NAMESPACES, SECRETS, Object
 from vard_http._util.escapes import one_line
+from vard_http._vardctl.apis.backups import Backup
 from vard_http._vardctl.commands.data.diff import parse_when, report_unknown
 from vard_http._vardctl.commands.kubernetes.options import (
     find_object,
@@ -18,7 +19,7 @@ from vard_http._vardctl.commands.kubernetes.options import (
     pass_history,
     printable,
 )
-from vard_http._vardctl.commands.kubernetes.past import Backup, History
+from vard_http._vardctl.commands.kubernetes.past import History, state_in
 from vard_http._vardctl.commands.kubernetes.scan import Selection
 from vard_http._vardctl.options import show_secrets_option
 from vard_http._vardctl.output.console import ExitCode, command_error, echo, echo_error
@@ -54,7 +55,7 @@ def export(
         namespace, name = name, ""
     selection = Selection(namespace, name)
     if backup:
-        state = backup.state(history.prefix, selection, parse_when(at))
+        state = state_in(backup, history.prefix, selection, parse_when(at))
     else:
         state = history.state(selection, parse_when(at))
     if name:

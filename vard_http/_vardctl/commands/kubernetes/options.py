@@ -1,8 +1,7 @@
 """The options and arguments that the Kubernetes commands share."""
 
 import functools
-from collections.abc import Callable, Iterable, Sequence
-from pathlib import Path
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import click
@@ -11,12 +10,13 @@ from vard_http._kubernetes.objects import CLUSTER_IDENTITY, Object
 from vard_http._protobuf.kubernetes import DEFAULT_PREFIX
 from vard_http._util.formatting import printable_path
 from vard_http._vardctl.api import v3_only
+from vard_http._vardctl.apis.backups import backup_options
 from vard_http._vardctl.apis.v3.standby_history import (
     await_standby,
     history_from_option,
     history_session,
 )
-from vard_http._vardctl.commands.kubernetes.past import Backup, History
+from vard_http._vardctl.commands.kubernetes.past import History
 from vard_http._vardctl.output.console import ExitCode, command_error
 from vard_http._vardctl.session import Session
 from vard_http.client.requests import raw
@@ -26,33 +26,9 @@ namespace_option = click.option(
 )
 
 
-def pass_backup(function: Callable[..., None]) -> Callable[..., None]:
-    """Declares --backup with its options, and passes a Backup or None as `backup`."""
-
-    @click.option(
-        "--backup",
-        "location",
-        metavar="LOCATION",
-        help="Read the objects from this continuous backup, which also has the Secrets.",
-    )
-    @click.option(
-        "--identity",
-        "identities",
-        metavar="FILE",
-        multiple=True,
-        type=click.Path(exists=True, dir_okay=False, path_type=Path),
-        help="A private key that decrypts the backup.",
-    )
-    @click.option("--cluster", metavar="ID", default="", help="Choose among several in LOCATION.")
-    @functools.wraps(function)
-    def call(
-        location: str | None, identities: Sequence[Path], cluster: str, **options: Any
-    ) -> None:
-        if not location and (location is not None or identities or cluster):
-            raise command_error(ExitCode.BAD_ARGUMENTS, "--backup is empty or missing")
-        function(backup=Backup(location, identities, cluster) if location else None, **options)
-
-    return call
+pass_backup = backup_options(
+    "--backup", "Read the objects from this continuous backup, which also has the Secrets."
+)
 
 
 def pass_history(function: Callable[..., None]) -> Callable[..., None]:

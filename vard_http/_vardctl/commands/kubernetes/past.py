@@ -1,19 +1,17 @@
 """Reads Kubernetes objects as they were, from the key history or from a continuous backup."""
 
-import re
 from collections.abc import Sequence
-from pathlib import Path
 from typing import NamedTuple
 
-from vard_http._backup.errors import TransferError
 from vard_http._kubernetes.objects import CLUSTER_IDENTITY, Object, by_key
 from vard_http._undo.moments import States
-from vard_http._util.units import NANOSECONDS_PER_SECOND
+from vard_http._vardctl.apis.backups import Backup
 from vard_http._vardctl.apis.keyspace import Moment
 from vard_http._vardctl.apis.times import locate_time, several_states
+from vard_http._vardctl.apis.v3.ranges import KeyRange
 from vard_http._vardctl.commands.data.diff import reject_future
 from vard_http._vardctl.commands.kubernetes.scan import Scan, Selection
-from vard_http._vardctl.output.console import ExitCode, command_error, echo_error
+from vard_http._vardctl.output.console import ExitCode, command_error
 from vard_http.client import v3
 from vard_http.client._tree import text_of
 
@@ -62,35 +60,15 @@ class History:
         return State(objects, scan.revision, scan.unknown)
 
 
-class Backup(NamedTuple):
-    location: str
-    identities: Sequence[Path]
-    cluster: str
-
-    def state(self, prefix: bytes, selection: Selection, moment: Moment) -> State:
-        """Returns the selected objects as the backup has them at `moment`. Raises CommandError."""
-        from vard_http._backup.recovery.keys import (
-            read_keys,  # This imports most of the server.
+def state_in(backup: Backup, prefix: bytes, selection: Selection, moment: Moment) -> State:
+    """Returns the selected objects as the backup has them at `moment`. Raises CommandError."""
+    with backup.open(moment) as opened:
+        stored = (
+            Object(text_of(kv.key.removeprefix(prefix)), kv.value, kv.revision, kv.created)
+            for kv in opened.v3_keys(*KeyRange.of_prefix(prefix))
         )
-        from vard_http._backup.recovery.target import Target
-
-        def is_wanted(key: bytes) -> bool:
-            candidate = Object(text_of(key.removeprefix(prefix)), b"")
-            return key.startswith(prefix) and (
-                candidate.key == CLUSTER_IDENTITY or selection.includes(candidate)
-            )
-
-        time_ns = int(moment.at * NANOSECONDS_PER_SECOND) if moment.revision is None else None
-        target = Target(moment.revision, time_ns)
-        try:
-            revision, keys = read_keys(*self, target, is_wanted, echo_error)
-        except (TransferError, OSError) as error:
-            # The advice is worded for `vard-http restore`. --at takes the values of both its flags.
-            reason = re.sub(r"--to-(revision|time)\b", "--at", str(error))
-            raise command_error(ExitCode.SERVER_ERROR, f"--backup: {reason}") from error
         objects = by_key(
-            Object(text_of(key.removeprefix(prefix)), kv.value, kv.modified, kv.created)
-            for key, kv in keys.items()
+            each for each in stored if each.key == CLUSTER_IDENTITY or selection.includes(each)
         )
-        selected = by_key(filter(selection.includes, objects.values()))
-        return State(selected, revision, identity=objects.get(CLUSTER_IDENTITY))
+    selected = by_key(filter(selection.includes, objects.values()))
+    return State(selected, opened.revision, identity=objects.get(CLUSTER_IDENTITY))

@@ -30,6 +30,7 @@ from vard_http._kubernetes.undelete import (
 from vard_http._util.escapes import one_line
 from vard_http._util.formatting import pluralize, summarize_paths
 from vard_http._util.shell import shell_line, shell_word
+from vard_http._vardctl.apis.backups import Backup
 from vard_http._vardctl.apis.keyspace import Moment
 from vard_http._vardctl.commands.data.diff import parse_when
 from vard_http._vardctl.commands.kubernetes.deletions import before_deletion, before_uninstall
@@ -42,7 +43,7 @@ from vard_http._vardctl.commands.kubernetes.options import (
     pass_history,
     printable,
 )
-from vard_http._vardctl.commands.kubernetes.past import Backup, History, State
+from vard_http._vardctl.commands.kubernetes.past import History, State, state_in
 from vard_http._vardctl.commands.kubernetes.present import (
     StoredPresent,
     wait_for_controllers,
@@ -213,7 +214,7 @@ def _read_state(
 ) -> State:
     if backup is None:
         return history.state(selection, moment)
-    state = backup.state(history.prefix, selection, moment)
+    state = state_in(backup, history.prefix, selection, moment)
     _require_same_cluster(state, StoredPresent(session.v3, history.prefix))
     _require_same_past(state, history, selection)
     return state

@@ -19,7 +19,7 @@ from vard_http._backup.errors import TransferError
 from vard_http._backup.locations.encryption import MAGIC, Recipients
 from vard_http._backup.locations.saving import save_backup, save_etcd_snapshot
 from vard_http._backup.locations.times import format_time
-from vard_http._backup.recovery.keys import read_keys
+from vard_http._backup.recovery.opened import open_backup
 from vard_http._backup.recovery.target import Target
 from vard_http._backup.stopped_member import read_member
 from vard_http._protobuf import administration as admin
@@ -77,7 +77,6 @@ async def _saves_files(cluster, locations, rng):
     host.stop()
     image = host.image
     identity = ("--identity", world.bucket.identity_file)
-    v3_data = {number for number in recording.data if number % 2 == 0}
     for location in locations.most_kinds():
         keys = [age.RECIPIENT] * location.is_encrypted
         options = [f"--recipient={key}" for key in keys]
@@ -85,16 +84,16 @@ async def _saves_files(cluster, locations, rng):
         location.require(recording.data)
         if location.is_bucket:
             _check_object_names(location, host, options)
-        for save, content, name, data in (
-            (save_backup, archive, "online.backup", recording.data),
-            (save_etcd_snapshot, snapshot, "etcd.db", v3_data),
+        for save, content, name in (
+            (save_backup, archive, "online.backup"),
+            (save_etcd_snapshot, snapshot, "etcd.db"),
         ):
             address = f"{location.address}/{name}"
             _check_incomplete(location, save, address, Recipients(keys), content, rng)
             save(address, Recipients(keys), _in_parts(content, rng))
-            _check_file(world, location, address, data, rng)
+            _check_file(world, location, address, recording.data, rng)
             if rng.random() < 0.5:
-                _require_data(_restore(world, address, *identity), data)
+                _require_data(_restore(world, address, *identity), recording.data)
         encrypted = {path.read_bytes().startswith(MAGIC) for path in location.paths}
         require(encrypted == {location.is_encrypted}, "backups_are_encrypted", location.paths)
         await asyncio.sleep(0)  # The simulator takes a long step for an endless loop.
@@ -169,9 +168,10 @@ async def _selects_states(cluster, locations, rng):
         ("--to-time", f"{age_ms}ms"),
     ):
         _require_data(_restore(world, location.address, *options), second.data)
-    revision, keys = read_keys(location.address, (), "", Target(3), lambda key: True, id)
+    with open_backup(location.address, (), "", Target(3), id) as opened:
+        keys = {kv.key for kv in opened.v3_keys(b"\0", b"\0")}
     expected = {b"ledger/%d" % number for number in third.data if number % 2 == 0}
-    require((revision, keys.keys()) == (3, expected), "restores_are_exact", keys)
+    require((opened.revision, keys) == (3, expected), "restores_are_exact", keys)
     segment = f"{location.address}/{location.paths[-1].name}"
     target = new_path(world)
     for slip in (
