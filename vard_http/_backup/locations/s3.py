@@ -18,6 +18,7 @@ from botocore import exceptions
 from vard_http._backup.locations.location import Archived, StoredFile
 from vard_http._backup.locations.streams import as_file, blocks
 from vard_http._util.invisible import INVISIBLE, describe_invisible
+from vard_http._util.randomness import secure_rng
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 PART_BYTES: Final = 8 << 20
@@ -229,6 +230,8 @@ class ObjectUpload:
         self._name = name
         self._buffer = bytearray()
         self._upload_id = ""
+        self._metadata = {"upload": secure_rng.randbytes(16).hex()}
+        """Tells this upload's object from an earlier one with the same name."""
         self._parts: list[dict[str, object]] = []
 
     def write(self, data: bytes) -> None:
@@ -241,8 +244,19 @@ class ObjectUpload:
             self._bucket.call("put_object", self._name, **self._take(len(self._buffer)))
             return
         self._send_part(len(self._buffer))
-        self._call("complete_multipart_upload", MultipartUpload={"Parts": self._parts})
+        try:
+            self._call("complete_multipart_upload", MultipartUpload={"Parts": self._parts})
+        except OSError:
+            # If only the response was lost, the repeated request has found no such upload.
+            if not self._is_published():
+                raise
         self._upload_id = ""
+
+    def _is_published(self) -> bool:
+        with contextlib.suppress(OSError):
+            found = self._bucket.call("head_object", self._name).get("Metadata", {})
+            return self._metadata["upload"] in found.values()
+        return False
 
     def close(self) -> None:
         self._buffer.clear()
@@ -252,7 +266,10 @@ class ObjectUpload:
 
     def _send_part(self, size: int) -> None:
         if not self._upload_id:
-            self._upload_id = self._bucket.call("create_multipart_upload", self._name)["UploadId"]
+            created = self._bucket.call(
+                "create_multipart_upload", self._name, Metadata=self._metadata
+            )
+            self._upload_id = created["UploadId"]
         number = len(self._parts) + 1
         response = self._call("upload_part", PartNumber=number, **self._take(size))
         self._parts.append({"PartNumber": number, "ETag": response["ETag"]})

@@ -61,6 +61,8 @@ class _Client:
         self._directory = directory
         self._rng = rng
         self._uploads = {}
+        self._metadata = {}
+        """Has the metadata of each upload by its ID, and of each completed one by its key."""
         self._numbers = count(1)
 
     def get_paginator(self, operation):
@@ -91,7 +93,8 @@ class _Client:
         }
 
     def head_object(self, **request):
-        return {"ResponseMetadata": {"HTTPHeaders": {"server": "MinIO"}}}
+        metadata = self._metadata.get(request["Key"], {})
+        return {"ResponseMetadata": {"HTTPHeaders": {"server": "MinIO"}}, "Metadata": metadata}
 
     def get_object(self, **request):
         path = self._directory / request["Key"]
@@ -122,6 +125,7 @@ class _Client:
     def create_multipart_upload(self, **request):
         upload = str(next(self._numbers))
         self._uploads[upload] = (request["Key"], {})
+        self._metadata[upload] = request["Metadata"]
         return {"UploadId": upload}
 
     def _parts_of(self, request):
@@ -141,6 +145,9 @@ class _Client:
             raise _error("InvalidPart")
         self._store(request["Key"], b"".join(parts[number] for number in numbers))
         del self._uploads[request["UploadId"]]
+        self._metadata[request["Key"]] = self._metadata.pop(request["UploadId"])
+        if self._rng.random() < 0.5:  # The response is lost, and botocore repeats the request.
+            raise _error("NoSuchUpload")
 
     def abort_multipart_upload(self, **request):
         self._uploads.pop(request["UploadId"], None)
