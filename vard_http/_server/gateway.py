@@ -75,7 +75,7 @@ async def run_gateway(config: Config, upstream_config: UpstreamConfig) -> signal
             password=upstream_config.password,
             tls=tls,
         )
-        remote = RemoteUpstream(await stack.enter_async_context(client), client.api.forget_token)
+        remote = RemoteUpstream.of(await stack.enter_async_context(client))
         upstream = UpstreamWatcher(remote, upstream_config.prefix)
         notify("STATUS=waiting for the upstream etcd")
         await unless_stopped(serve(stack, upstream, config, listening))

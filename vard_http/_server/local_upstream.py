@@ -32,6 +32,9 @@ class LocalUpstream:
     def __init__(self, get_api: Callable[[], V3Api]) -> None:
         self._get_api = get_api
 
+    def count_connections(self) -> int:
+        return 0
+
     async def call(self, call: Call[T]) -> T:
         request = call.request
         path = request.target.removeprefix("/v3/")

@@ -102,8 +102,6 @@ def test_a_restored_upstream_is_noticed_at_any_revision(
             v3.put(upstream, "elsewhere", "")
         gateway.resume()
 
-        if is_silent:
-            watch.wait_end()
         wait_until_current(gateway)
         keys = {key: value for key, (value, _) in list_keys(gateway).items()}
         assert ("kept" in keys, keys.get("key")) == (True, "new" if later_writes else None)

@@ -44,6 +44,9 @@ class Upstream(Protocol):
     All methods raise ClientError. Those that every write needs are not tied to JSON.
     """
 
+    def count_connections(self) -> int:
+        """Returns how many connections have been opened. A new one may lead to another store."""
+
     async def call(self, call: Call[T]) -> T:
         """Executes a call of the JSON API and returns its result."""
 

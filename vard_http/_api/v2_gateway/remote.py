@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol, Self, TypeVar
 
 import msgspec
 
@@ -14,6 +14,7 @@ from vard_http._protobuf.jsonpb import to_json
 from vard_http._protobuf.messages import ResponseHeader, TxnRequest, TxnResponse
 from vard_http.client import ClusterUnavailable
 from vard_http.client.requests import Call, Request, json_request
+from vard_http.client.v3 import AsyncClient
 from vard_http.client.v3 import messages as v3
 
 T = TypeVar("T")
@@ -37,9 +38,19 @@ class V3Client(Protocol):
 class RemoteUpstream:
     """Implements `Upstream` on a client. `forget_token` makes that client log in again."""
 
-    def __init__(self, client: V3Client, forget_token: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self,
+        client: V3Client,
+        forget_token: Callable[[], None] = lambda: None,
+        count_connections: Callable[[], int] = lambda: 0,
+    ) -> None:
         self._client = client
         self._forget_token = forget_token
+        self.count_connections = count_connections
+
+    @classmethod
+    def of(cls, client: AsyncClient) -> Self:
+        return cls(client, client.api.forget_token, lambda: client._connections.opened)
 
     async def call(self, call: Call[T]) -> T:
         try:

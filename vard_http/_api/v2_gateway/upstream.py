@@ -8,7 +8,8 @@ transactions, and waits until the mirror has applied them.
 An upstream that is restored from a backup reuses revisions under the same cluster ID. So before
 each new watch, the mirror is compared with the upstream at the mirror's revision, and until then
 nothing that must be current relies on it. A lost machine closes no watch, so the comparison is also
-repeated while a watch is silent. markers.py makes it fast for a large mirror.
+repeated while a watch is silent, and before a linearizable read that has used a new connection.
+markers.py makes it fast for a large mirror.
 """
 
 import asyncio
@@ -111,6 +112,7 @@ class UpstreamWatcher:
         self._watch: asyncio.Task[None] | None = None
         self._is_following = False
         """True while a watch is open, and the mirror is known to be of the upstream's history."""
+        self._compared_responder = (0, 0, 0)
         self._marked = MarkedChanges()
         self._last_received = 0.0
         self._extra_silence_seconds = 0.0
@@ -179,7 +181,34 @@ class UpstreamWatcher:
         async with self._revision_lock:
             self._next_catch_up = None
             newest = await self.current_revision()
+            if self._is_following and self._responder() != self._compared_responder:
+                # After a compaction the mirror is behind, so it has to wait for its watch anyway.
+                with contextlib.suppress(WatchCompacted):
+                    await self._end_watch_if_replaced()
+                # A comparison may use up a connection, whose successor must not cause the next.
+                newest = await self.current_revision()
+                self._compared_responder = self._responder()
         await self.wait_for_revision(newest)
+
+    def _responder(self) -> tuple[int, int, int]:
+        """Returns what changes if another store than the watch's may have answered the last call.
+
+        That store may be at the mirror's revision, while the watch of a lost machine stays open.
+        """
+        return self._client.count_connections(), self.header.cluster_id, self.header.raft_term
+
+    async def _end_watch_if_replaced(self) -> None:
+        """Ends a silent watch unless the upstream has the mirror's history. Raises ClientError."""
+        watch = self._watch
+        before = (self._last_received, self.mirror.index)
+        is_same = await self._has_same_history()
+        if (
+            not is_same
+            and before == (self._last_received, self.mirror.index)
+            and watch
+            and watch.cancel()
+        ):
+            self._is_following = False
 
     async def current_revision(self) -> int:
         """Returns the upstream's revision. Ends a watch that is ahead of it. Raises ClientError."""
@@ -316,25 +345,20 @@ class UpstreamWatcher:
 
         A watch is ended if the upstream has another history. Raises ClientError.
         """
-        watch = self._watch
-        if watch is None or not self._is_following:
+        if self._watch is None or not self._is_following:
             return
         if self.mirror.size >= MARKED_FROM_BYTES and not self._marked.ends_with_marker:
             # An upstream that is full rejects the put, and is then compared key by key.
             with contextlib.suppress(v3.Refused):
                 await self._await_mirror(await self._put_marker(), CATCH_UP_TIMEOUT_SECONDS)
                 return
-        before = (self._last_received, self.mirror.index)
-        if asyncio.get_running_loop().time() - self._last_received < WATCH_SILENCE_SECONDS:
-            return
-        is_same = await self._has_same_history()
-        if not is_same and before == (self._last_received, self.mirror.index) and watch.cancel():
-            self._is_following = False
+        if asyncio.get_running_loop().time() - self._last_received >= WATCH_SILENCE_SECONDS:
+            await self._end_watch_if_replaced()
 
     async def _probe_once(self, check: Callable[[], Awaitable[None]]) -> bool:
         """Finds out whether auth is enabled, and runs `check`. Returns whether both succeeded."""
         try:
-            self._auth_enabled = await self._rejects_anonymous_clients()
+            self._auth_enabled = await self.rejects_anonymous_clients()
             await check()
         except ClientError as error:
             log.warning("etcd is unreachable", error=str(error))
@@ -395,7 +419,7 @@ class UpstreamWatcher:
             return ErrorText.COMPACTED.matches(error)  # A future revision has the same code.
         return False
 
-    async def _rejects_anonymous_clients(self) -> bool:
+    async def rejects_anonymous_clients(self) -> bool:
         key = v3.to_base64(self.prefix + SYNC_KEY)
         call = v3.rpc_call("kv/range", {"key": key, "serializable": True}, "")
         try:
@@ -420,7 +444,7 @@ class UpstreamWatcher:
         ):
             return True
         try:
-            keys = await self._all_keys(revision)
+            keys = await self.all_keys(revision)
         except v3.Refused as error:
             if error.code != v3.COMPACTED:
                 raise
@@ -434,7 +458,7 @@ class UpstreamWatcher:
         candidates = (current,) if self._needs_reload else (earlier, current)
         for revision in candidates:
             try:
-                keys = await self._all_keys(revision)
+                keys = await self.all_keys(revision)
                 break
             except v3.Refused as error:
                 if error.code != v3.COMPACTED or revision == current:
@@ -447,7 +471,8 @@ class UpstreamWatcher:
         self._checked_revision = 0
         self._expected_revision = 0
 
-    async def _all_keys(self, revision: int) -> Sequence[v3.KeyValue]:
+    async def all_keys(self, revision: int = 0) -> Sequence[v3.KeyValue]:
+        """Reads the keys at `revision`, or the current ones, without their prefix."""
         keys: list[v3.KeyValue] = []
         pager = Pager(self.prefix + b"/", subtree_end(self.prefix), revision)
         while pager.start is not None:

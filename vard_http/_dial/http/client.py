@@ -72,6 +72,8 @@ class HttpClient:
         self._idle: dict[str, dict[Connection, asyncio.TimerHandle]] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
         self._closed = False
+        self.opened = 0
+        """Counts the new connections, each of which may lead to another server."""
         self.closed_by_server = 0
         """Counts the kept connections that a server has closed, as it does when it restarts."""
 
@@ -170,6 +172,7 @@ class HttpClient:
             connection.abort()
         async with asyncio.timeout(timeout or self._timeouts.connect):
             connection = await self._connect(origin, self._proxy or server)
+            self.opened += 1
             if self._proxy is not None and server.scheme == "https":
                 return await self._tunnel(connection, self._proxy, server)
             return connection

@@ -121,6 +121,11 @@ class Connections:
         """Counts the connections that were closed between two requests, which fails neither."""
         return self._http.closed_by_server
 
+    @property
+    def opened(self) -> int:
+        """Counts the new connections. While it stays the same, so do the servers' processes."""
+        return self._http.opened + (self._transcoder.opened if self._transcoder else 0)
+
     def timeout_for(self, attempt: Attempt) -> float:
         """Returns the attempt's own timeout in seconds, or else the client's."""
         return self.timeout if attempt.timeout is None else attempt.timeout

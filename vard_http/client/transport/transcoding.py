@@ -104,6 +104,7 @@ class Transcoder:
 
     def __init__(self, tls: ssl.SSLContext) -> None:
         self.loop = asyncio.get_running_loop()
+        self.opened = 0
         self._tls = tls
         self._idle: dict[str, dict[Channel, asyncio.TimerHandle]] = {}
         self._closed = False
@@ -121,6 +122,7 @@ class Transcoder:
             pooled = await self._take_idle(request.origin)
             try:
                 channel = pooled or await Channel.open(request.origin, settings)
+                self.opened += pooled is None
                 return await self._call(channel, request, method, messages, timeout)
             except TimeoutError as error:
                 raise http.RequestFailed(describe_error(error), sent=True) from error
