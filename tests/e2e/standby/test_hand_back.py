@@ -114,6 +114,14 @@ def when_serving(server, command):
     return f"until {program} get k; do sleep 0.1; done; {program} {command}"
 
 
+def assert_handed_back(etcd, before):
+    """etcd 3.4 also has the put and the deletion of vardctl's own key."""
+    found = content(etcd)
+    if etcd_release() == (3, 4):
+        found |= {"rows": found["rows"][:-2], "hash": before["hash"]}
+    assert found == before
+
+
 @pytest.mark.ci
 @pytest.mark.parametrize("site", [False, True], ids=["elsewhere", "same IDs"], indirect=True)
 def test_etcd_gets_everything_and_clients_log_in_again(site):
@@ -127,7 +135,7 @@ def test_etcd_gets_everything_and_clients_log_in_again(site):
     token = post_v3(site.old, "auth/authenticate", name="root", password="secret")["token"]
     before = content(site.old)
     assert "handed back" in succeeds(site.old, *site.command(*site.switch), ACCEPT)
-    assert content(site.etcd) == before
+    assert_handed_back(site.etcd, before)
     request = Request(
         f"{url_of(site.etcd)}/v3/kv/range", b'{"key": "aw=="}', {"Authorization": token}
     )
@@ -316,7 +324,7 @@ def test_etcdctl_cannot_disarm_the_old_cluster_while_vardctl_does_not_look(site)
         site.old.kill()
         process.send_signal(signal.SIGCONT)
         assert process.wait(TIMEOUT_SECONDS) == 0
-    assert content(site.etcd) == before
+    assert_handed_back(site.etcd, before)
 
 
 def run_previous_vardctl(server, *arguments):
@@ -595,12 +603,11 @@ def test_a_rejected_write_stays_rejected_when_etcd_restarts(site):
     subprocess.run(site.restore, shell=True, check=True)
     site.etcd.spawn()
     subprocess.run(put, shell=True, check=True)
-    result = vardctl(site.old, *site.command())
-    assert (result.status, "put any key" in result.err) == (0, etcd_release() == (3, 4))
-    assert accepts_writes(site.etcd)
-    site.etcd.terminate()
+    succeeds(site.old, *site.command())
+    site.etcd.kill()
     site.etcd.spawn()
     assert not etcdctl(site.etcd, "get", "rejected")
+    assert not etcdctl(site.etcd, "get", "--prefix", "vard-hand-back")
 
 
 def test_an_isolated_cluster_keeps_running_behind_its_fence(site):

@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
+from vard_http._protobuf import messages as pb
 from vard_http._protobuf.fences import alarms_of_hand_back
 from vard_http._protobuf.messages import AlarmAction, AlarmType
 from vard_http._standby.errors import Refused
@@ -39,6 +40,10 @@ from vard_http._standby.tasks import all_of, now
 POLL_SECONDS: Final = 0.1
 _QUIET_SECONDS: Final = 2.0
 """A wait is reported only if it is longer than an election."""
+
+_WRITE_TTL_SECONDS: Final = 60
+_ETCD_COMMIT_SECONDS: Final = 0.3
+"""Each member of etcd commits its database every 0.1 s. A kill before that would lose the write."""
 
 _STOP_ETCD: Final = "stop it, which loses what it has accepted, and repeat this command"
 _KEEP_ETCD: Final = "keep it, leave the old cluster stopped or fenced, and delete the journal"
@@ -232,9 +237,18 @@ class Move:
         if await read_auth(etcd, self._scratch) != self.saved.auth:
             self._report("warning: check etcd's users and roles, which have changed meanwhile")
         if revision == self.saved.revision and (await etcd.status()).version.startswith("3.4."):
-            # It stores its log position only with a write, and would replay without the alarm.
-            self._report(
-                "warning: put any key before a member of etcd 3.4 restarts, or that member will"
-                " apply the writes that the fence has rejected"
-            )
+            await self._write_once(etcd)
         self._write(replace(self.record, step=Step.DONE))
+
+    async def _write_once(self, etcd: SourceConnection) -> None:
+        """Puts a key and deletes it again, so that etcd 3.4 stores its position in the log.
+
+        Otherwise a restart replays the log without the alarm, and applies what that has rejected.
+        The lease removes the key even if this is interrupted.
+        """
+        grant = pb.LeaseGrantRequest(TTL=_WRITE_TTL_SECONDS)
+        lease = (await etcd.call("Lease/LeaseGrant", grant, pb.LeaseGrantResponse)).ID
+        put = pb.PutRequest(key=b"vard-hand-back-%x" % self.record.fence, lease=lease)
+        await etcd.call("KV/Put", put, pb.PutResponse)
+        await etcd.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(lease), pb.Headed)
+        await asyncio.sleep(_ETCD_COMMIT_SECONDS)
