@@ -26,6 +26,7 @@ from vard_http._history import purge
 from vard_http._history.endpoint import history
 from vard_http._history.erasure import HistoryEraser
 from vard_http._listener.fairness import costs
+from vard_http._migration import bump_endpoint
 from vard_http._monitoring.reports.endpoints import MAX_BODY_BYTES, ReportEndpoints
 from vard_http._standby import service as standby
 from vard_http._standby.messages import PATH as STANDBY_PATH
@@ -81,6 +82,12 @@ REPLICA_ROUTES: Final = (
     _monitoring(ANY_METHOD, "/metrics", metrics, base_cost=costs.REPORT),
     Route("GET", "/debug/vars", diagnostics.debug_vars),
     Route("GET", "/vard/backup", backup.backup, guard=backup.authorize),
+    Route(
+        "POST",
+        bump_endpoint.PATH,
+        bump_endpoint.raise_counters,
+        guard=on_v2(require_administrator_uncounted),
+    ),
     Route("POST", "/vard/history", history),
     Route("GET", "/vard/members", on_v2(members.member_list)),
 )

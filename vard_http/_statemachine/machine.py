@@ -9,6 +9,7 @@
 | `purges` | `history purge` | one chunk, after the first purge |
 | `backup_progress` | `backup progress` | one chunk, once a continuous backup has run |
 | `incarnation_applier` | `history id` | one chunk, once the incarnation has an ID |
+| `bump` | `bump` | none: it changes the counters of both stores |
 | v3 store (`statemachine/mvcc/`) | several kinds; see `appliers` | its own chunks; see `appliers` |
 
 `sync` carries the leader's time. It is the only command that makes v2 keys expire.
@@ -28,6 +29,7 @@ from vard_http._statemachine import appliers, members, vard_sessions
 from vard_http._statemachine import v2_history as key_history
 from vard_http._statemachine.appliers import Applier, ApplierCommand
 from vard_http._statemachine.backup_progress import BackupProgressApplier
+from vard_http._statemachine.bump import BumpApplier
 from vard_http._statemachine.incarnation import IncarnationApplier
 from vard_http._statemachine.members import SYSTEM_PREFIX, read_cluster
 from vard_http._statemachine.mvcc.log.apply import V3Applier
@@ -120,6 +122,7 @@ class ServerMachine:
             *appliers,
             *(PurgeApplier(self.store, applier.changes) for applier in histories),
             *((self.backup, self.incarnation_applier) if self._v3 else ()),
+            *((BumpApplier(self.store, self._v3),) if self._v3 else ()),
         )
         self._by_kind = {kind: applier for applier in self.appliers for kind in applier.kinds}
         self.cluster: Cluster = read_cluster(self.store)

@@ -102,6 +102,7 @@ ROUTES = {
     ],
     "/vard/members": probes("GET", "/vard/members", Access.PUBLIC),
     "/vard/backup": probes("GET", "/vard/backup", Access.ADMINISTRATOR),
+    "/vard/bump": probes("POST", "/vard/bump", Access.ADMINISTRATOR),
     "/vard/history": history_probes("/vard/history"),
     "/vard/standby": probes("GET POST", "/vard/standby", Access.ADMINISTRATOR),
     "/vard/history/purge": probes("GET POST", "/vard/history/purge", Access.ADMINISTRATOR),

@@ -255,6 +255,12 @@ class MvccStore:
         self.is_standby = state.phase is not Phase.PROMOTED
         self.revisions.rows.set_metadata(_STANDBY_NAME, encode_state(state))
 
+    def skip_to(self, revision: int) -> None:
+        """Moves forward to `revision` without a write, and compacts there."""
+        self.revisions.revision = revision
+        self.set_bump(revision)
+        self.compact(pb.CompactionRequest(revision))
+
     def set_bump(self, revision: int) -> None:
         self.revisions.bumped_to = revision
         self.revisions.rows.set_metadata(_BUMP_NAME, b"%d" % revision)

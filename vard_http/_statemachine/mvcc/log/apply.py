@@ -17,7 +17,7 @@ from functools import partial
 from itertools import chain, takewhile
 from typing import Final
 
-from vard_http._protobuf.messages import CompactionResponse
+from vard_http._protobuf.messages import AlarmType, CompactionResponse
 from vard_http._statemachine.key_history import HistoryRules, KeyHistory
 from vard_http._statemachine.mvcc.auth.auth_store import LoginListener
 from vard_http._statemachine.mvcc.builder import free_in_slices
@@ -77,6 +77,9 @@ from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._statemachine.mvcc.watch.delivery import RESPONSES_PER_SLICE
 from vard_http._statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http._util.sizes import LARGE_MESSAGES
+
+KIND_BUMP: Final = "bump 0.14.0"
+"""It belongs to _statemachine/bump.py, which passes on the revision as decimal digits."""
 
 SNAPSHOT_CHUNK_BYTES: Final = 256 << 10
 
@@ -241,7 +244,21 @@ class V3Applier:
             return self._apply_slice(self._unfinished or apply_sliced_txn(store, body))
         if kind in (KIND_STANDBY, KIND_STANDBY_STATE):
             return self._apply_slice(self._unfinished or self._apply_standby(body))
+        if kind == KIND_BUMP:
+            return self._bump(int(body))
         return apply_command(store, body, kind, self.hub.flush_postponed)
+
+    def _bump(self, revision: int) -> bool:
+        """Raises the revision, unless that is bound to a source's or frozen by a fence."""
+        store = self.store
+        before = store.revisions.revision
+        if revision <= before or store.is_standby or store.alarms.has(AlarmType.CORRUPT):
+            return False
+        self.hub.flush_postponed()
+        store.skip_to(revision)
+        self.hub.postpone_all(before + 1)
+        self._on_work()
+        return True
 
     def _apply_standby(self, body: bytes) -> Sliced[object]:
         command = decode_standby_command(body)

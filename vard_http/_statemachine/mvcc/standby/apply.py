@@ -65,9 +65,7 @@ def apply_standby_command(
         case commands.Promote(revisions.revision, state.serial):
             yield from _discard(store)
             if command.bump_to > revisions.revision:
-                revisions.revision = command.bump_to
-                store.set_bump(command.bump_to)
-                _compact(store, command.bump_to)
+                store.skip_to(command.bump_to)
             store.checkpoint([Checkpoint(each.id, 0) for each in store.leases if each.checkpoint])
             store.set_standby(replace(state, serial=state.serial + 1, phase=Phase.PROMOTED))
         case _:
