@@ -26,6 +26,7 @@ from vard_http._statemachine.mvcc.standby import commands
 from vard_http._statemachine.mvcc.standby.commands import Change
 from vard_http._statemachine.mvcc.standby.state import Phase, SourceMember, StandbyState
 from vard_http._statemachine.mvcc.store import MvccStore
+from vard_http._statemachine.v2 import Node, Set
 
 ENTRY_BYTES: Final = 1 << 20
 """An entry ends with the change that reaches this cost, and takes about 20 ms to apply."""
@@ -35,6 +36,9 @@ _LEASES_PER_ENTRY: Final = 2000
 
 _RECHECK_SECONDS: Final = 0.5
 """A proposal that has timed out can still change the state, without waking anybody."""
+
+_FENCE_SOURCE_PATH: Final = b"/0/fence_source"
+"""It is beside the members, which a restore replaces. So a restored test cluster fences nobody."""
 
 REPLACED: Final = "the source was wiped, restored or replaced"
 
@@ -161,6 +165,16 @@ class LocalCopy:
             await self.until(lambda: not self.revisions.is_writing)
             if self.revisions.staged or self.revision != command.revision:
                 raise
+
+    @property
+    def must_fence_source(self) -> bool:
+        """Returns whether a source that was replaced by force has yet to be fenced."""
+        node = self.replica.store.peek(_FENCE_SOURCE_PATH)
+        return isinstance(node, Node) and node.value == b"true"
+
+    async def set_must_fence_source(self, *, is_due: bool) -> None:
+        command = Set(self.now_ns(), _FENCE_SOURCE_PATH, b"true" if is_due else b"false")
+        await await_callback(partial(self.replica.proposals.propose_as_leader, command))
 
     async def update(self, *only_in: Phase, **changes: Unpack[_Fields]) -> None:
         """Changes fields of the state, but with `only_in` only during one of these phases."""

@@ -28,8 +28,8 @@ _COUNTED_KEYS_PER_SECOND: Final = 2_000_000
 """This is not measured on the source, whose writes would wait for its index meanwhile."""
 
 _NEEDS_SIGKILL: Final = (
-    "stop the source with SIGKILL: it has several client addresses, so the standby cannot"
-    " watch all of a graceful stop"
+    "stop the source with SIGKILL: it may have several client addresses, so the standby cannot"
+    " watch a graceful stop, and may then refuse the promotion"
 )
 
 
@@ -54,6 +54,11 @@ async def assess(
     members = await preconditions.list_members(connection)
     routes = await find_routes(source, members, local.peer_urls)
     await _check_members(local, connection, routes, query)
+    if routes.may_have_several_addresses and not (routes.sees_peer_ports or query.source_isolated):
+        raise Refused(
+            "the source may have several client addresses, so only its peer ports can show that it"
+            " has stopped: open them to the standby, or give --source-isolated and use SIGKILL"
+        )
     candidates = routes.fence_urls(trusts_all=query.source_direct)
     plan = Plan(
         source_members=members,
@@ -65,7 +70,7 @@ async def assess(
         wait_ns=query.wait_ns,
     )
     warnings = compare_settings(await learn_settings(local, connection, settings), settings)
-    if routes.has_several_addresses:
+    if routes.may_have_several_addresses:
         warnings.append(_NEEDS_SIGKILL)
     return Assessment(plan, warnings, await _estimate_drain(local, connection))
 

@@ -118,4 +118,7 @@ async def check_v2(source: Source, urls: Sequence[str], version: str = "") -> No
         return
     replies = await all_of(source.try_get(url, "/version") for url in urls)
     if version_numbers(version) < (3, 6) or any(status == HTTPStatus.OK for status, _ in replies):
-        raise Refused("the source's v2 keys cannot be listed: give --discard-v2 if it has none")
+        raise Refused(
+            "the source's v2 keys, or its hidden ones, cannot be listed: give --discard-v2 if it"
+            " has none"
+        )

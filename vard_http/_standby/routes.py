@@ -21,8 +21,8 @@ class Routes:
     peer_ports: Mapping[str, Port]
     listen_urls: Mapping[str, str]
     """For a URL, this has the --listen-client-urls of the member behind it, if it shows them."""
-    has_several_addresses: bool = False
-    """A member shows that it serves clients at more than one address."""
+    may_have_several_addresses: bool = False
+    """A member of etcd does not show that it serves clients at only one address."""
 
     def urls_of(self, member: SourceMember) -> list[str]:
         return [probe.url for probe in self.probes if probe.member_id == member.id]
@@ -101,16 +101,8 @@ async def find_routes(
         probes,
         dict(zip(peer_urls, ports, strict=True)),
         dict(zip(reached, listened, strict=True)),
-        any(count_addresses(each) > 1 for each in flags),
+        not all(await all_of(map(source.has_one_address, reached))),
     )
-
-
-def count_addresses(flags: Mapping[str, str]) -> int:
-    """Returns at how many addresses a member serves clients, or 0 if its flags do not say."""
-    if not (urls := flags.get("listen-client-urls")):
-        return 0
-    http_urls = flags.get("listen-client-http-urls", "")
-    return len(set(f"{urls},{http_urls}".split(",")) - {""})
 
 
 def _port_of(url: str) -> str:

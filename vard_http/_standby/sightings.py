@@ -4,10 +4,9 @@ A member's Status needs no quorum, so the sightings continue while the source el
 stopped member by member.
 
 After SIGTERM, etcd closes its client addresses one after another, and waits up to 7 s for the open
-streams of each. Meanwhile it accepts writes at the remaining ones. An open watch shows the writes
-of keys until the next address closes. So a closed client port counts as a stop only if the member
-has no other address, or has had such a watch and is not known to have a third. Otherwise its peer
-port must close too.
+streams of each. Meanwhile it accepts requests at the remaining ones, which the standby may not
+reach. So a closed client port counts as a stop only if the member is known to have no other
+address. Otherwise its peer port must close too.
 """
 
 import asyncio
@@ -15,29 +14,18 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from vard_http._dial.grpc import Call
 from vard_http._protobuf import messages as pb
 from vard_http._standby.fence import CHECK_INTERVAL_SECONDS, fence_id
 from vard_http._standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http._standby.phases import FENCED
 from vard_http._standby.probing import Port, peer_urls_of, probe_port
-from vard_http._standby.routes import count_addresses
-from vard_http._standby.source import ALL_KEYS, Source, header_of
+from vard_http._standby.source import Source, header_of
 from vard_http._standby.tasks import all_of, first_of, now
 from vard_http._statemachine.mvcc.standby.state import Phase
 from vard_http._util import system
 
 _LATE_SECONDS: Final = 3 * CHECK_INTERVAL_SECONDS
 """A member's port is probed only after this long without a Status, because etcd logs each probe."""
-
-_MAX_WATCHED_ADDRESSES: Final = 2
-"""A stream at the first address of a stopping etcd ends when the second one closes."""
-
-_PING: Final = pb.WatchRequest(pb.WatchCreateRequest(ALL_KEYS + ALL_KEYS, ALL_KEYS))
-"""Its range is empty, so the member rejects it, and tells its revision.
-
-Some versions of etcd ignore a progress request until the watch has had an event.
-"""
 
 
 async def watch_members(local: LocalCopy, source: Source) -> None:
@@ -68,7 +56,7 @@ class _Sightings:
         urls = self._local.state.live_urls or self._source.urls
         await first_of(
             self._until_attempt_ends(),
-            *(_repeat(job, url) for job in (self._poll, self._watch_writes) for url in urls),
+            *(_repeat(self._poll, url) for url in urls),
             *map(self._watch_port, urls),
         )
 
@@ -101,46 +89,14 @@ class _Sightings:
             # A member that has never shown the fence may only be behind.
             self._watch.record_breach(system.seconds_since_boot())
 
-    async def _watch_writes(self, url: str) -> None:
-        """Keeps a stream open, which outlasts the port at `url` during a graceful stop.
-
-        That can prolong the stop, so a member that is known to have no other address gets none.
-        """
-        local = self._local
-        addresses = count_addresses(await self._source.flags(url))
-        if addresses == 1 and self._is_direct(url):
-            self._shows_stop.add(url)
-            await asyncio.Event().wait()
-        async with self._source.connect(url) as connection:
-            if header_of(await connection.status()).cluster_id != local.state.source_id:
-                return
-            async with connection.stream("Watch/Watch", pb.WatchResponse) as watch:
-                await watch.send(pb.WatchRequest(pb.WatchCreateRequest(ALL_KEYS, ALL_KEYS)))
-                created = await watch.receive()
-                if created and not created.canceled and addresses <= _MAX_WATCHED_ADDRESSES:
-                    self._shows_stop.add(url)
-                await local.until(lambda: local.state.phase is Phase.DRAINED)
-                await first_of(self._judge_responses(watch), _ping(watch))
-
-    async def _judge_responses(self, watch: Call[pb.WatchResponse]) -> None:
-        """Sights a member that has applied no write, even if no Status has shown its fence.
-
-        The drain and the start of a graceful stop can both fall between two requests for a Status.
-        """
-        async for response in watch:
-            header = header_of(response)
-            drained_revision = self._local.state.drained_revision
-            if header.revision > drained_revision:
-                self._watch.record_breach(system.seconds_since_boot())
-            elif header.revision == drained_revision:
-                self._record_sighting(header.member_id)
-
     async def _watch_port(self, url: str) -> None:
         """Sights a member whose port refuses, even if it has stopped before it showed the fence.
 
         This must not wait for a Status to fail: a stopping member closes its port first, and may
         leave a request unanswered until it exits.
         """
+        if await self._source.has_one_address(url):
+            self._shows_stop.add(url)
         while True:
             if url in self._member_at and now() - self._responded_at[url] > _LATE_SECONDS:
                 member_id = self._member_at[url]
@@ -165,12 +121,6 @@ class _Sightings:
 
     def _record_sighting(self, member_id: int) -> None:
         self._watch.record_sighting(member_id, self._voters, system.seconds_since_boot())
-
-
-async def _ping(watch: Call[pb.WatchResponse]) -> None:
-    while True:
-        await watch.send(_PING)
-        await asyncio.sleep(CHECK_INTERVAL_SECONDS)
 
 
 async def _repeat(job: Callable[[str], Awaitable[None]], url: str) -> None:

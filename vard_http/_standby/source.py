@@ -1,11 +1,10 @@
 """Calls to one member of the source. Only `set_fence` changes anything there."""
 
-import base64
 import ipaddress
 import math
 import re
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import aclosing, asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from itertools import pairwise
@@ -13,10 +12,12 @@ from typing import Final, Self, TypeVar
 
 import msgspec
 
+from vard_http._backup.errors import TransferError
+from vard_http._backup.hidden_nodes import find_hidden
+from vard_http._backup.http_server import HttpServer, read_start
 from vard_http._config import Config
 from vard_http._config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http._dial.grpc import Call, CallFailed, Channel, ChannelSettings, Code
-from vard_http._dial.http import HttpClient, Request, Timeouts
 from vard_http._dial.tls import Tls
 from vard_http._protobuf import administration as admin
 from vard_http._protobuf import messages as pb
@@ -40,7 +41,6 @@ ALL_KEYS: Final = b"\0"
 
 _SLOWEST_SCAN_BYTES_PER_SECOND: Final = 1 << 20
 _MIN_SCAN_SECONDS: Final = 30.0
-_MAX_HTTP_BYTES: Final = 4 << 20
 CONCURRENT_CALLS: Final = 200
 
 _NEEDS_LOGIN: Final = re.compile("invalid auth token|user name is empty|revision .* is old")
@@ -61,6 +61,8 @@ class Source:
     """The operator's word, for a source that does not report its quota."""
     tokens: dict[str, str] = field(default_factory=dict, repr=False)
     """The last token of each URL. A login costs the source a bcrypt hash and a log entry."""
+    without_v2_keys: set[tuple[str | None, ...]] = field(default_factory=set, repr=False)
+    """The cluster IDs and v2 indexes at which a search has found none. That can take a second."""
 
     @classmethod
     def of(cls, config: Config) -> Self:
@@ -108,20 +110,13 @@ class Source:
         with closing(await Channel.open(url, settings)) as channel:
             yield SourceConnection(self, url, channel)
 
+    def _http(self, url: str) -> HttpServer:
+        user = self.user if self.trusts(url) else ""
+        return HttpServer(url, self.tls, TIMEOUT_SECONDS, user, self.password)
+
     async def get(self, url: str, path: str) -> tuple[int, bytes]:
         """Returns the status and the start of the body of an HTTP response. Raises OSError."""
-        socket = address_of(url) if scheme_of(url) in UNIX_SCHEMES else None
-        timeouts = Timeouts(TIMEOUT_SECONDS, TIMEOUT_SECONDS, TIMEOUT_SECONDS)
-        origin = "http://localhost" if socket else url
-        pair = f"{self.user}:{self.password}".encode(errors="surrogateescape")
-        headers = [("Authorization", f"Basic {base64.b64encode(pair).decode()}")]
-        request = Request("GET", origin, path, headers if self.user and self.trusts(url) else ())
-        async with aclosing(HttpClient(self.tls.context, timeouts, unix_socket=socket)) as client:
-            body = bytearray()
-            with closing(await client.send(request)) as response:
-                while len(body) < _MAX_HTTP_BYTES and (piece := await response.read_some()):
-                    body += piece
-            return response.status, bytes(body)
+        return await self._http(url).get(path)
 
     async def try_get(self, url: str, path: str) -> tuple[int | None, bytes]:
         """Returns the status and the body as `get` does, but raises no OSError.
@@ -154,14 +149,33 @@ class Source:
         return None
 
     async def has_v2_keys(self, url: str) -> bool | None:
-        """Returns whether the member lists v2 keys, or None if that cannot be told.
-
-        No listing shows a hidden key.
-        """
-        status, body = await self.try_get(url, "/v2/keys/")
-        if status == HTTPStatus.NOT_FOUND:
+        """Returns whether the member has v2 keys, hidden or not, or None if that cannot be told."""
+        server = self._http(url)
+        with suppress(OSError, TransferError):
+            async with server.open("/v2/keys/") as response:
+                is_listed = b'"nodes":' in await read_start(response)
+            if response.status != HTTPStatus.OK:
+                return False if response.status == HTTPStatus.NOT_FOUND else None
+            if is_listed:
+                return True
+            state = tuple(map(response.headers.get, ("x-etcd-cluster-id", "x-etcd-index")))
+            if state not in self.without_v2_keys:
+                hidden = await find_hidden(server)
+                if hidden != set():
+                    return None if hidden is None else True
+                self.without_v2_keys.add(state)
             return False
-        return b'"nodes":' in body if status == HTTPStatus.OK else None
+        return None
+
+    async def has_one_address(self, url: str) -> bool:
+        """Returns whether the member accepts no request once its port at `url` has closed.
+
+        After SIGTERM, etcd closes its addresses up to 7 s apart. vard_http closes all at once.
+        """
+        if count_addresses(await self.flags(url)) == 1:
+            return True
+        status, _ = await self.anonymous().try_get(url, PATH)
+        return status not in (None, HTTPStatus.NOT_FOUND)
 
 
 class SourceConnection:
@@ -427,6 +441,14 @@ class SourceConnection:
         request = pb.AlarmRequest(action, fence, pb.AlarmType.CORRUPT)
         metadata = {OWNER_METADATA: "1"}
         await self.call("Maintenance/Alarm", request, pb.AlarmResponse, metadata=metadata)
+
+
+def count_addresses(flags: Mapping[str, str]) -> int:
+    """Returns at how many addresses a member serves clients, or 0 if its flags do not say."""
+    if not (urls := flags.get("listen-client-urls")):
+        return 0
+    http_urls = flags.get("listen-client-http-urls", "")
+    return len(set(f"{urls},{http_urls}".split(",")) - {""})
 
 
 def header_of(response: pb.Headed) -> pb.ResponseHeader:

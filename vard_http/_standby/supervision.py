@@ -98,7 +98,7 @@ async def detect_stopped_source(local: LocalCopy, source: Source) -> None:
 
 
 async def detect_old_source(local: LocalCopy, source: Source) -> None:
-    """Reports a source that serves again after the promotion, and which side is the later one."""
+    """Reports a source that serves again after the promotion, and fences it after a forced one."""
     while True:
         if local.state.phase is Phase.PROMOTED:
             with contextlib.suppress(*TRANSIENT_ERRORS):
@@ -125,6 +125,23 @@ async def _look_for_old_source(local: LocalCopy, source: Source) -> None:
         log.error("two clusters serve", cause=problem.format(url=url), remedy=advice)
     progress.old_source_url = url
     progress.old_source_comparison = comparison
+    is_replaced = was_forced(local.store) and comparison in ("given up", "diverged")
+    if is_replaced and local.must_fence_source:
+        await _fence_old_source(local, source, url)
+
+
+async def _fence_old_source(local: LocalCopy, source: Source, url: str) -> None:
+    """Fences a site that was replaced by force, but only once: an operator may disarm it.
+
+    The ID is not a takeover's, with which that site could follow this one and lose its own writes.
+    """
+    fence = fence_id(~local.replica.cluster_id % 2**64, 0)
+    async with source.connect(url) as connection:
+        if (await connection.header()).cluster_id != local.state.source_id:
+            return
+        await connection.set_fence(AlarmAction.ACTIVATE, fence)
+    await local.set_must_fence_source(is_due=False)
+    log.warning("the old source is fenced with a CORRUPT alarm", source=url)
 
 
 async def _compare_with_old_source(local: LocalCopy, source: Source, url: str) -> Comparison:

@@ -9,7 +9,6 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from vard_http._backup.bump import MAX_REVISION
 from vard_http._dial.grpc import CallFailed
 from vard_http._standby import preconditions
 from vard_http._standby.errors import Diverged, Interrupted, Postponed, Refused, Replaced
@@ -35,6 +34,7 @@ from vard_http._standby.status import status_of
 from vard_http._standby.supervision import can_abort
 from vard_http._standby.tasks import first_of, now
 from vard_http._standby.verification import is_cheap_to_hash, verify, verify_keys
+from vard_http._statemachine.bump import MAX_COUNTER
 from vard_http._statemachine.mvcc.standby import commands
 from vard_http._statemachine.mvcc.standby.state import Phase
 from vard_http._util import system
@@ -302,9 +302,10 @@ class Takeover:
         if not local.state.is_seeded:
             raise Refused("the standby has never had a complete copy")
         bump_to = max(local.revision, local.progress.source_revision) + query.bump_revision
-        if bump_to > MAX_REVISION:
-            raise Refused(f"--bump-revision is too large: a revision's limit is {MAX_REVISION}")
+        if bump_to > MAX_COUNTER:
+            raise Refused(f"--bump-revision is too large: a revision's limit is {MAX_COUNTER}")
         if query.action == "force":
+            await local.set_must_fence_source(is_due=True)
             copied = local.revision
             await local.propose(commands.Promote(copied, local.state.serial, bump_to))
             log.warning("promoted by force", copied_revision=copied, revision=bump_to)

@@ -11,13 +11,11 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from loadtest.link import Link
 from tests.harness.clients.v3 import put
 from tests.harness.servers.ports import lease_port
 from tests.harness.servers.standby import (
     act,
     await_status,
-    hidden_address,
     succeeds,
     url_of,
     vardctl,
@@ -71,35 +69,29 @@ def listening(addresses):
     return list(filter(listens, addresses))
 
 
-def test_a_graceful_stop_behind_a_forwarder_is_watched(etcd):
-    with hidden_address() as flag, Link(etcd.port) as link:
-        etcd.extra_flags += (flag,)
-        with with_addresses(etcd, 1), Server(standby_of=link.url) as standby:
-            await_status(standby, healthy=True)
-            succeeds(standby, *TAKEOVER, f"kill {etcd.pid}", "--source-direct")
-
-
-@pytest.mark.parametrize("count", [1, 2])
-def test_a_graceful_stop_with_up_to_two_addresses_is_watched(etcd, count):
-    with with_addresses(etcd, count), Server(standby_of=url_of(etcd)) as standby:
+def test_a_graceful_stop_with_one_address_is_watched(etcd):
+    with with_addresses(etcd, 1), Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)
-        assert (b"with SIGKILL" in act(standby, "check")[1]) == (count == 2)
+        assert b"with SIGKILL" not in act(standby, "check")[1]
         succeeds(standby, *TAKEOVER, f"kill {etcd.pid}")
 
 
 @pytest.mark.parametrize("count", [2, 3])
-def test_only_a_write_at_the_last_address_prevents_the_promotion(etcd, count):
+def test_a_user_who_is_added_at_the_last_address_prevents_the_promotion(etcd, count):
     with (
         with_addresses(etcd, count) as addresses,
         Server(standby_of=url_of(etcd)) as standby,
         ThreadPoolExecutor() as pool,
     ):
         await_status(standby, healthy=True)
+        assert b"with SIGKILL" in act(standby, "check")[1]
         takeover = pool.submit(vardctl, standby, *TAKEOVER, f"kill {etcd.pid}")
         wait_until(lambda: len(listening(addresses)) <= 1, "the closing of the other addresses")
-        has_written = False
+        is_added = False
         for last in listening(addresses):
-            subprocess.run(etcdctl(last, "alarm", "disarm"), check=False)
-            has_written = not subprocess.run(etcdctl(last, "put", "k", "v"), check=False).returncode
-        assert (takeover.result().status != 0) == has_written
-        assert (await_status(standby)["state"] != "promoted") == has_written
+            is_added = not subprocess.run(
+                etcdctl(last, "user", "add", "u:u"), check=False
+            ).returncode
+        is_promoted = takeover.result().status == 0
+        assert is_promoted == (await_status(standby)["state"] == "promoted")
+        assert not (is_added and is_promoted)

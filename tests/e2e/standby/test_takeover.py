@@ -121,8 +121,14 @@ def test_the_old_source_becomes_the_standby_and_takes_over_again():
         succeeds(new, "standby", "promote", "--force", "--yes")
         put(new, "k", "after the loss of the first site")
         old.start()
-        assert "stop this cluster" in await_problem(old, "has been replaced")["advice"]
+        await_status(old, state="fenced")
+        assert "corrupt" in post_v3(old, "kv/put", key="aw==")["error"]
+        await_status(new, healthy=True)
+        new.restart()
+        succeeds(old, "alarm", "disarm")
         assert "keep its data" in await_problem(new, "forced promotion")["advice"]
+        assert "stop this cluster" in await_problem(old, "has been replaced")["advice"]
+        assert put(old, "k", "the fence is raised only once")
 
 
 @pytest.mark.etcd

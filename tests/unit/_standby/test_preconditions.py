@@ -14,10 +14,14 @@ from vard_http._standby.source import Source
     [
         ("3.6.6", ConnectionResetError, False),
         ("3.5.30", ConnectionResetError, True),
-        ("3.6.6", [(401, b""), (200, b"")], True),
+        ("3.6.6", [(200, b"")], True),
     ],
 )
 async def test_unlisted_v2_keys_matter_only_where_v2_exists(version, responses, is_refused):
     expectation = pytest.raises(Refused, match="--discard-v2") if is_refused else nullcontext()
-    with mock.patch.object(Source, "get", side_effect=responses), expectation:
+    with (
+        mock.patch.object(Source, "has_v2_keys", return_value=None),
+        mock.patch.object(Source, "get", side_effect=responses),
+        expectation,
+    ):
         await check_v2(Source(["url"], Tls(), "", ""), ["url"], version)

@@ -11,9 +11,10 @@ from tests.simulated.simulator.members.standby.link import CLIENT_PORT, DROPPED,
 from tests.simulated.simulator.system.clock import SECOND
 from vard_http._protobuf import administration as admin
 from vard_http._protobuf import messages as pb
-from vard_http._standby import probing, sightings, takeover
+from vard_http._standby import probing, takeover
 from vard_http._standby.fence_watch import MAX_GAP_SECONDS
 from vard_http._standby.messages import UNWATCHED
+from vard_http._standby.source import Source
 
 _FORWARDER = ("127.0.7.1", CLIENT_PORT)
 
@@ -143,60 +144,21 @@ async def stop_before_showing_fence(drill):
         await _require_watched_stop(drill)
 
 
-async def serve_only_streams_before_showing_fence(drill):
-    """Behind a forwarder no port refuses meanwhile, so only the open stream shows the member."""
-    with link.altering(pb.StatusResponse, lambda status: replace(status, errors=())):
-        await drill.fence()
-        with link.refusing_calls():
-            await asyncio.sleep(2 * MAX_GAP_SECONDS)
-            drill.source.stop()
-        await _require_watched_stop(drill)
-
-
-async def write_at_other_address(drill):
-    """A stopping etcd may accept writes at one address after it has closed another."""
-    await drill.fence()
-    await asyncio.sleep(0.3)
-    with _firewall(drill, client=REFUSED), link.refusing_calls():
-        await asyncio.sleep(0.5)
-        await drill.disarm()
-        await drill.write(0)
-        await asyncio.sleep(0.1)
-        drill.source.stop()
-        await drill.require_no_promotion()
-    await drill.start(drill.source)
-    await drill.until_aborted()
-
-
-async def _require_refusal_after_unseen_write(drill):
-    """The client port closes, no stream shows anything, and another address accepts a write."""
-    with (
-        _firewall(drill, client=REFUSED),
-        link.refusing_calls(),
-        link.altering(pb.WatchResponse, lambda _: None),
-    ):
-        await asyncio.sleep(2 * MAX_GAP_SECONDS)
-        await drill.disarm()
-        await drill.write(0)
-        drill.source.stop()
-        await drill.require_no_promotion()
-    await drill.start(drill.source)
-    await drill.until_aborted()
-
-
-async def stop_with_three_addresses(drill):
-    """The standby's stream ends when the second address closes, while the third still serves."""
-    with mock.patch.object(sightings, "count_addresses", return_value=3):
+async def change_at_other_address(drill):
+    """A stopping etcd may accept a request at one address after it has closed another."""
+    with mock.patch.object(Source, "has_one_address", return_value=False):
         await drill.fence()
         await asyncio.sleep(0.3)
-    await _require_refusal_after_unseen_write(drill)
-
-
-async def stop_before_stream_opens(drill):
-    with link.delaying(pb.WatchRequest) as request:
-        await drill.fence()
-        await request.begun()
-        await _require_refusal_after_unseen_write(drill)
+    with _firewall(drill, client=REFUSED), link.refusing_calls():
+        await asyncio.sleep(2 * MAX_GAP_SECONDS)
+        await drill.send(admin.AuthRoleAddRequest("unseen"))
+        drill.source.stop()
+        await drill.require_no_promotion()
+    await drill.start(drill.source)
+    await drill.until_aborted()
+    await drill.until_equal()
+    await drill.fence(accept_accounts=True)
+    await drill.abort()
 
 
 async def stop_before_drain(drill):
@@ -241,10 +203,7 @@ FUNCTIONS = (
     stop_when_drained,
     stop_without_responding,
     stop_before_showing_fence,
-    serve_only_streams_before_showing_fence,
-    write_at_other_address,
-    stop_with_three_addresses,
-    stop_before_stream_opens,
+    change_at_other_address,
     stop_before_drain,
     stop_after_write,
 )
