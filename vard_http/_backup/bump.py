@@ -21,15 +21,13 @@ from vard_http._backup.locations.times import STAMP_PATTERN
 from vard_http._backup.locations.transfer import Source
 from vard_http._backup.recovery.catalog import read_catalog
 from vard_http._statemachine.appliers import chunk_kind, encode_chunk
+from vard_http._statemachine.bump import MAX_COUNTER
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.snapshot import (
     empty_snapshot,
     snapshot_revision,
     with_revision,
 )
-
-MAX_REVISION: Final = (1 << 63) - (1 << 48)
-"""A revision is a signed 64-bit number, and later writes need some of that range too."""
 
 DEFAULT_BUMP: Final = 1_000_000_000
 
@@ -76,12 +74,13 @@ def sufficient_amount(revision: int, amount: int, highest: int) -> int:
 
 
 def bump_above_location(
-    content: Content, amount: int, source: Source, file: StoredFile | None
+    content: Content, amount: int, source: Source, file: StoredFile | None, *, is_alone: bool
 ) -> Content:
     """Works like `bump_revision`, but the result is above every state in the source's location.
 
     `file` is the single file that the content is from, if any. Other members may read a copy of it
-    from another directory, so there the operator has to give all of them the larger amount.
+    from another directory, so there the operator has to give all of them the larger amount, unless
+    this member `is_alone`.
     """
     if file is not None and not re.search(STAMP_PATTERN, file.name):
         return bump_revision(content, amount)  # The operator has named it, so it is in no location.
@@ -90,7 +89,7 @@ def bump_above_location(
     total = total_bump(content.revision, amount, highest)
     if total > amount:
         found = f"{source.location.path()} has a backup of {position}"
-        if file is not None:
+        if file is not None and not is_alone:
             total = sufficient_amount(content.revision, amount, highest)
             raise TransferError(
                 f"{found}, so clients may have seen later revisions than this restore would begin"
@@ -147,9 +146,9 @@ def bump_revision(content: Content, amount: int) -> Content:
     old = snapshot_revision(header)
     new = old + amount
     old_index = content.store.index
-    if max(new, old_index + amount) > MAX_REVISION:
+    if max(new, old_index + amount) > MAX_COUNTER:
         raise TransferError(
-            f"--bump-revision is too large: the revision is {old}, and its limit is {MAX_REVISION}"
+            f"--bump-revision is too large: the revision is {old}, and its limit is {MAX_COUNTER}"
         )
     content.store.skip_to(old_index + amount)
     note = (

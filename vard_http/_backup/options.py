@@ -36,16 +36,6 @@ def parse_path(value: str | Path) -> Path:
 
 
 help_option: Final = click.help_option("-h", "--help")
-hidden_option: Final = click.option(
-    "--hidden",
-    multiple=True,
-    metavar="PATH",
-    help="Also copy this hidden node (its name begins with _), which servers do not list."
-    " May be repeated.",
-)
-overwrite_option: Final = click.option(
-    "--overwrite", is_flag=True, help="Overwrite keys that differ in the target."
-)
 name_option: Final = click.option(
     "--name", default="default", show_default=True, metavar="NAME", help="Name of the new member."
 )
@@ -165,18 +155,25 @@ class ConnectionOptions:
             password = self.password or read_password(f"Password for {name}")
         return Login(name, password)
 
+    @property
+    def tls(self) -> Tls | None:
+        if self.ca_file or self.cert_file or not self.verifies_server:
+            return Tls(self.ca_file, self.cert_file, self.key_file, verify=self.verifies_server)
+        return None
+
     def make_client(
         self, client_class: Callable[..., ClientT], url: str | Sequence[str], login: Login | None
     ) -> ClientT:
         """Returns a client for one URL or several. Raises TransferError for invalid options."""
         name, password = login or (None, None)
-        tls = None
-        if self.ca_file or self.cert_file or not self.verifies_server:
-            tls = Tls(self.ca_file, self.cert_file, self.key_file, verify=self.verifies_server)
         urls = [url] if isinstance(url, str) else url
         try:
             return client_class(
-                urls, username=name, password=password, tls=tls, timeout=REQUEST_TIMEOUT_SECONDS
+                urls,
+                username=name,
+                password=password,
+                tls=self.tls,
+                timeout=REQUEST_TIMEOUT_SECONDS,
             )
         except ValueError as error:
             raise TransferError(str(error)) from error

@@ -34,8 +34,8 @@ from vard_http._backup.new_cluster import (
 from vard_http._backup.options import ConnectionOptions, read_password
 from vard_http._backup.recovery.inspection import inspect_file, inspect_location
 from vard_http._backup.recovery.report_text import render_report
-from vard_http._backup.recovery.restore import read_file, read_location
-from vard_http._backup.recovery.target import Target, describe_state
+from vard_http._backup.recovery.restore import read_state
+from vard_http._backup.recovery.target import Target
 from vard_http._backup.restore_options import restore_options
 from vard_http._backup.salvage import salvage_member
 from vard_http._backup.status import print_status
@@ -45,7 +45,9 @@ from vard_http._command_line.json_output import json_option
 from vard_http._command_line.spellings import connection_option
 from vard_http._config import ConfigError, load
 from vard_http._config.identity import format_id
-from vard_http._migration.online import import_online
+from vard_http._migration.online import import_online, move_v2, prepare_v2, require_no_v3_data
+from vard_http._migration.options import copy_options
+from vard_http._migration.sides import Choices, Side
 from vard_http._server.heap import tune_allocation
 from vard_http._util import terminal
 from vard_http._vardctl.main import session_for
@@ -229,33 +231,16 @@ def restore(
     identities = Identities(identity_files)
     location, stored = _locate(file)
     source = Source(location, identities)
-    if stored is None:
-        target = Target(to_revision, to_time)
-        print_status(f"looking for {target} in {location.path()}")
-        content = read_location(source, target, cluster, data_dir)
-    elif to_time is not None or cluster:
+    target = Target(to_revision, to_time)
+    content = read_state(source, stored, target, cluster, data_dir, skip_hash_check=skip_hash_check)
+    if content.lacks_v2 and not discard_v2:
         raise TransferError(
-            f"--to-time and --cluster need a backup location, but {file} is a single file"
+            f"{file} lacks v2's keys and users, because it was saved without a login under"
+            " --unauthenticated-api=v3; restore a file of `vardctl backup`, or give --discard-v2"
         )
-    else:
-        content = read_file(source, stored, data_dir, skip_hash_check=skip_hash_check)
-        if to_revision not in (None, content.revision):
-            raise TransferError(
-                f"{file} holds only revision {content.revision}; other revisions need the location"
-                " of a continuous backup"
-            )
-        if content.lacks_v2 and not discard_v2:
-            raise TransferError(
-                f"{file} lacks v2's keys and users, because it was saved without a login under"
-                " --unauthenticated-api=v3; restore a file of `vardctl backup`, or give"
-                " --discard-v2"
-            )
-        if content.time_ns:
-            print_status(
-                f"restoring {describe_state(content.revision, content.time_ns)}, in {file}"
-            )
     if bump:
-        content = bump_above_location(content, bump, source, stored)
+        is_alone = "," not in initial_cluster
+        content = bump_above_location(content, bump, source, stored, is_alone=is_alone)
     plan = plan_cluster(name, initial_cluster, initial_cluster_token, content, peer_urls)
     return _create_member(data_dir, plan, content)
 
@@ -326,11 +311,8 @@ def inspect(
 @click.command("import")
 @click.option("--from", "source_url", metavar="URL", help="Client URL to read from.")
 @click.option("--to", "target_url", metavar="URL", help="Client URL to write to.")
-@options.hidden_option
-@options.overwrite_option
-@click.option("--follow", is_flag=True, help="Keep copying changes of v2 keys until interrupted.")
-@options.connection_options("source_options", "from-")
-@options.connection_options("target_options", "to-")
+@click.option("--follow", is_flag=True, help="Do what `vard-http move` does, if v3 has no keys.")
+@copy_options
 @click.option(
     "--data-dir",
     type=options.parse_path,
@@ -361,8 +343,7 @@ def import_(
     *,
     source_url: str | None,
     target_url: str | None,
-    hidden: Sequence[str],
-    overwrite: bool,
+    choices: Choices,
     follow: bool,
     source_options: ConnectionOptions,
     target_options: ConnectionOptions,
@@ -381,15 +362,13 @@ def import_(
     the directory of a stopped etcd; the options from --data-dir on apply only to that.
     """
     if source_url and target_url and not (data_dir or into):
-        import_online(
-            source_url,
-            source_options,
-            target_url,
-            target_options,
-            hidden=hidden,
-            overwrite=overwrite,
-            follow=follow,
-        )
+        source = Side.of(source_url, source_options)
+        target = Side.of(target_url, target_options)
+        if follow:
+            require_no_v3_data(source, choices)
+            move_v2(prepare_v2(source, target, choices))
+        else:
+            import_online(source, target, choices)
         return {}
     if data_dir and into and not (source_url or target_url):
         prepare_target(into)

@@ -1,18 +1,19 @@
-"""`vard-http move`, which copies v2 keys into a v3 store or back.
+"""`vard-http move`, which copies v2 keys to another server and keeps following their changes.
 
-It starts a private gateway in this process, and runs an import that keeps following the source.
+For the keys in a v3 store, it starts a private gateway in this process.
 """
 
 import socket
-from collections.abc import Iterator, Sequence
-from contextlib import AsyncExitStack, ExitStack, suppress
-from functools import partial
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from functools import cached_property, partial
 from tempfile import TemporaryDirectory
 from typing import Final
 
 import click
 
-from vard_http._api.v2_gateway.layout import Transaction
+from vard_http._api.v2_gateway.layout import Transaction, is_v2_key
 from vard_http._api.v2_gateway.remote import RemoteUpstream
 from vard_http._api.v2_gateway.upstream import UpstreamWatcher
 from vard_http._backup import options
@@ -21,12 +22,14 @@ from vard_http._command_line.json_output import json_option
 from vard_http._config import load
 from vard_http._listener import BoundSocket
 from vard_http._migration.execution import StepResult
-from vard_http._migration.online import import_v2
+from vard_http._migration.online import move_v2, prepare_v2
+from vard_http._migration.options import copy_options
 from vard_http._migration.plan import Plan, Step
+from vard_http._migration.sides import FULL_ACCESS, Access, Choices, Side
 from vard_http._server.gateway import parse_prefix, serve
 from vard_http._statemachine.v2 import StoreError
 from vard_http.client import Client, OutcomeUnknown, v3
-from vard_http.client._tree import parents
+from vard_http.client._tree import hidden_roots, parents
 from vard_http.client.runtime.sync import wait_for
 from vard_http.client.v3._batches import Batcher, size_of_write
 
@@ -45,10 +48,7 @@ _FILES_PER_TRANSACTION: Final = 40
 @click.option(
     "--from-prefix", metavar="PREFIX", help="Copy back, from the v3 keys below PREFIX to v2."
 )
-@options.hidden_option
-@options.overwrite_option
-@options.connection_options("source_options", "from-")
-@options.connection_options("target_options", "to-")
+@copy_options
 @options.help_option
 @json_option
 def move(
@@ -57,44 +57,55 @@ def move(
     target_url: str,
     prefix: str | None,
     from_prefix: str | None,
-    hidden: Sequence[str],
-    overwrite: bool,
+    choices: Choices,
     source_options: ConnectionOptions,
     target_options: ConnectionOptions,
 ) -> None:
-    """Copy v2 keys into an etcd's v3 store, or back, and follow their changes until Ctrl-C."""
-    if prefix is not None and from_prefix is None:
-        v2_client = source_options.make_client(Client, source_url, source_options.read_login())
-        etcd = target_options.make_client(v3.AsyncClient, target_url, target_options.read_login())
-        v3_prefix = parse_prefix(prefix)
-    elif from_prefix is not None and prefix is None:
-        v2_client = target_options.make_client(Client, target_url, target_options.read_login())
-        etcd = source_options.make_client(v3.AsyncClient, source_url, source_options.read_login())
-        v3_prefix = parse_prefix(from_prefix)
-    else:
-        raise click.UsageError("give --prefix, or --from-prefix to copy back")
-    to_v3 = prefix is not None
-    move_keys(v2_client, etcd, v3_prefix, to_v3=to_v3, hidden=hidden, overwrite=overwrite)
+    """Copy v2 keys to another server, and follow their changes until Ctrl-C.
 
-
-def move_keys(
-    v2_client: Client,
-    etcd: v3.AsyncClient,
-    prefix: bytes,
-    *,
-    to_v3: bool,
-    hidden: Sequence[str],
-    overwrite: bool,
-) -> None:
-    """Copies the v2 keys to the keys of `etcd` below `prefix`, or back, until Ctrl-C.
-
-    Raises TransferError and ClientError.
+    With --prefix, the target is an etcd's v3 store, and with --from-prefix the source is.
     """
-    url = etcd.endpoints[0]
+    if prefix is not None and from_prefix is not None:
+        raise click.UsageError("give --prefix, or --from-prefix to copy back, but not both")
+    source = Side.of(source_url, source_options)
+    target = Side.of(target_url, target_options)
+    with ExitStack() as stack:
+        if from_prefix is not None:
+            source = stack.enter_context(_private_gateway(source, parse_prefix(from_prefix)))
+        if prefix is not None:
+            target = stack.enter_context(_private_gateway(target, parse_prefix(prefix)))
+        copier = prepare_v2(source, target, choices)
+        if isinstance(target, _Gateway):
+            copier.bulk_writer = partial(_create_files, target.upstream, target.url)
+        gateways = [side for side in (source, target) if isinstance(side, _Gateway)]
+        copier.has_one_history = lambda: all(each.upstream.has_one_history for each in gateways)
+        move_v2(copier)
+
+
+@dataclass(frozen=True)
+class _Gateway(Side):
+    """Presents the keys below a prefix of a v3 store as a server of v2."""
+
+    upstream: UpstreamWatcher
+    socket_path: str
+
+    @cached_property
+    def v2(self) -> Client:
+        return Client([self.url], timeout=REQUEST_TIMEOUT_SECONDS, unix_socket=self.socket_path)
+
+    def anonymous_access(self) -> Access:
+        return Access() if wait_for(self.upstream.rejects_anonymous_clients()) else FULL_ACCESS
+
+    def find_hidden(self) -> Collection[bytes]:
+        keys = (kv.key for kv in wait_for(self.upstream.all_keys()))
+        return hidden_roots(key.rstrip(b"/") for key in keys if is_v2_key(key))
+
+
+@contextmanager
+def _private_gateway(side: Side, prefix: bytes) -> Iterator[_Gateway]:
+    etcd = side.options.make_client(v3.AsyncClient, side.url, side.login)
     # Only this user can reach the gateway's socket, so the gateway needs no authentication.
-    upstream = UpstreamWatcher(
-        RemoteUpstream(etcd, etcd.api.forget_token), prefix, requires_auth=lambda: False
-    )
+    upstream = UpstreamWatcher(RemoteUpstream.of(etcd), prefix, requires_auth=lambda: False)
     wait_for(upstream.current_revision())  # fails early on a wrong address or password
     with TemporaryDirectory() as directory, ExitStack() as stack:
         serving = AsyncExitStack()
@@ -102,18 +113,7 @@ def move_keys(
         stack.callback(lambda: wait_for(serving.aclose()))
         listening = socket.create_server(path, family=socket.AF_UNIX)
         wait_for(serve(serving, upstream, load([], {}), [BoundSocket(listening, True, False)]))
-        gateway = Client([url], timeout=REQUEST_TIMEOUT_SECONDS, unix_socket=path)
-        copy_keys = partial(
-            import_v2,
-            hidden=hidden,
-            overwrite=overwrite,
-            follow=True,
-            has_one_history=lambda: upstream.has_one_history,
-        )
-        if to_v3:
-            copy_keys(v2_client, gateway, bulk_writer=partial(_create_files, upstream, url))
-        else:
-            copy_keys(gateway, v2_client)
+        yield _Gateway(etcd.endpoints[0], side.options, side.login, upstream, path)
 
 
 def _create_files(upstream: UpstreamWatcher, url: str, plan: Plan) -> Iterator[StepResult]:

@@ -106,11 +106,15 @@ class V2Copier:
     _: KW_ONLY
     overwrite: bool = False
     bulk_writer: BulkWriter | None = None
+    find_hidden: Callable[[], Collection[bytes]] = tuple
+    """Returns the source's hidden nodes, as far as they can be found."""
+    accepts_altered_bytes: bool = False
     has_one_history: Callable[[], bool] = lambda: True
     """Returns False once a side may have been restored from a backup."""
 
     def __post_init__(self) -> None:
         self.written = 0
+        self._named = self.hidden
         self._ledger = Ledger()
         self._has_read = False
         self._source_index = 0
@@ -125,6 +129,16 @@ class V2Copier:
     def problems(self) -> dict[bytes, Problem]:
         """Returns the nodes that may not have their last value in the target."""
         return self._ledger.problems
+
+    def survey_source(self) -> tuple[bool, int]:
+        """Returns whether the source has any node, and its index. Raises TransferError."""
+        top = _list(self.source, b"/", recursive=False)
+        self._add_hidden()
+        return bool(top.nodes or self.hidden), top.etcd_index
+
+    def target_index(self) -> int:
+        """Returns the target's index. Raises TransferError."""
+        return _list(self.target, b"/", recursive=False).etcd_index
 
     def start_following(self) -> None:
         """Prepares for a target whose clients need every key at all times."""
@@ -147,6 +161,8 @@ class V2Copier:
         Raises V2Missing, V2Incomplete, ClusterUnavailable, and TransferError if the source changes
         faster than it can be copied.
         """
+        if self._has_read:
+            self._add_hidden()
         self._ledger.is_following = following
         for _ in range(MAX_PASSES):
             tops, source, target = self._read({b"/"})
@@ -175,6 +191,7 @@ class V2Copier:
         else:
             self._require_equality({*different, *self.problems.keys() & taken}, unordered)
         yield from self._report(source, target, index, different)
+        self._require_exact_bytes(source)
 
     def copy_paths(self, paths: Collection[bytes]) -> set[bytes]:
         """Copies the subtrees at `paths`. Returns the paths where another client wrote first.
@@ -186,6 +203,9 @@ class V2Copier:
     def paths_due_for_ttl_check(self) -> set[bytes]:
         """Returns the paths whose TTL is half over. They are polled, as refreshes have no event."""
         return self._ledger.take_due(clocks.monotonic())
+
+    def _add_hidden(self) -> None:
+        self.hidden = sorted({*self.hidden, *self.find_hidden()})
 
     def _require_no_problems(self, unordered: set[bytes]) -> None:
         problems = self.problems
@@ -236,17 +256,18 @@ class V2Copier:
                 f"{pluralize(len(different), 'of them was', 'of them were')} changed or removed"
                 f" there, and left unchanged: {summarize_paths(sorted(different))}"
             )
+        yield "v2's users and roles are not copied"
+
+    def _require_exact_bytes(self, source: Versions) -> None:
         entries = {path: TreeEntry(version.value) for path, version in source.items()}
-        if mangled := possibly_mangled_paths(entries):
-            yield (
-                f"{pluralize(len(mangled), 'node has', 'nodes have')} U+FFFD in name or value:"
-                " etcd returns it for bytes that are not UTF-8; to preserve those bytes,"
-                f" import the data directory: {summarize_paths(sorted(mangled))}"
+        if (mangled := possibly_mangled_paths(entries)) and not self.accepts_altered_bytes:
+            raise V2Incomplete(
+                f"{pluralize(len(mangled), 'node has', 'nodes have')} U+FFFD in name or value,"
+                " which v2 returns for bytes that are not UTF-8:"
+                f" {summarize_paths(sorted(mangled))}."
+                " All nodes were copied as listed. To keep those bytes, import the data directory"
+                " or use a dump of vard_http; otherwise give --leave-out bytes"
             )
-        yield (
-            "v2's users, roles and hidden nodes not named by --hidden cannot be read, and were not"
-            " copied"
-        )
 
     def _read(self, paths: Collection[bytes]) -> tuple[list[bytes], Versions, Versions]:
         """Returns the tops of subtrees that include `paths`, and their nodes on both sides.
@@ -273,7 +294,7 @@ class V2Copier:
                 source |= originals.nodes
                 target |= copies.nodes
 
-        missing = [printable_path(path) for path in self.hidden if path not in source]
+        missing = [printable_path(path) for path in self._named if path not in source]
         # At the start a missing hidden node is probably a typo. Later it may have been deleted.
         if missing and not self._has_read:
             raise TransferError(f"{self.source.endpoints[0]} has no {', '.join(missing)}")
@@ -460,10 +481,10 @@ def _above(path: bytes) -> tuple[bytes, ...]:
     return () if path == b"/" else (*parents(path), b"/")
 
 
-def _list(client: Client, path: bytes) -> Subtree:
+def _list(client: Client, path: bytes, *, recursive: bool = True) -> Subtree:
     """Reads a subtree. Raises TransferError or V2Missing if the server rejects that."""
     try:
-        return read_subtree(client, path)
+        return read_subtree(client, path, recursive=recursive)
     except (ApiError, errors.EtcdError) as error:
         reason = f"{client.endpoints[0]} rejected the request to list its keys: {error}"
         if isinstance(error, ApiError) and error.status == HTTPStatus.NOT_FOUND:

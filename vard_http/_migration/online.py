@@ -1,10 +1,11 @@
-"""Imports from one running server into another: `vard-http import --from --to`.
+"""Imports from one running server into another: `vard-http import --from --to`, and `move`.
 
 It finds out which of the v2 and v3 APIs each server has, and runs copy_v2.py and copy_v3.py.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Collection, Iterable
 from contextlib import suppress
+from functools import partial
 
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.apply_rules import (
@@ -12,117 +13,133 @@ from vard_http._backup.etcd.apply_rules import (
     has_open_rpcs,
     parse_release,
 )
-from vard_http._backup.options import ConnectionOptions
 from vard_http._backup.status import print_status
 from vard_http._migration.copy_accounts import copy_accounts
 from vard_http._migration.copy_leases import LeaseCopier
-from vard_http._migration.copy_v2 import BulkWriter, V2Copier, V2Incomplete, V2Missing
+from vard_http._migration.copy_v2 import V2Copier, V2Incomplete, V2Missing
 from vard_http._migration.copy_v3 import V3Copier
+from vard_http._migration.counters import raise_revision, raise_v2_index
 from vard_http._migration.follow import follow_changes
+from vard_http._migration.protection import require_v2_protection, require_v3_protection
+from vard_http._migration.sides import Choices, Side
 from vard_http._migration.v3_server import V3Server
 from vard_http._util.formatting import pluralize
-from vard_http.client import Client, v3
 from vard_http.client._tree import path_of
-from vard_http.client.v3.messages import PERMISSION_DENIED, Refused, V3Missing
+from vard_http.client.v3.messages import PERMISSION_DENIED, Refused
 
 
-def import_online(
-    source_url: str,
-    source_options: ConnectionOptions,
-    target_url: str,
-    target_options: ConnectionOptions,
-    *,
-    hidden: Sequence[str],
-    overwrite: bool,
-    follow: bool,
-) -> None:
-    """Copies the data of both APIs, or with `follow` only the v2 keys and their changes.
+def import_online(source: Side, target: Side, choices: Choices) -> None:
+    """Copies the data of both APIs.
 
     Either server may lack either API. Raises TransferError if the source has data for an API that
     the target lacks, or if v2 nodes need a check, but only after it has copied everything else.
     """
-    source_login = source_options.read_login()
-    target_login = target_options.read_login()
-    source = source_options.make_client(Client, source_url, source_login)
-    target = target_options.make_client(Client, target_url, target_login)
-    if follow:
-        import_v2(source, target, hidden=hidden, overwrite=overwrite, follow=True)
-        return
-    try:
-        source_v3 = V3Server(source_options.make_client(v3.Client, source_url, source_login))
-    except V3Missing:
-        import_v2(source, target, hidden=hidden, overwrite=overwrite)
-        return
-
-    v2_copier = _make_v2_copier(source, target, hidden, overwrite=overwrite)
+    # The import copies the source's v3 users, so their login also works when it is repeated.
+    as_v3_user = target.logged_in_as(target.login or source.login)
+    if source.v3 and as_v3_user.v3 and "auth" not in choices.leave_out:
+        require_v3_protection(source.v3, as_v3_user.v3)
+    v2_copier = None
     v2_problem = ""
     try:
-        for line in v2_copier.copy():
-            print_status(line)
+        v2_copier = prepare_v2(source, target, choices)
+        _print_all(v2_copier.copy())
     except V2Incomplete as incomplete:
         v2_problem = str(incomplete)
-        print_status(v2_problem)  # an error in the v3 part would hide it
+        if source.v3:
+            print_status(v2_problem)  # an error in the v3 part would hide it
     except V2Missing as missing:
+        if source.v3 is None:
+            raise
         print_status(str(missing))
-        if missing.url == target.endpoints[0]:
-            v2_problem = f"v2's keys were left out: {target_url} does not serve the v2 API"
-
-    try:
-        # The import copies the source's users, so their login also works when it is repeated.
-        login = target_login or source_login
-        target_v3 = V3Server(target_options.make_client(v3.Client, target_url, login))
-    except V3Missing as missing:
-        if source_v3.is_authenticated or any(source_v3.all_keys()):
-            raise TransferError(
-                f"the v3 data of {source_v3.url} was left out: {missing}. If that is a gateway,"
-                " import into the etcd behind it"
-            ) from missing
-    else:
-        with LeaseCopier(source_v3, target_v3) as leases:
-            for line in V3Copier(source_v3, target_v3, leases, overwrite=overwrite).copy():
-                print_status(line)
-            if v2_copier.paths_due_for_ttl_check():
+        if missing.url == target.v2.endpoints[0]:
+            v2_problem = f"v2's keys were left out: {target.url} does not serve the v2 API"
+    if source.v3 and (target_v3 := as_v3_user.v3):
+        raise_revision(source.v3, target_v3, as_v3_user, choices.bump)
+        with LeaseCopier(source.v3, target_v3) as leases:
+            _print_all(V3Copier(source.v3, target_v3, leases, overwrite=choices.overwrite).copy())
+            if v2_copier and v2_copier.paths_due_for_ttl_check():
                 # These v2 keys may have been refreshed in the source, and expired in the target.
                 try:
                     list(v2_copier.copy())
                 except V2Incomplete as incomplete:
                     v2_problem = str(incomplete)
-            _import_accounts(source_v3, target_v3, overwrite=overwrite)
-        _report_alarms(source_v3)
-        _report_open_rpcs(source_v3)
+            _import_accounts(source.v3, target_v3, overwrite=choices.overwrite)
+        _report_alarms(source.v3)
+        _report_open_rpcs(source.v3)
+    elif source.v3 and "v3" not in choices.leave_out and _has_v3_data(source.v3):
+        raise TransferError(
+            f"the v3 data of {source.url} was left out: {target.url} has no v3 API. If that is a"
+            " gateway, import into the etcd behind it; otherwise give --leave-out v3"
+        )
     if v2_problem:
         raise TransferError(v2_problem)
 
 
-def import_v2(
-    source: Client,
-    target: Client,
-    *,
-    hidden: Sequence[str],
-    overwrite: bool,
-    follow: bool = False,
-    bulk_writer: BulkWriter | None = None,
-    has_one_history: Callable[[], bool] = lambda: True,
-) -> None:
-    """Copies the v2 keys. With `follow` it also copies their changes, until Ctrl-C."""
-    copier = _make_v2_copier(source, target, hidden, overwrite=overwrite)
-    copier.bulk_writer = bulk_writer
-    copier.has_one_history = has_one_history
-    report = follow_changes(copier) if follow else copier.copy()
-    for line in report:
+def require_no_v3_data(source: Side, choices: Choices) -> None:
+    """Raises TransferError if a copy of v2's keys would leave v3 keys behind."""
+    if "v3" in choices.leave_out:
+        return
+    with suppress(Refused):
+        if source.v3 is None or not any(source.v3.all_keys()):
+            return
+    raise TransferError(
+        f"{source.url} has v3 keys, or refuses to list them, and only v2 keys can be followed: copy"
+        " them without --follow or with a standby, and give --leave-out v3"
+    )
+
+
+def _has_v3_data(server: V3Server) -> bool:
+    return server.is_authenticated or any(server.all_keys())
+
+
+def move_v2(copier: V2Copier) -> None:
+    """Copies the v2 keys and then their changes, until Ctrl-C."""
+    _print_all(follow_changes(copier))
+
+
+def _print_all(lines: Iterable[str]) -> None:
+    for line in lines:
         print_status(line)
 
 
-def _make_v2_copier(
-    source: Client, target: Client, hidden: Sequence[str], *, overwrite: bool
-) -> V2Copier:
-    """Returns a copier that prints its progress."""
+def prepare_v2(source: Side, target: Side, choices: Choices) -> V2Copier:
+    """Checks that v2's keys may be copied, raises the target's index, and returns the copier.
+
+    Raises V2Missing, other TransferErrors, and ClientError.
+    """
 
     def show_progress(done: int, total: int) -> None:
         print_status(f"{done} of {pluralize(total, 'node', 'nodes')}", transient=True)
 
-    hidden_paths = [path_of(key) for key in hidden]
-    return V2Copier(source, target, hidden_paths, show_progress, overwrite=overwrite)
+    copier = V2Copier(
+        source.v2,
+        target.v2,
+        [path_of(key) for key in choices.hidden],
+        show_progress,
+        overwrite=choices.overwrite,
+        find_hidden=partial(_find_hidden, source, choices),
+        accepts_altered_bytes="bytes" in choices.leave_out,
+    )
+    has_keys, source_index = copier.survey_source()
+    if has_keys:
+        copier.target_index()  # A target without v2 is not called unprotected.
+        if "auth" not in choices.leave_out:
+            require_v2_protection(source, target)
+    # Without a key, there may still have been locks, whose indexes were fencing tokens.
+    with suppress(V2Missing):
+        raise_v2_index(source_index, copier.target_index, target, choices.bump)
+    return copier
+
+
+def _find_hidden(source: Side, choices: Choices) -> Collection[bytes]:
+    found = source.find_hidden()
+    if found is None and "hidden" not in choices.leave_out:
+        raise TransferError(
+            f"{source.url} may have hidden v2 nodes, whose names begin with _, and cannot list"
+            " them. If it is vard_http, give --from-user root. Otherwise import its data directory;"
+            " or name those that you need with --hidden, and give --leave-out hidden"
+        )
+    return found or ()
 
 
 def _report_alarms(source: V3Server) -> None:

@@ -74,7 +74,7 @@ class Subtree(NamedTuple):
     etcd_index: int
 
 
-def read_subtree(client: Client, path: bytes) -> Subtree:
+def read_subtree(client: Client, path: bytes, *, recursive: bool = True) -> Subtree:
     """Reads the subtree at `path` linearizably. Raises ClientError.
 
     If an ancestor is missing or is a key, the result is that of the ancestor, since what has
@@ -82,7 +82,7 @@ def read_subtree(client: Client, path: bytes) -> Subtree:
     """
     asked = clocks.monotonic()
     try:
-        result = client.get(text_of(path), recursive=True, quorum=True)
+        result = client.get(text_of(path), recursive=recursive, quorum=True)
     except errors.KeyNotFound as error:
         missing = error.cause.encode()
         is_ancestor = missing not in (b"", b"/") and is_within(path, missing)

@@ -65,6 +65,7 @@ def test_the_counters_rise_above_a_location_in_which_only_v2_is_ahead(tmp_path):
             run("backup", "--endpoints", server.endpoint.client_url, tmp_path)
             index = max(index_of_write(server) for _ in range(30))
     restore = ("restore", min(tmp_path.iterdir()), "--data-dir", tmp_path / "data")
+    restore += ("--initial-cluster=default=http://localhost:1,other=http://localhost:2",)
     advice = run(*restore, "--bump-revision=10", status=1)
     assert "has a backup of v2 index" in advice
     run(*restore, *advice.partition("give ")[2].split()[:2])

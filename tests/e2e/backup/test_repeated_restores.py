@@ -71,7 +71,8 @@ def test_a_file_in_a_location_with_higher_revisions_needs_the_amount_that_is_nam
     with cluster_created_by(1, "restore", file, *BUMP) as cluster:
         run("backup", "--endpoint", only(cluster).endpoint.client_url, location)
 
-    error = run("restore", file, *BUMP, "--data-dir", tmp_path / "data", status=1)
+    pair = "--initial-cluster=default=http://localhost:1,other=http://localhost:2"
+    error = run("restore", file, *BUMP, pair, "--data-dir", tmp_path / "data", status=1)
     advised = (*re.search(r"give (\S+) (\d+) on every", error).groups(), "--mark-compacted")
     (tmp_path / "elsewhere").mkdir()
     for copy in (file, shutil.copy(file, tmp_path / "elsewhere")):

@@ -249,10 +249,10 @@ def test_keys_are_imported_over_http(server: Server, target: Server) -> None:
         put(connection, "short", "x", ttl=300)
         put(connection, "_hidden/key", "unseen")
         put(connection, "large", "é" * 300_000)
-    output = import_keys(server, target, "--hidden", "/_hidden")
+    output = import_keys(server, target)
     assert tree(target) == tree(server)
     assert value_of(target, "_hidden/key") == "unseen"
-    assert "users, roles and hidden nodes not named by --hidden" in output
+    assert "v2's users and roles are not copied" in output
     left = json.loads(get(target, "/v2/keys/short").body)["node"]["ttl"]
     elapsed = time.monotonic() - started
     assert 300 - elapsed - 2 < left <= 301
@@ -269,7 +269,7 @@ def test_a_killed_import_resumes_without_rewriting_keys(server: Server, target: 
         for number in range(800):
             put(connection, f"k/{number}", str(number))
     urls = ("--from", server.endpoint.client_url, "--to", target.endpoint.client_url)
-    process = spawn("import", *urls)
+    process = spawn("import", *urls, "--bump-revision=0")
     wait_for_writes(target, 50)
     process.kill()
     process.communicate()
@@ -306,7 +306,7 @@ def test_conflicting_keys_in_the_target_are_only_replaced_with_overwrite(
 def test_changes_to_the_source_during_an_import_are_copied(server: Server, target: Server) -> None:
     fill(server, "k", 800)
     urls = ("--from", server.endpoint.client_url, "--to", target.endpoint.client_url)
-    process = spawn("import", *urls)
+    process = spawn("import", *urls, "--bump-revision=0")
     wait_for_writes(target, 20)
     process.send_signal(signal.SIGSTOP)
     imported = next(iter(list_keys(target)))

@@ -126,7 +126,7 @@ def test_a_running_etcd_with_v2_and_v3_data_migrates_to_vard_and_back() -> None:
     )
     with start_server("etcd") as old, start_server("vard") as vard, start_server("etcd") as fresh:
         fill(old)
-        for command, etcd in ((forth, old), (back, fresh)):
+        for command, etcd in ((forth, old), (f"{back} --from-user root:root", fresh)):
             urls = {"http://etcd:2379": etcd, "http://vard:2379": vard}
             run_command(
                 command, {name: server.endpoint.client_url for name, server in urls.items()}
@@ -158,19 +158,17 @@ def test_the_directory_with_the_highest_term_and_index_has_every_write(tmp_path:
             assert (get(only(new), "early"), get(only(new), "late")) == ("1", "2")
 
 
-def test_v2_users_unnamed_hidden_keys_and_unused_leases_stay_in_a_running_etcd() -> None:
+def test_v2_users_and_unused_leases_stay_in_a_running_etcd() -> None:
     with start_server("etcd") as etcd, start_server("vard") as vard:
-        for key in ("_named/key", "_other/key", "app/_nested"):
+        for key in ("_other/key", "app/_nested"):
             write(etcd, key, "1")
         post_v3(etcd, "lease/grant", ID="7", TTL="6000")
         enable_auth(etcd)
-        output = import_keys(etcd, vard, "--hidden", "/_named")
-        assert value_of(vard, "_named/key") == "1"
-        for path in ("keys/_other/key", "keys/app/_nested", "auth/users/ann"):
-            assert get_v2(vard, f"/v2/{path}").status == 404
+        output = import_keys(etcd, vard, "--leave-out=auth")
+        assert value_of(vard, "_other/key") == value_of(vard, "app/_nested") == "1"
+        assert get_v2(vard, "/v2/auth/users/ann").status == 404
         assert "leases" not in post_v3(vard, "lease/leases")
         assert "v2's users" in output
-        assert "--hidden" in import_keys(etcd, vard)
 
 
 def test_a_dump_carries_hidden_keys_back_to_etcd_without_listing_them(tmp_path: Path) -> None:

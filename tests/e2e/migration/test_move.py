@@ -61,15 +61,24 @@ def test_all_kinds_of_nodes_move_into_an_etcd_with_users_and_back(old: Server) -
         assert "authentication failed" in run(
             "move", *urls, "--prefix=/p", "--to-user=root:x", status=1
         )
-        move(old, new, "--prefix=/p", "--to-user=root:root", "--hidden=/_hidden")
+        move(old, new, "--prefix=/p", "--to-user=root:root")
         assert v3.get(new, "/p/a/b", token=v3.log_in(new, "root")) == "1"
-        move(new, new, "--from-prefix=/p", "--from-user=root:root", "--hidden=/_hidden")
+        back = ("--from-prefix=/p", "--from-user=root:root")
+        assert "--leave-out auth" in run("move", f"--from={urls[3]}", *urls[2:], *back, status=1)
+        move(new, new, *back, "--leave-out=auth")
         assert tree(new) == tree(old)
         assert value_of(new, "_hidden") == "1"
 
 
-@pytest.mark.parametrize("prefixes", [(), ("--prefix=/a", "--from-prefix=/b")])
-def test_exactly_one_side_must_have_a_prefix(prefixes: tuple[str, ...]) -> None:
+def test_without_a_prefix_both_sides_serve_v2() -> None:
+    with start_server("etcd") as etcd, start_server("vard") as vard:
+        write(etcd, "_hidden", "1")
+        move(etcd, vard)
+        assert value_of(vard, "_hidden") == "1"
+
+
+def test_only_one_side_may_have_a_prefix() -> None:
+    prefixes = ("--prefix=/a", "--from-prefix=/b")
     assert "give --prefix" in run("move", "--from=u", "--to=u", *prefixes, status=2)
 
 

@@ -145,10 +145,11 @@ def test_the_error_for_an_etcd_data_directory_suggests_an_import_that_works() ->
 def test_a_running_etcd_is_imported_over_http() -> None:
     with start_server("etcd") as etcd, start_server("vard") as target:
         populate(etcd, 1)
-        output = import_keys(etcd, target, "--hidden", "_hidden/")
+        output = import_keys(etcd, target, status=1)
         assert tree(target) == tree(etcd)
         assert get(target, "/v2/keys/_hidden/key").status == 200
         assert "1 node has U+FFFD" in output
+        import_keys(etcd, target, "--leave-out=bytes")
 
 
 def test_imported_keys_are_exported_back_to_etcd_with_later_changes() -> None:

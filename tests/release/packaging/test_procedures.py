@@ -76,7 +76,9 @@ def test_a_backup_is_restored(cluster):
     for machine in MACHINES:
         cluster.stop(machine)
     for machine in MACHINES:
-        cluster.type(as_machine(restore, machine), machine)
+        data = as_machine("/var/lib/vard-http/node1", machine)
+        cluster.type(f"mv {data} {data}.before-restore", machine)
+        cluster.type(restore, machine)
         cluster.start(machine)
     cluster.wait_until_ready()
     assert cluster.type("vardctl get --v3 /shop/state") == "saved\n"

@@ -258,12 +258,15 @@ class MaintenanceService(RpcService):
         Nothing is written to disk: pages are generated as fast as the client reads them. Compacted
         rows cannot be deleted meanwhile, so a client that stalls or is very slow gets an error.
         """
-        machine = self._replica.machine
         async with self._snapshot_slots.hold(host_of(stream.call.peer)):
             with pinned(self._backend.store) as store:
                 database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
-                v2 = None if self._backend.protection.protects_only_v2 else machine.image()
-                size = store.size + machine.stored_bytes
+                v2 = (
+                    None
+                    if self._backend.protection.protects_only_v2
+                    else self._replica.store.freeze()
+                )
+                size = store.size + self._replica.store.size
                 try:
                     async with asyncio.timeout(download_timeout_seconds(self._replica, size)):
                         await self._send_database(stream, database, v2)
