@@ -34,7 +34,8 @@ ERRORS = (Refused, OSError, *CALL_ERRORS)
 
 
 def new_etcd(world, size, subnet="127.0.5"):
-    return Site(world, "e", subnet, size, {"election-timeout": 500})
+    """It claims 3.5, because 3.4 would get a write that no simulated client has sent."""
+    return Site(world, "e", subnet, size, {"election-timeout": 500, "claim-version": "3.5.30"})
 
 
 def restore_with_fence(etcd, path):
