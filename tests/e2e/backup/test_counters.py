@@ -10,8 +10,7 @@ from tests.harness.clients.v2 import get, value_of, write
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.transfers import AS_ROOT, cluster_created_by, enable_auth, only, run
-from vard_http._backup.etcd import read_snapshot_file
-from vard_http._backup.snapshot_v2 import with_v2_data
+from vard_http._backup.etcd.snapshot_file import read_snapshot_file
 from vard_http._backup.stopped_member import read_member
 
 pytestmark = pytest.mark.ci
@@ -83,15 +82,24 @@ def test_a_snapshot_has_v2s_keys_and_users_but_etcd_does_not_pass_them_on(tmp_pa
     with cluster_created_by(1, "restore", file) as new, only(new).connect() as connection:
         assert connection.request("GET", "/v2/auth/users", {}).status == 401
         assert b"x" * 100_000 in connection.request("GET", "/v2/keys/_hidden/key", AS_ROOT).body
+    with Server("vard") as member:
+        restore_snapshot(file, member.directory / "data")
+        member.extra_flags = ("--initial-advertise-peer-urls=http://localhost:2380",)
+        member.extra_flags += ("--initial-cluster=default=http://localhost:2380",)
+        member.start()
+        assert get(member, "/v2/auth/users").status == 401
+        assert get(member, "/v2/keys/_hidden/key").status == 200
     with Server("etcd") as etcd:
         restore_snapshot(file, etcd.directory / "data")
         etcd.start()
         assert v3.get(etcd, "key") == "v3"
         save_snapshot(etcd, tmp_path / "later.db")
         etcd.terminate()
+        run("import", "--data-dir", etcd.directory / "data", "--into", tmp_path / "imported")
+        assert not read_member(tmp_path / "imported").store.peek(b"/1/_hidden")
         for later in (tmp_path / "later.db", etcd.directory / "data/member/snap/db"):
             content = read_snapshot_file(later, tmp_path, skip_hash_check=True)
-            assert with_v2_data(content, later).store.index == 0
+            assert content.store.index == 0
 
 
 @pytest.mark.etcd

@@ -13,11 +13,18 @@ from typing import Final
 from vard_http._backup.archive import Content
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.apply_rules import Release
-from vard_http._backup.etcd.database import Flaws, alarm_notes, read_database, read_position
+from vard_http._backup.etcd.database import (
+    Flaws,
+    alarm_notes,
+    open_database,
+    read_database,
+    read_position,
+)
 from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._backup.etcd.messages import Position
 from vard_http._backup.etcd.requests import replay_log, replay_members
 from vard_http._backup.etcd.snapshot import restore_members, restore_snapshot
+from vard_http._backup.etcd.v2_bucket import is_v2_withheld, restore_v2
 from vard_http._backup.etcd.wal import entries_after, files_from, read_wal
 from vard_http._config.identity import format_id
 from vard_http._statemachine import ServerMachine
@@ -140,6 +147,12 @@ class EtcdDirectory:
         is_v2 = (read_cluster(machine.store).version or "").startswith("2.")
         if self._start.index and not (self._stored.index or is_v2):
             notes += self._risk(f"{self._database} is missing or new", allow_loss)
+        # `etcdutl snapshot restore` leaves the term 1, and etcd's first election ends it.
+        if self._state.term <= 1 and self._stored.transaction is not None:
+            with open_database(self._database) as database:
+                if is_v2_withheld(database):
+                    notes += self._risk("v2's data was withheld from its snapshot", allow_loss)
+                restore_v2(machine, database, self._database)
         notes += alarm_notes(applier.store)
         index = max(self.last.index, applier.store.applied)
         # A store at index 0 would count as empty.

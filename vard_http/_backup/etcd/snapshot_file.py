@@ -15,6 +15,7 @@ from vard_http._backup.etcd.database import (
     missing_leases_note,
     open_database,
 )
+from vard_http._backup.etcd.v2_bucket import is_v2_withheld, restore_v2
 from vard_http._backup.recovery.spool import Spool
 from vard_http._backup.target_directory import scratch_directory
 from vard_http._gocompat.bbolt import PAGE_BYTES
@@ -52,7 +53,7 @@ class _Joined:
 def read_snapshot_file(
     path: Path, target: Path | None = None, *, skip_hash_check: bool = False
 ) -> Content:
-    """Returns the v3 data in the file. Raises TransferError and OSError.
+    """Returns the data in the file. Raises TransferError and OSError.
 
     Temporary files are created in or next to `target`.
     """
@@ -62,6 +63,11 @@ def read_snapshot_file(
         is_verified = not notes
         if b"key" not in database.buckets:
             raise TransferError(f"{path} is damaged: it lacks the bucket with etcd's keys")
+        machine = ServerMachine()
+        is_from_vard_http = database.transaction <= 1  # etcd's first commit has the number 2.
+        lacks_v2 = is_from_vard_http and is_v2_withheld(database)
+        if is_from_vard_http:
+            restore_v2(machine, database, path)
         rows = Spool(target)
         kind = V3Applier.kinds[0]
         with (
@@ -82,7 +88,8 @@ def read_snapshot_file(
     if flaws.orphans:
         notes.append(missing_leases_note(flaws.orphans))
     notes += alarm_notes(store)
-    return Content(ServerMachine(), 0, store.applied, 1, digest[:8], _Joined(metadata, rows), notes)
+    chunks = _Joined(metadata, rows)
+    return Content(machine, 0, store.applied, 1, digest[:8], chunks, notes, lacks_v2=lacks_v2)
 
 
 def _reject_compressed(path: Path) -> None:

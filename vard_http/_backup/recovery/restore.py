@@ -35,7 +35,6 @@ from vard_http._backup.recovery.forks import (
 from vard_http._backup.recovery.rebuild import Rebuild
 from vard_http._backup.recovery.spool import Spool
 from vard_http._backup.recovery.target import Target, describe_state
-from vard_http._backup.snapshot_v2 import with_v2_data
 from vard_http._backup.status import print_status, progress_bar
 from vard_http._backup.target_directory import scratch_directory
 from vard_http._util import clocks
@@ -89,20 +88,16 @@ def read_file(
                 f"{path} holds only changes; give its location, {source.location.path()}"
             )
         if not is_url(path) and not source.is_encrypted(file.name):
-            return _read_snapshot(Path(path), data_dir, skip_hash_check=skip_hash_check)
+            return read_snapshot_file(Path(path), data_dir, skip_hash_check=skip_hash_check)
         # etcd's format cannot be read as a stream.
         with scratch_directory(data_dir) as directory:
             copy = Path(directory, "snapshot")
             with copy.open("wb") as written:
                 shutil.copyfileobj(opened, written)
             try:
-                return _read_snapshot(copy, data_dir, skip_hash_check=skip_hash_check)
+                return read_snapshot_file(copy, data_dir, skip_hash_check=skip_hash_check)
             except TransferError as error:
                 raise TransferError(str(error).replace(str(copy), path)) from error
-
-
-def _read_snapshot(path: Path, data_dir: Path | None, *, skip_hash_check: bool) -> Content:
-    return with_v2_data(read_snapshot_file(path, data_dir, skip_hash_check=skip_hash_check), path)
 
 
 def read_location(source: Source, target: Target, cluster: str, data_dir: Path) -> Content:

@@ -1,20 +1,22 @@
-"""Renders a member's v3 state as etcd's bbolt database file (v3 contract 8.4).
+"""Renders a member's state as etcd's bbolt database file (v3 contract 8.4).
 
 The Snapshot and Hash methods of the Maintenance service use it.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+from itertools import chain
 from typing import Final
 
 import orjson
 
-from vard_http._api.v3.services.snapshot_trailer import write_trailer
 from vard_http._config.identity import format_id
 from vard_http._gocompat.bbolt import DatabaseWriter
 from vard_http._protobuf import administration as pb
 from vard_http._protobuf.messages import AlarmMember
 from vard_http._protobuf.protobuf import Message, encode
 from vard_http._statemachine import Cluster, MemberRecord
+from vard_http._statemachine.members import SYSTEM_PREFIX
 from vard_http._statemachine.mvcc.keys.etcd_rows import (
     Pair,
     checksums,
@@ -23,7 +25,10 @@ from vard_http._statemachine.mvcc.keys.etcd_rows import (
 )
 from vard_http._statemachine.mvcc.keys.readers import Pause
 from vard_http._statemachine.mvcc.store import MvccStore
-from vard_http._statemachine.v2 import StoreSnapshot
+from vard_http._statemachine.v2 import Directory, StoreSnapshot, encode_store_snapshot
+
+V2_BUCKET: Final = b"vardV2"
+"""Has the chunks of the v2 store by their numbers, or none if they were withheld."""
 
 _LEASES_PER_SLICE: Final = 1000
 
@@ -72,8 +77,19 @@ class EtcdDatabase:
             b"members_removed": {format_id(id).encode(): b"removed" for id in cluster.removed},
             b"meta": meta,
         }
+        self._v2_chunks: Callable[[], Iterable[bytes]] | None = None
         self.size = 0
         """The file's size in bytes. It is set once `file` yields a non-empty part."""
+
+    def add_v2(self, v2: StoreSnapshot, *, is_withheld: bool) -> None:
+        """Adds a bucket with v2's data, which etcd ignores, unless no client has used v2."""
+        has_nodes = any(
+            isinstance(child, Directory) and child.children
+            for name, child in v2.root.children.items()
+            if name != b"0"
+        )
+        if has_nodes or any(not event.path.startswith(SYSTEM_PREFIX) for event in v2.history):
+            self._v2_chunks = tuple if is_withheld else partial(encode_store_snapshot, v2)
 
     def checksums(self) -> Iterator[int | Pause]:
         """Yields a running checksum after each slice. The last one is the result of etcd's Hash."""
@@ -89,8 +105,8 @@ class EtcdDatabase:
                     crc = item
                 yield item
 
-    def file(self, v2: StoreSnapshot | None) -> Iterator[bytes | Pause]:
-        """Yields the file in parts of bounded size, with `v2` in its trailer.
+    def file(self) -> Iterator[bytes | Pause]:
+        """Yields the file in parts of bounded size.
 
         The file starts with meta pages that depend on everything after them. A first pass therefore
         only computes the layout, and yields empty parts.
@@ -99,11 +115,7 @@ class EtcdDatabase:
         for pause in self._fill(layout):
             yield pause or b""
         meta_pages = layout.finish()
-        size = layout.size
-        for part in write_trailer(v2):
-            size += len(part)
-            yield b""
-        self.size = size
+        self.size = layout.size
         pages = [meta_pages]
         writer = DatabaseWriter(pages.append)
         for pause in self._fill(writer):
@@ -115,7 +127,6 @@ class EtcdDatabase:
         if writer.finish() != meta_pages:
             raise AssertionError("the store has changed between the two passes of a snapshot")
         yield b"".join(pages)
-        yield from write_trailer(v2)
 
     def _fill(self, writer: DatabaseWriter) -> Iterator[Pause | None]:
         """Writes all buckets. It yields the pauses of their reads, and None after each slice."""
@@ -135,6 +146,10 @@ class EtcdDatabase:
         }
         buckets[b"key"] = stored_pairs(self._revisions, self._revision, self._compacted)
         buckets[b"lease"] = self._lease_slices()
+        if self._v2_chunks is not None:
+            numbered = enumerate(self._v2_chunks())
+            slices = ([(number.to_bytes(8, "big"), chunk)] for number, chunk in numbered)
+            buckets[V2_BUCKET] = chain([[]], slices)
         return sorted(buckets.items())
 
     def _lease_slices(self) -> Iterator[list[Pair]]:

@@ -42,7 +42,6 @@ from vard_http._statemachine.mvcc import errors
 from vard_http._statemachine.mvcc.errors import UNAVAILABLE, Status, StatusError
 from vard_http._statemachine.mvcc.keys.etcd_rows import hash_kv
 from vard_http._statemachine.mvcc.keys.readers import Pause
-from vard_http._statemachine.v2 import StoreSnapshot
 from vard_http._storage import StorageError
 
 _BLOB_BYTES: Final = 32 << 10
@@ -261,27 +260,22 @@ class MaintenanceService(RpcService):
         async with self._snapshot_slots.hold(host_of(stream.call.peer)):
             with pinned(self._backend.store) as store:
                 database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
-                v2 = (
-                    None
-                    if self._backend.protection.protects_only_v2
-                    else self._replica.store.freeze()
-                )
+                is_withheld = self._backend.protection.protects_only_v2
+                database.add_v2(self._replica.store.freeze(), is_withheld=is_withheld)
                 size = store.size + self._replica.store.size
                 try:
                     async with asyncio.timeout(download_timeout_seconds(self._replica, size)):
-                        await self._send_database(stream, database, v2)
+                        await self._send_database(stream, database)
                 except TimeoutError:
                     raise _TOO_SLOW.error() from None
 
-    async def _send_database(
-        self, stream: ServerStream, database: EtcdDatabase, v2: StoreSnapshot | None
-    ) -> None:
+    async def _send_database(self, stream: ServerStream, database: EtcdDatabase) -> None:
         """Sends the file in blobs, then its digest. Raises TimeoutError if the client stalls."""
         version = self._claim.storage_version
         digest = hashlib.sha256()
         sent = 0
         buffer = bytearray()
-        async for part in scan(self._replica, database.file(v2)):
+        async for part in scan(self._replica, database.file()):
             digest.update(part)
             buffer += part
             # Only the last blob of the file may be shorter than _BLOB_BYTES.
