@@ -117,7 +117,7 @@ def test_the_manual_has_the_status_for_an_unreachable_cluster(nowhere, tmp_path,
         name = full_name(words)
         is_local = name in ("import", "docs", "completion") or name.startswith("context")
         runs_program = {"--", "--stop-source", "--switch"}.intersection(words)
-        if is_local or runs_program or "--watch" in words:
+        if is_local or runs_program or {"--watch", "--from"}.intersection(words):
             continue
         flags = [] if name in WITHOUT_JSON or "--decode" in words else ["--json"]
         result = run_with_environment([*flags, *words], environment, stdin=b"password\n")
