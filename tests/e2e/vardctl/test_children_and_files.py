@@ -78,6 +78,7 @@ TABLE = {
         reads=(("context save a", "--context a set /target/k v"),),
         writes=("context save a",),
     ),
+    "undo": Row("", elsewhere="vardctl/test_undo_from_backup.py"),
     "kubernetes export": Row("", elsewhere="vardctl/test_kubernetes.py"),
     "kubernetes undelete": Row("", elsewhere="vardctl/test_kubernetes.py"),
     "standby takeover": Row(
