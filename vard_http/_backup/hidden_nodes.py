@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from vard_http._backup.archive import SUBTREE_MARKER, read_nodes
+from vard_http._backup import subtree
 from vard_http._backup.http_server import HttpServer, read_start
 from vard_http.client._tree import hidden_roots
 
@@ -32,7 +32,7 @@ class _Event(msgspec.Struct):
 async def find_hidden(server: HttpServer) -> set[bytes] | None:
     """Returns the nodes that have a hidden name, or None if that cannot be known.
 
-    Raises OSError and TransferError.
+    Raises OSError.
     """
     paths = await _paths_in_backup(server)
     if paths is not None:
@@ -45,13 +45,16 @@ async def find_hidden(server: HttpServer) -> set[bytes] | None:
 
 async def _paths_in_backup(server: HttpServer) -> list[bytes] | None:
     async with server.open("/vard/backup?v2-subtree=/") as response:
-        start = await read_start(response, len(SUBTREE_MARKER))
+        start = await read_start(response, 1)
         # A member of 0.13 ignores the query, and would send all data of both APIs.
-        if response.status != HTTPStatus.OK or not start.startswith(SUBTREE_MARKER):
+        if response.status != HTTPStatus.OK or not start.startswith(b"["):
             return None
-        backup = start.removeprefix(SUBTREE_MARKER) + await read_start(response, math.inf)
-    _, nodes = await asyncio.to_thread(read_nodes, backup, f"the v2 keys of {server.url}", b"/")
-    return [path for path, _ in nodes]
+        body = start + await read_start(response, math.inf)
+    try:
+        rows, _ = subtree.decode(body)
+    except msgspec.DecodeError:
+        return None
+    return [path for path, *_ in rows]
 
 
 async def _paths_in_events(server: HttpServer) -> list[bytes] | None:

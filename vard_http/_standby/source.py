@@ -12,7 +12,6 @@ from typing import Final, Self, TypeVar
 
 import msgspec
 
-from vard_http._backup.errors import TransferError
 from vard_http._backup.hidden_nodes import find_hidden
 from vard_http._backup.http_server import HttpServer, read_start
 from vard_http._config import Config
@@ -151,7 +150,7 @@ class Source:
     async def has_v2_keys(self, url: str) -> bool | None:
         """Returns whether the member has v2 keys, hidden or not, or None if that cannot be told."""
         server = self._http(url)
-        with suppress(OSError, TransferError):
+        with suppress(OSError):
             async with server.open("/v2/keys/") as response:
                 is_listed = b'"nodes":' in await read_start(response)
             if response.status != HTTPStatus.OK:
