@@ -207,7 +207,7 @@ def _plan_from_backup(
         reason = "a backup is not searched by v2's index: give --at a time"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     make_plan = undo_from_backup.plan_v3 if is_v3 else undo_from_backup.plan_v2
-    with backup.open(moment) as opened:
+    with backup.state_at(moment) as opened:
         plan, latest = make_plan(session, opened, key, scope, ignore_leases=ignore_leases)
     revision = opened.revision if is_v3 else None
     when = str(revision or (format_time(opened.time_ns) if opened.time_ns else "the backup"))

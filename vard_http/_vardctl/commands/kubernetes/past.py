@@ -62,7 +62,7 @@ class History:
 
 def state_in(backup: Backup, prefix: bytes, selection: Selection, moment: Moment) -> State:
     """Returns the selected objects as the backup has them at `moment`. Raises CommandError."""
-    with backup.open(moment) as opened:
+    with backup.state_at(moment) as opened:
         stored = (
             Object(text_of(kv.key.removeprefix(prefix)), kv.value, kv.revision, kv.created)
             for kv in opened.v3_keys(*KeyRange.of_prefix(prefix))
