@@ -82,7 +82,7 @@ def read_level(body: bytes) -> str:
     return level.decode()
 
 
-async def is_stranger(service: Service, request: Request) -> bool:
+async def is_unprivileged(service: Service, request: Request) -> bool:
     """Returns whether either API has auth, and the client of an open route is not root."""
     return await require_administrator_uncounted(service.v2_api, request) is not None
 
@@ -92,7 +92,7 @@ async def debug_vars(service: Service, request: Request) -> Response:
 
     With auth, only root sees the arguments, which may have prefixes and a discovery token.
     """
-    words = sys.argv[:1] if await is_stranger(service, request) else sys.argv
+    words = sys.argv[:1] if await is_unprivileged(service, request) else sys.argv
     variables = {
         "cmdline": without_secrets(words),
         "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from vard_http import __version__
 from vard_http._api.common.accounting.model import HIDDEN
 from vard_http._api.common.request import Request, Response
-from vard_http._api.http.diagnostics import is_stranger
+from vard_http._api.http.diagnostics import is_unprivileged
 from vard_http._api.http.service import Service
 from vard_http._config import Config
 from vard_http._config.identity import format_id
@@ -66,7 +66,7 @@ _NAMING_METRICS: Final = {
 
 async def metrics(service: Service, request: Request) -> Response:
     """Serves /metrics, for any HTTP method. With auth, it names keys and clients only to root."""
-    is_public = await is_stranger(service, request)
+    is_public = await is_unprivileged(service, request)
     return render(service, request.headers.get(b"accept-encoding", b""), is_public=is_public)
 
 

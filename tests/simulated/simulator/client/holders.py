@@ -6,7 +6,7 @@ import contextlib
 from tests.simulated.simulator.client.application import Application
 
 LOCK = "/locks/job/"
-CROWD = "/crowd"
+MANY = "/many"
 
 NOTICE_SECONDS = 0.5
 """Without faults, a holder learns within this time that the operator has deleted its key."""
@@ -99,7 +99,7 @@ class Contender(Application):
         return check_release
 
 
-class Crowd(Application):
+class ManyHolders(Application):
     """Holds many locks, elections and kept keys with one client, for the whole run."""
 
     def __init__(self, *arguments):
@@ -109,7 +109,7 @@ class Crowd(Application):
 
     async def work(self):
         async with asyncio.TaskGroup() as group:
-            for number in range(self.scene.plan.crowd_size):
+            for number in range(self.scene.plan.holder_count):
                 group.create_task(self._hold(number))
 
     async def _hold(self, number):
@@ -117,10 +117,10 @@ class Crowd(Application):
         while True:
             with contextlib.suppress(*self.failures):
                 if number % 10 == 0:
-                    async with self.client.keep(f"{CROWD}/kept{number}", "", ttl=ttl):
+                    async with self.client.keep(f"{MANY}/kept{number}", "", ttl=ttl):
                         await asyncio.Event().wait()
                 make = self.client.election if number % 10 == 1 else self.client.lock
-                async with make(str(number), ttl=ttl, prefix=CROWD) as lock:
+                async with make(str(number), ttl=ttl, prefix=MANY) as lock:
                     if not lock.held:
                         await lock.campaign(self.name)
                     self._held.add(number)
@@ -130,11 +130,11 @@ class Crowd(Application):
             await asyncio.sleep(1)
 
     def has_recovered(self, since):
-        return len(self._held) == self.scene.plan.crowd_size * 9 // 10
+        return len(self._held) == self.scene.plan.holder_count * 9 // 10
 
     def sample(self):
         if not self.scene.plan.spares_locks:
             return
         self.require(not self._losses, "holders_outlast_slowness", self._losses[:3])
-        kept = [key for key, _ in self.scene.history.deletions if key.startswith(f"{CROWD}/kept")]
+        kept = [key for key, _ in self.scene.history.deletions if key.startswith(f"{MANY}/kept")]
         self.require(not kept, "holders_outlast_slowness", f"{kept} have expired")

@@ -18,11 +18,11 @@ NUMBERS = {
     "conflicts": (1,),  # If set, v3's writers draw numbers in transactions.
     "last_release": (0,),  # If set, the client is that of the last release.
     "slow_percent": (10, 20, 40),  # A slow response takes this share of the TTL.
-    "crowd_size": (120,),
+    "holder_count": (120,),
 }
 
 APPLICATIONS = ("writer", "watcher", "quiet_watcher", "mirror", "contender", "keeper")
-COSTLY_APPLICATIONS = ("crowd",)
+COSTLY_APPLICATIONS = ("many_holders",)
 """A run has these only if its profile names them."""
 
 

@@ -3,7 +3,7 @@
 import asyncio
 from functools import partial
 
-from tests.simulated.simulator.client.holders import LOCK, Contender, Crowd
+from tests.simulated.simulator.client.holders import LOCK, Contender, ManyHolders
 from tests.simulated.simulator.client.plan import Plan
 from tests.simulated.simulator.client.readers import Mirror, QuietWatcher, Watcher
 from tests.simulated.simulator.client.scene import DATA, QUIET, Scene
@@ -32,7 +32,7 @@ _APPLICATIONS = {
     "mirror": Mirror,
     "contender": Contender,
     "keeper": Keeper,
-    "crowd": Crowd,
+    "many_holders": ManyHolders,
 }
 
 _MEMBERS = (

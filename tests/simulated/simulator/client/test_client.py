@@ -44,11 +44,11 @@ def test_the_client_keeps_its_promises(seed):
 @pytest.mark.parametrize("slow_percent", [20, 40])
 @pytest.mark.parametrize("api", ["api=2", "api=3", "api=3,auth=1"])
 def test_many_holders_outlast_slow_responses(api, slow_percent, balancer):
-    choices = f"{api},crowd,{_SLOW},slow_percent={slow_percent},balancer={balancer}"
+    choices = f"{api},many_holders,{_SLOW},slow_percent={slow_percent},balancer={balancer}"
     assert run_client(f"client:{_QUIET},{choices}", 0).acknowledged
 
 
 @pytest.mark.parametrize("api", [2, 3])
 @pytest.mark.parametrize("fault", ["hang_member", "kill_leaders"])
 def test_many_holders_recover_from_a_fault(api, fault):
-    assert run_client(f"client:{_QUIET},api={api},crowd,ttl=10,{fault}", 0).acknowledged
+    assert run_client(f"client:{_QUIET},api={api},many_holders,ttl=10,{fault}", 0).acknowledged

@@ -1,4 +1,4 @@
-"""Checks that no route or RPC gives a stranger a secret, or lets one change anything."""
+"""Checks that no route or RPC lets an unauthorized client see a secret, or change anything."""
 
 import asyncio
 import json
@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from tests.e2e.access import strangers
-from tests.e2e.access.strangers import ADDRESS, KEY, LEASE, PASSWORD, USER, VALUE, VICTIM, Login
+from tests.e2e.access import probes
+from tests.e2e.access.probes import ADDRESS, KEY, LEASE, PASSWORD, USER, VALUE, VICTIM, Login
 from tests.harness.clients.reports import b64, send
 from tests.harness.clients.vardctl import run_with_environment
 from tests.harness.servers.processes import Endpoint
@@ -72,15 +72,15 @@ def state_of(server):
 
 
 def responses(server, login, body):
-    yield from strangers.over_http(server.endpoint, login, body)
+    yield from probes.over_http(server.endpoint, login, body)
     if not login.more:  # No page can speak gRPC.
-        yield from strangers.over_grpc(server.port, login, body)
+        yield from probes.over_grpc(server.port, login, body)
     if login == Login():
-        yield from strangers.over_http(server.config.listen_metrics_urls[0], login, body)
-        yield from strangers.over_peer_port(server.config.listen_peer_urls[0], body)
+        yield from probes.over_http(server.config.listen_metrics_urls[0], login, body)
+        yield from probes.over_peer_port(server.config.listen_peer_urls[0], body)
 
 
-def strangers_of(server, apis):
+def unauthorized_clients_of(server, apis):
     root = log_in(server, "root", PASSWORD)
     clients = {"page": root._replace(more=(("Origin", "http://other.example"),))}
     if apis:
@@ -95,7 +95,7 @@ def strangers_of(server, apis):
 
 
 def leaks_in(named_responses):
-    found = ((name, strangers.secrets_in(response)) for name, response in named_responses)
+    found = ((name, probes.secrets_in(response)) for name, response in named_responses)
     return {name: secrets for name, secrets in found if secrets}
 
 
@@ -109,10 +109,10 @@ def levels(monkeypatch):
 
 
 @pytest.mark.parametrize("apis", [(), *AUTH_STATES], ids="+".join)
-async def test_strangers_see_no_secret_and_change_nothing(apis, levels):
+async def test_unauthorized_clients_see_no_secret_and_change_nothing(apis, levels):
     async with planted(apis) as server:
-        clients = await asyncio.to_thread(strangers_of, server, apis)
-        body = strangers.document(server.member.replica.me, server.member.replica.cluster_id)
+        clients = await asyncio.to_thread(unauthorized_clients_of, server, apis)
+        body = probes.document(server.member.replica.me, server.member.replica.cluster_id)
         before = state_of(server)
         for name, login in clients.items():
             assert await asyncio.to_thread(leaks_in, responses(server, login, body)) == {}, name
@@ -127,13 +127,13 @@ async def test_the_same_requests_show_root_the_secrets(apis, levels, monkeypatch
         *("GET /metrics", "GET /debug/vars", "GET /vard/backup", "GET /v2/auth/users"),
         *("POST /vard/history", "POST /v3/kv/range", "POST /ui/v3/watch"),
     }
-    send_any = strangers._send
+    send_any = probes._send
 
     def send_reads(url, method, target, *rest):
         return send_any(url, method, target, *rest) if f"{method} {target}" in reads else b""
 
-    monkeypatch.setattr(strangers, "_send", send_reads)
+    monkeypatch.setattr(probes, "_send", send_reads)
     async with planted(apis) as server:
         root = await asyncio.to_thread(log_in, server, "root", PASSWORD)
-        sent = strangers.over_http(server.endpoint, root, strangers.document(1, 1))
+        sent = probes.over_http(server.endpoint, root, probes.document(1, 1))
         assert set(await asyncio.to_thread(leaks_in, sent)) == reads
