@@ -125,7 +125,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._body: BodyReader | None = None
         self._has_reservation = False
         self._request_bytes = 0
-        """The memory of the request that is being read or handled, if it is large."""
+        """The memory of the request that the handler has, if it is large."""
         self._progress_bytes = 0
         self._charge: Charge | None = None
         self._processing = False
@@ -287,7 +287,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             return
         size = len(self._buffer) + self._request_bytes
         if self._state is _BODY and self._body is not None and self._head is not None:
-            size += self._head.memory_bytes + max(0, len(self._body.data) - self._request_bytes)
+            size += self._head.memory_bytes + len(self._body.data)
         if self.write_paused:
             size += transport.get_write_buffer_size()
         timeout = None
@@ -386,8 +386,11 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             self._serve_duplex(head)
             return True
         limit = 0 if isinstance(route, Response) else handler.body_limit(head, route)
-        if limit and length is not None and length > LARGE_WRITE_BYTES:
-            limit = self._admit_large_body(length, limit)
+        is_large = limit and length is not None and length > LARGE_WRITE_BYTES
+        if is_large and (rejection := self._overload_response()):
+            # A flood would fill the memory with bodies that are stored only to be rejected.
+            self._route = rejection
+            limit = 0
         # One byte beyond the limit lets the handler see that the body is too long.
         self._body = BodyReader(length, limit + 1 if limit else 0)
         self._state = _BODY
@@ -397,17 +400,6 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             if limit and self._transport is not None:
                 self._transport.write(CONTINUE)
         return True
-
-    def _admit_large_body(self, length: int, limit: int) -> int:
-        """Counts a body before it arrives, and returns `limit`. Returns 0 to reject the request.
-
-        Otherwise a flood would fill the memory and the event loop with bodies that are rejected.
-        """
-        if rejection := self._overload_response():
-            self._route = rejection
-            return 0
-        self._request_bytes = min(length, limit)
-        return limit
 
     @property
     def limiter(self) -> ConnectionLimiter:
@@ -532,8 +524,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._after_post = head.method == b"POST"
         size = head.memory_bytes + len(body) if type(body) is bytes else head.memory_bytes
         if size > LARGE_CALL_BYTES:
-            if not self._request_bytes:  # Otherwise it was admitted by its head.
-                route = self._overload_response() or route
+            route = self._overload_response() or route
             self._request_bytes = size
             self._update_reservation()
         if type(route) is Response:

@@ -259,21 +259,26 @@ async def test_grpc_can_have_a_listener_of_its_own():
         writer.transport.abort()
 
 
-async def test_a_large_request_counts_from_its_head_and_a_rejected_body_is_not_kept(aiohttp_client):
-    size = 1_000_000
-    put = request_bytes("PUT", "/v2/keys/k", {"Content-Type": FORM}, b"value=".ljust(size, b"v"))
+UPLOAD = request_bytes("PUT", "/v2/keys/k", {"Content-Type": FORM}, b"value=".ljust(10**6, b"v"))
+
+
+async def test_a_body_that_is_rejected_is_not_kept(aiohttp_client):
     async with serving(AIOHTTP, aiohttp_client) as api:
         budget = api.member.memory
-        budget.limit = size * 3 // 2
-        reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
-        writer.write(put[:1000])
-        await until(lambda: budget.used_bytes >= size)
-        # The budget would close one of the connections if it held both bodies.
-        async with connection(api, put + VERSION) as rejected:
+        budget.limit = len(UPLOAD) * 3 // 2
+        budget.reserve(memory.Reservation(), len(UPLOAD), None, server_bytes=len(UPLOAD))
+        # The budget would close the connection if it held the body.
+        async with connection(api, UPLOAD + VERSION) as rejected:
             response, unread = await read_response(rejected)
             assert response.status == 429
             assert (await read_response(rejected, unread))[0].status == 200
-        writer.write(put[1000:])
-        assert (await read_response(reader))[0].status == 201
-        writer.close()
-        await until(lambda: budget.used_bytes == 0)
+
+
+async def test_bytes_that_were_only_announced_get_no_other_write_rejected(aiohttp_client):
+    async with serving(AIOHTTP, aiohttp_client) as api:
+        budget = api.member.memory
+        budget.limit = len(UPLOAD) * 3 // 2
+        async with connection(api, UPLOAD[:1000]):
+            await until(lambda: budget.used_bytes)
+            response = await api.request("PUT", "/v2/keys/other", data={"value": "v" * 10_000})
+            assert response.status == 201
