@@ -107,7 +107,7 @@ class V2Copier:
     overwrite: bool = False
     bulk_writer: BulkWriter | None = None
     find_hidden: Callable[[], Collection[bytes]] = tuple
-    """Returns the source's hidden nodes, as far as they can be found."""
+    """Returns the source's hidden nodes, as far as they can be found. May raise V2Incomplete."""
     accepts_altered_bytes: bool = False
     has_one_history: Callable[[], bool] = lambda: True
     """Returns False once a side may have been restored from a backup."""
@@ -161,8 +161,12 @@ class V2Copier:
         Raises V2Missing, V2Incomplete, ClusterUnavailable, and TransferError if the source changes
         faster than it can be copied.
         """
+        unlisted = ""
         if self._has_read:
-            self._add_hidden()
+            try:
+                self._add_hidden()
+            except V2Incomplete as error:  # The known nodes must still get their last values.
+                unlisted = str(error)
         self._ledger.is_following = following
         for _ in range(MAX_PASSES):
             tops, source, target = self._read({b"/"})
@@ -192,6 +196,8 @@ class V2Copier:
             self._require_equality({*different, *self.problems.keys() & taken}, unordered)
         yield from self._report(source, target, index, different)
         self._require_exact_bytes(source)
+        if unlisted:
+            raise V2Incomplete(f"all known nodes were copied, but by now {unlisted}")
 
     def copy_paths(self, paths: Collection[bytes]) -> set[bytes]:
         """Copies the subtrees at `paths`. Returns the paths where another client wrote first.

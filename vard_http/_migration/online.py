@@ -44,6 +44,8 @@ def import_online(source: Side, target: Side, choices: Choices) -> None:
         v2_copier = prepare_v2(source, target, choices)
         _print_all(v2_copier.copy())
     except V2Incomplete as incomplete:
+        if v2_copier is None:
+            raise
         v2_problem = str(incomplete)
         if source.v3:
             print_status(v2_problem)  # an error in the v3 part would hide it
@@ -134,7 +136,7 @@ def prepare_v2(source: Side, target: Side, choices: Choices) -> V2Copier:
 def _find_hidden(source: Side, choices: Choices) -> Collection[bytes]:
     found = source.find_hidden()
     if found is None and "hidden" not in choices.leave_out:
-        raise TransferError(
+        raise V2Incomplete(
             f"{source.url} may have hidden v2 nodes, whose names begin with _, and cannot list"
             " them. If it is vard_http, give --from-user root. Otherwise import its data directory;"
             " or name those that you need with --hidden, and give --leave-out hidden"

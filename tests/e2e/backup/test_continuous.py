@@ -22,7 +22,7 @@ from tests.harness.servers.backups import (
     restored,
     ship,
 )
-from tests.harness.servers.transfers import run
+from tests.harness.servers.transfers import EXACT, run
 from tests.harness.waiting import wait_until
 from vard_http._backup.continuous import backlog, service, shipper
 from vard_http._backup.continuous.segment import read_segment
@@ -159,7 +159,7 @@ def test_the_predecessor_does_not_serve_moments_after_a_restore(member, location
     with member() as server:
         ship(server, "abcd")
         before = format_time(time.time_ns())
-    run("restore", location, "--to-revision=2", "--data-dir", tmp_path / "restore")
+    run("restore", location, EXACT, "--to-revision=2", "--data-dir", tmp_path / "restore")
     outage = mock.patch.object(LocalDirectory, "files", side_effect=OSError(errno.EIO, "down"))
     with outage, member("restore") as server:
         put(server, "x")

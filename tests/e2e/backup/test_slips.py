@@ -12,7 +12,7 @@ import pytest
 
 from tests.harness.in_process.leaps import count_as_elapsed
 from tests.harness.servers.backups import inspect, keys, metric, new_key, put, rejection, ship
-from tests.harness.servers.transfers import run
+from tests.harness.servers.transfers import EXACT, run
 from tests.harness.waiting import wait_until
 from vard_http._backup.continuous.backlog import Backlog
 from vard_http._backup.continuous.shipper import Shipper
@@ -65,7 +65,7 @@ def test_another_history_leaves_the_backups_alone(way, is_continuous, member, lo
 def test_a_restored_drill_is_not_the_default_of_a_stopped_cluster(member, location, tmp_path):
     with member() as original:
         ship(original, "ab")
-    run("restore", location, "--to-revision=2", "--data-dir", tmp_path / "drill")
+    run("restore", location, EXACT, "--to-revision=2", "--data-dir", tmp_path / "drill")
     with member("drill") as drill:
         ship(drill, "x")
     for target in ([], ["--to-revision=3"]):

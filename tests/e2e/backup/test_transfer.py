@@ -331,7 +331,7 @@ def test_follow_preserves_writes_that_migrated_clients_made_to_the_target(
     with spawn("import", *urls, "--follow") as process:
         try:
             assert process.stderr is not None
-            assert "in sync up to index" in process.stderr.readline()
+            assert any("in sync up to index" in line for line in process.stderr)
             # The importer polls a key when half of its TTL is over.
             write(server, "refreshed", "1", ttl=20)
             wait_until(lambda: value_of(target, "refreshed") == "1", "the change is copied")
@@ -368,9 +368,10 @@ def test_import_takes_separate_credentials_for_source_and_target(
         enable_auth(side)
         with side.connect() as connection:
             assert connection.request("DELETE", "/v2/auth/roles/guest", AS_ROOT).status == 200
-    for side, users in ((server, []), (target, ["--from-user", "root:secret"])):
-        output = import_keys(server, target, *users, status=1)
-        assert f"{side.endpoint.client_url} rejected the request to list its keys: 110: " in output
+    output = import_keys(server, target, status=1)
+    assert f"{server.endpoint.client_url}: etcdserver: user name is empty" in output
+    output = import_keys(server, target, "--from-user", "root:secret", status=1)
+    assert f"{target.endpoint.client_url} rejected the request to list its keys: 110: " in output
     import_keys(server, target, "--from-user", "root:secret", "--to-user", "root:secret")
     with target.connect() as connection:
         assert connection.request("GET", "/v2/keys/k", AS_ROOT).status == 200

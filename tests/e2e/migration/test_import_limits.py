@@ -77,7 +77,7 @@ def test_the_role_root_is_copied_between_servers_that_report_it_differently():
     ):
         add_users(old)
         assert "has all 4 users and roles" in import_keys(old, new)
-        assert "has all 4 users and roles" in import_keys(new, old)
+        assert "has all 4 users and roles" in import_keys(new, old, "--from-user=root:root")
 
 
 def test_what_is_kept_alive_in_the_source_outlives_a_slow_copy(source, monkeypatch):

@@ -182,7 +182,7 @@ def test_active_clients_migrate_to_a_gateway_and_back_without_losing_a_write() -
                 curl = [*shlex.split(command_lines[1]), "--max-time", str(TIMEOUT_SECONDS)]
                 begun = time.monotonic()
                 done = sum(writer.writes for writer in writers)
-                with running_move(command_lines[0]) as running:
+                with running_move(f"{command_lines[0]} --leave-out hidden") as running:
                     running.wait_for(1)
                     print(f"copied all keys after {time.monotonic() - begun:.1f} s")
                     for writer in writers:

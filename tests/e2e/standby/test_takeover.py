@@ -123,7 +123,7 @@ def test_the_old_source_becomes_the_standby_and_takes_over_again():
         old.start()
         await_status(old, state="fenced")
         assert "corrupt" in post_v3(old, "kv/put", key="aw==")["error"]
-        await_status(new, healthy=True)
+        wait_until(lambda: "the old source is fenced" in new.log(), "the record of the fence")
         new.restart()
         succeeds(old, "alarm", "disarm")
         assert "keep its data" in await_problem(new, "forced promotion")["advice"]
