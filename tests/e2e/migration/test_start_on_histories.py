@@ -10,13 +10,14 @@ import itertools
 import json
 import os
 import random
+import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.e2e.migration.replacement import checksums, replace_program
+from tests.e2e.migration.replacement import checksums
 from tests.harness.clients import v2, v3
 from tests.harness.clients.http1 import MalformedResponse
 from tests.harness.clients.rpc import Rpc
@@ -28,6 +29,7 @@ from tests.harness.servers.membership import add_member, id_of, joining_server, 
 from tests.harness.servers.processes import Endpoint
 from tests.harness.servers.repairs import assert_healthy, wait_for_log
 from tests.harness.servers.stable_clusters import STABLE_LEADER
+from tests.harness.servers.transfers import run
 from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.etcd
@@ -65,12 +67,12 @@ class Writers:
     def running(self, rng):
         done = threading.Event()
 
-        def run(own_rng):
+        def keep_writing(own_rng):
             while not done.wait(0.002):
                 self.write(own_rng.choice(self.servers), own_rng)
 
         with ThreadPoolExecutor() as pool:
-            futures = [pool.submit(run, random.Random(rng.random())) for _ in range(3)]
+            futures = [pool.submit(keep_writing, random.Random(rng.random())) for _ in range(3)]
             try:
                 yield
             finally:
@@ -160,6 +162,20 @@ def test_every_acknowledged_write_is_there(seed):
         assert [checksums(server) for server in servers] == before
 
 
+def import_offline(cluster, source):
+    version = subprocess.check_output(["etcd", "--version"], text=True).split()[2]
+    for server in cluster.alive():
+        server.kill()
+    for server in cluster.servers:
+        target = server.directory / "imported"
+        run(
+            *("import", "--data-dir", source, "--into", target, "--etcd-version", version),
+            *("--name", server.endpoint.name, "--initial-cluster", cluster.initial_cluster),
+        )
+        server.extra_flags = (*server.extra_flags, f"--data-dir={target}")
+        server.spawn()
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_each_member_has_etcds_revisions_leases_alarms_and_accounts(seed):
     rng = random.Random(seed)
@@ -177,7 +193,16 @@ def test_each_member_has_etcds_revisions_leases_alarms_and_accounts(seed):
             server.kill()
         for server in cluster.servers:
             server.extra_flags = (*server.extra_flags, *KEEP_ALARMS)
-        replace_program(cluster.servers)
-        (expected,) = (state for each, state in states.items() if "importing" in each.log())
+            server.kind = "vard"
+            server.spawn()
+        importer = wait_until(
+            lambda: next((each for each in states if "importing" in each.log()), None)
+        )
+        wait_until(lambda: "imported etcd's data" in importer.log() or not importer.alive)
+        if not importer.alive:
+            # The log ends with a request that only some releases reject.
+            assert "--etcd-version" in importer.log()
+            import_offline(cluster, importer.directory / "data")
         for server in cluster.servers:
-            assert content_of(*download(server)) == expected
+            server.wait_ready()
+            assert content_of(*download(server)) == states[importer]
