@@ -140,7 +140,7 @@ def ui_routes(ui: WebUi) -> list[Route]:
 
 
 def insight_routes(insight: ReportEndpoints, ui: WebUi | None) -> list[Route]:
-    """Returns /vard/traffic, /slow, /watchers, /usage, /search and /describe, also below /ui.
+    """Returns the reports, such as /vard/traffic and /vard/usage, also below /ui.
 
     They have no guard, because they show each caller what that caller's permissions allow.
     """

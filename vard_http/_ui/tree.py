@@ -13,6 +13,7 @@ from vard_http._api.common.request import Request, Response, message_response
 from vard_http._api.http.service import Service
 from vard_http._api.v2.admin_access import require_administrator
 from vard_http._api.v2.form import Form
+from vard_http._monitoring.reports.search import matcher
 from vard_http._replica import ReplicaError
 from vard_http._statemachine.v2 import Directory, Node, StoreError, errors
 from vard_http._ui.access import (
@@ -154,13 +155,14 @@ async def search(service: Service, request: Request) -> Response:
     """
     key = key_of(request)
     form = Form(b"", request.query)
-    text = form.values.get(b"q", b"").lower()
+    text = form.values.get(b"q", b"")
     if not text:
         return message_response(400, "q is missing")
     access = await read_access_for(service, request, key, recursive=True)
     if isinstance(access, Response):
         return access
     limit = _parse_limit(form)
+    contains_text = matcher(text)
     search_values = b"values" in form.values
     deadline = clocks.monotonic() + SEARCH_TIMEOUT_SECONDS
     matches: list[_PathAndNode] = []
@@ -173,7 +175,7 @@ async def search(service: Service, request: Request) -> Response:
             if node is None:
                 continue
             value = node.value if search_values and isinstance(node, Node) else None
-            if text in path.lower() or text in (value or b"").lower():
+            if contains_text(path) or contains_text(value or b""):
                 more = more or len(matches) == limit
                 matches.append((path, node))
             if more:

@@ -116,6 +116,8 @@ ROUTES = {
             ("usage", Access.V3_LOGIN, "{}"),
             ("search", Access.V3_LOGIN, '{"text": "k"}'),
             ("describe", Access.V3_LOGIN, '{"keys": ["aw=="]}'),
+            ("locks", Access.V3_LOGIN, "{}"),
+            ("changes", Access.V3_LOGIN, "{}"),
         )
     },
     "/": probes("GET", "/", Access.PUBLIC),

@@ -12,6 +12,7 @@ from tests.harness.clients.reports import (
     v3_client,
 )
 from tests.harness.waiting import wait_until
+from vard_http._monitoring.reports import changes as changes_module
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.smoke
@@ -78,3 +79,46 @@ def test_reports_cover_only_the_keys_that_the_caller_may_read():
         objects = report(server, "describe", user="ann", keys=keys)["objects"]
         assert [each and each["name"] for each in objects] == ["web-0", None, None, None]
         assert send(server, "POST", "/vard/usage")[0] == 401
+
+
+def test_locks_and_changes_name_only_what_the_caller_may_read():
+    with Server(bcrypt_cost=4) as server:
+        with v3_client(server) as client:
+            own, shared, foreign, _empty = (client.grant(600) for _ in range(4))
+            for key, lease in (
+                (f"/ann/job/{own:x}", own),
+                ("/ann/kept", shared),
+                (f"/bob/shared/{shared:x}", shared),
+                (f"/bob/job/{foreign:x}", foreign),
+            ):
+                client.put(key, "1", lease=lease)
+        enable_v3_auth(server)
+        found = report(server, "locks", user="ann")
+        assert [unb64(name) for name in found["locks"]] == ["/ann/job"]
+        assert (set(found["leases"]), found["partial"]) == ({str(own), str(shared)}, True)
+        for text in ("/bob/", f"{foreign:x}"):
+            assert report(server, "locks", user="ann", contains=b64(text))["lease_count"] == 0
+        found = report(server, "locks", user="root", limit=1)
+        assert (len(found["leases"]), found["lease_count"], found["lock_count"]) == (1, 4, 3)
+        changes = report(server, "changes", user="ann")["changes"]
+        assert [unb64(each["key"]) for each in changes] == [f"/ann/job/{own:x}", "/ann/kept"]
+
+
+def test_changes_come_in_pages_and_say_what_they_miss(server, monkeypatch):
+    monkeypatch.setattr(changes_module, "PAGE_BYTES", 1)
+    monkeypatch.setattr(changes_module, "MAX_CHANGES", 4)
+
+    def page(after):
+        found = report(server, "changes", after=after)
+        values = [unb64(each["value"]) for each in found["changes"]]
+        return values, found["revision"], found["more"], found["missed"]
+
+    with v3_client(server) as client:
+        first, second, third = (client.put(f"paged/{name}", name) for name in "aab")
+        client.delete("paged/", prefix=True)
+        assert page(first - 1) == (["a"], second, True, True)
+        assert page(second) == (["b"], third, True, False)
+        assert page(third) == ([None, None], third + 1, False, False)
+        assert page(third + 9) == ([], third + 9, False, False)
+        client.compact(third)
+        assert page(first) == ([None, None], third + 1, False, True)

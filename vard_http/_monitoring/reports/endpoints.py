@@ -28,6 +28,8 @@ from vard_http._monitoring.reports.access import (
     readable_ranges,
     scope_of,
 )
+from vard_http._monitoring.reports.changes import changes_after
+from vard_http._monitoring.reports.locks import LockSearch
 from vard_http._monitoring.reports.peers import PartCollector
 from vard_http._monitoring.reports.search import Search, describe_keys
 from vard_http._monitoring.reports.traffic import merge_held_back, merge_traffic
@@ -76,6 +78,8 @@ class ReportEndpoints:
             "usage": _handler(reports.UsageQuery, self._usage),
             "search": _handler(reports.SearchQuery, self._search),
             "describe": _handler(reports.DescribeQuery, self._describe),
+            "locks": _handler(reports.LocksQuery, self._locks),
+            "changes": _handler(reports.ChangesQuery, self._changes),
         }
 
     # Reports about clients, to which all members contribute.
@@ -173,6 +177,22 @@ class ReportEndpoints:
         async with readable_ranges(self._service, request, b"") as (ranges, _):
             objects = await self._objects_of([key for key in query.keys if is_within(key, ranges)])
         return reports.DescribeReport([objects.get(key) for key in query.keys])
+
+    async def _locks(self, request: Request, query: reports.LocksQuery) -> reports.LocksReport:
+        await self._catch_up()
+        readable = readable_ranges(self._service, request, b"")
+        async with readable as (ranges, partial), self._scanning.hold(request.address):
+            search = LockSearch(query, ranges, partial=partial)
+            async for _ in scan(self._replica, search.run(self._replica.mvcc.leases)):
+                pass
+        return search.report()
+
+    async def _changes(
+        self, request: Request, query: reports.ChangesQuery
+    ) -> reports.ChangesReport:
+        await self._catch_up()
+        async with readable_ranges(self._service, request, b"") as (ranges, _):
+            return changes_after(self._replica.mvcc.revisions, query.after, ranges)
 
     async def _objects_of(self, keys: list[bytes]) -> dict[bytes, StoredObject | None]:
         objects: dict[bytes, StoredObject | None] = {}

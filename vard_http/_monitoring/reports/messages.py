@@ -245,3 +245,50 @@ class DescribeReport(msgspec.Struct):
     """Has an item for each key. It is None if the key is missing, unreadable or no object."""
 
     objects: list[StoredObject | None]
+
+
+class LocksQuery(Query):
+    """Requests the leases that have `contains` in a key or in their ID, and those keys' locks."""
+
+    contains: Annotated[bytes, Meta(max_length=MAX_SEARCH_CHARACTERS)] = b""
+    limit: _Limit = 100
+
+
+class LocksReport(msgspec.Struct):
+    """Has the first names of locks and the first IDs of leases, and the numbers of all.
+
+    IDs are decimal, as in the JSON gateway. `partial` says that the caller may not read all keys.
+    """
+
+    locks: list[bytes]
+    lock_count: int
+    leases: list[str]
+    lease_count: int
+    partial: bool
+
+
+class ChangesQuery(Query):
+    """Requests the changes of v3 keys that follow the revision `after`."""
+
+    after: Annotated[int, Meta(ge=0, le=1 << 62)] = 0
+
+
+class Change(msgspec.Struct):
+    """Describes a put, or without a value a deletion. `at` is in milliseconds since 1970, or 0."""
+
+    key: bytes
+    value: bytes | None
+    revision: int
+    at: int
+
+
+class ChangesReport(msgspec.Struct):
+    """Holds the changes up to `revision`, oldest first. `more` says that there are later ones.
+
+    `missed` says that changes before these are left out: they are compacted, or too many.
+    """
+
+    changes: list[Change]
+    revision: int
+    missed: bool
+    more: bool = False

@@ -22,12 +22,13 @@ _ROW_COST_BYTES: Final = 2 << 10
 _KEYS_PER_VISIT: Final = SLICE_BYTES // _KEY_COST_BYTES
 
 
-def _matcher(text: str) -> Callable[[bytes], bool]:
+def matcher(text: bytes) -> Callable[[bytes], bool]:
     """Returns a function that tests whether its argument contains `text`, ignoring case."""
-    if text.isascii():
-        needle = text.lower().encode()
+    characters = text.decode("utf-8", "replace")
+    if text.isascii() or characters.encode() != text:  # Bytes that are not UTF-8 have no case.
+        needle = text.lower()
         return lambda data: needle in data.lower()
-    folded = text.casefold()
+    folded = characters.casefold()
     return lambda data: folded in data.decode("utf-8", "replace").casefold()
 
 
@@ -37,7 +38,7 @@ class Search:
     def __init__(self, revisions: Revisions, query: SearchQuery) -> None:
         self._revisions = revisions
         self._query = query
-        self._contains_text = _matcher(query.text)
+        self._contains_text = matcher(query.text.encode())
         self.matches: list[Match] = []
         self.scanned = 0
         self.after = query.after
