@@ -10,6 +10,7 @@ Start with replica.py.
 from vard_http._replica.callbacks import Callback as Callback
 from vard_http._replica.callbacks import await_callback as await_callback
 from vard_http._replica.callbacks import run_callback as run_callback
+from vard_http._replica.errors import ChangeRefused as ChangeRefused
 from vard_http._replica.errors import DiskFull as DiskFull
 from vard_http._replica.errors import MemberConflict as MemberConflict
 from vard_http._replica.errors import MemberRemoved as MemberRemoved

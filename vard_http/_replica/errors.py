@@ -117,5 +117,9 @@ class MemberUnknown(MembershipError):
     """No member has this id."""
 
 
-class QuorumAtRisk(MembershipError):
+class ChangeRefused(MembershipError):
+    """The change breaks a rule for the membership. Unlike after a timeout, it is not made."""
+
+
+class QuorumAtRisk(ChangeRefused):
     """Too few members respond for a quorum after the change. The message names the silent ones."""

@@ -21,6 +21,7 @@ from vard_http._config.identity import format_id
 from vard_http._config.urls import parse_peer_urls
 from vard_http._gocompat.gojson import read_peer_urls
 from vard_http._replica import (
+    ChangeRefused,
     MemberConflict,
     MemberRemoved,
     MembershipError,
@@ -43,19 +44,24 @@ async def authorize(service: V2Service, request: Request) -> Response | None:
     return None if request.method == b"GET" else await require_administrator(service, request)
 
 
-async def members(service: V2Service, request: Request) -> Response:
-    """Serves /v2/members and the paths below it."""
+async def members(
+    service: V2Service, request: Request, *, refusal_status: int | None = None
+) -> Response:
+    """Serves /v2/members and the paths below it.
+
+    With `refusal_status`, a refused change gets that status and its reason in place of etcd's 500.
+    """
     subpath = request.path.removeprefix(PREFIX).removeprefix(b"/")
     if request.method == b"GET":
         response = _get(service, subpath)
     elif request.method == b"POST":
-        response = await _change_membership(service, request, 0)
+        response = await _change_membership(service, request, 0, refusal_status)
     elif not subpath:
         response = plain_error(405, b"Method Not Allowed")
     elif not _HEX.fullmatch(subpath) or len(subpath.lstrip(b"0")) > _MAX_ID_DIGITS:
         response = message_response(404, b"No such member: " + subpath)
     else:
-        response = await _change_membership(service, request, int(subpath, 16))
+        response = await _change_membership(service, request, int(subpath, 16), refusal_status)
     return Response(response.status, (*response.pairs, service.cluster_id), response.body)
 
 
@@ -64,7 +70,9 @@ async def member_list(service: V2Service, request: Request) -> Response:
     return await members(service, msgspec.structs.replace(request, path=PREFIX))
 
 
-async def _change_membership(service: V2Service, request: Request, member: int) -> Response:
+async def _change_membership(
+    service: V2Service, request: Request, member: int, refusal_status: int | None
+) -> Response:
     """Adds a member, or updates or removes `member` (v2 contract 13.2 to 13.4)."""
     method = request.method
     backend = service.backend
@@ -95,6 +103,8 @@ async def _change_membership(service: V2Service, request: Request, member: int) 
         if isinstance(error, MemberRemoved) and method == b"DELETE":
             return message_response(410, f"Member permanently removed: {format_id(member)}")
         log.warning("membership change failed", method=method.decode(), error=str(error))
+        if refusal_status and isinstance(error, ChangeRefused):
+            return message_response(refusal_status, str(error).removeprefix("etcdserver: "))
         is_explained = isinstance(error, QuorumAtRisk)
         return message_response(500, str(error) if is_explained else "Internal Server Error")
     return Response(204, ())

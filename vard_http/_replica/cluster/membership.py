@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable, Sequence
 
 from vard_http._replica.cluster.succession import predecessors, rejoining
 from vard_http._replica.errors import (
+    ChangeRefused,
     MemberConflict,
     MemberRemoved,
-    MembershipError,
     MemberUnknown,
 )
 from vard_http._statemachine import (
@@ -26,7 +26,7 @@ from vard_http.raft import CONFIGURATION, Change, Configuration, Proposal, decod
 def validate(cluster: Cluster, change: Change, max_learners: int = 1) -> None:
     """Checks that `change` is consistent with the current members.
 
-    Raises MemberConflict, MemberRemoved or MemberUnknown, or a plain MembershipError if it violates
+    Raises MemberConflict, MemberRemoved or MemberUnknown, or ChangeRefused if it violates
     a rule about learners.
     """
     # The operation "learn" adds a learner, and "add" promotes a learner to a voter.
@@ -43,16 +43,16 @@ def validate(cluster: Cluster, change: Change, max_learners: int = 1) -> None:
         # A successor shares its predecessor's URLs, and has its own limit instead of the learners'.
         for other in rejoining(cluster):
             if other.id != old or next(predecessors(cluster, other)) in cluster.members:
-                raise MembershipError(f"member {other.id:x} rejoins first; remove it if it is lost")
+                raise ChangeRefused(f"member {other.id:x} rejoins first; remove it if it is lost")
         return
     others = (other for other in cluster.members.values() if other.id != change.node)
     if any(url in new_urls for other in others for url in other.peer_urls):
         raise MemberConflict("membership: peerURL exists")
     learners = len(cluster.members) - len(cluster.voters)
     if change.operation == "learn" and context.learner and learners >= max_learners:
-        raise MembershipError("etcdserver: too many learner members in cluster")
+        raise ChangeRefused("etcdserver: too many learner members in cluster")
     if change.operation == "add" and not cluster.members[change.node].learner:
-        raise MembershipError("etcdserver: can only promote a learner member")
+        raise ChangeRefused("etcdserver: can only promote a learner member")
 
 
 def _predecessor(cluster: Cluster, member: int) -> int | None:

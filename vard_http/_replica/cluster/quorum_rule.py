@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from vard_http._config.identity import format_id
-from vard_http._replica.errors import MembershipError
+from vard_http._replica.errors import ChangeRefused
 from vard_http._statemachine import Cluster, decode_change_context
 from vard_http.raft import Change, Operation
 
@@ -57,7 +57,7 @@ def has_majority(voters: Set[int], responding: Collection[int]) -> bool:
 
 
 def check_started(cluster: Cluster, request: ChangeRequest) -> None:
-    """Raises MembershipError if too few voters have ever started for an addition or a removal.
+    """Raises ChangeRefused if too few voters have ever started for an addition or a removal.
 
     That needs no leader to find out, and etcd has a text of its own for it.
     """
@@ -66,7 +66,7 @@ def check_started(cluster: Cluster, request: ChangeRequest) -> None:
     started = [member.id for member in cluster.voters if member.has_started]
     changes_voters = request.operation != "add" and required != voters
     if changes_voters and not has_majority(required, started):
-        raise MembershipError(_TOO_FEW_STARTED)
+        raise ChangeRefused(_TOO_FEW_STARTED)
 
 
 def explain_rejection(cluster: Cluster, voters: Set[int], responding: Collection[int]) -> str:

@@ -47,9 +47,9 @@ class Reconfiguration:
     if another change is in progress. It is then validated and proposed again.
 
     `add`, `remove`, `update` and `promote` raise MemberConflict, MemberRemoved or MemberUnknown, or
-    QuorumAtRisk if too few members respond. They raise a plain MembershipError after a timeout, or
-    if too few members have started (v2 contract 13.2, step 3). They propose nothing more once
-    `is_withdrawn` returns true, and raise a MembershipError then too.
+    QuorumAtRisk if too few members respond, and ChangeRefused if too few have started (v2 contract
+    13.2, step 3). They raise a plain MembershipError after a timeout. They propose nothing more
+    once `is_withdrawn` returns true, and raise a MembershipError then too.
     """
 
     def __init__(
