@@ -31,6 +31,7 @@ async def undo_plan(
         "expired": past.expired_keys,
         "deletions_start": past.deletions_start,
         "directories": list(plan.directories),
+        "directory_ttls": list(plan.directories.values()),
     }
 
 

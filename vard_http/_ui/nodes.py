@@ -13,6 +13,7 @@ from vard_http._api.v2.form import Form
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._statemachine.v2 import Event, Node, json_string
 from vard_http._statemachine.v2.event import render_expiry
+from vard_http._util.units import NANOSECONDS_PER_MILLISECOND
 
 _NODE: Final = b'{"key":%b,%b%b,"modifiedIndex":%d,"createdIndex":%d}'
 
@@ -40,11 +41,12 @@ class NodeFormat(msgspec.Struct, frozen=True):
         return msgspec.Raw(_NODE % fields)
 
     def event(self, event: Event) -> msgspec.Raw:
-        """Renders an event with the fields that a v2 watch has."""
+        """Renders an event with the fields that a v2 watch has. In base64, it has its time too."""
         if not self.is_base64:
             return msgspec.Raw(event.to_json())
         key = event.path.removeprefix(KEYS_PREFIX)
-        fields: dict[str, object] = {"action": event.action}
+        at = event.now // NANOSECONDS_PER_MILLISECOND
+        fields: dict[str, object] = {"action": event.action, "at": at}
         if event.node is None:
             removed = {"key": key, "dir": event.removes_directory, "modifiedIndex": event.index}
             fields["node"] = removed

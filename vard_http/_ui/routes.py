@@ -19,12 +19,11 @@ from vard_http._api.common.request import (
 from vard_http._api.common.route_table import Handler, Route
 from vard_http._api.http.routing import check_body
 from vard_http._api.http.service import Service
+from vard_http._api.v2 import members
 from vard_http._api.v2.admin_access import require_administrator
 from vard_http._api.v2.keys import MAX_FORM_BYTES
 from vard_http._api.v2.keys import PREFIX as KEYS
-from vard_http._api.v2.members import PREFIX as MEMBERS
 from vard_http._api.v3.services.interceptors import ACCEPT_STALE
-from vard_http._gocompat.urls import escape_path
 from vard_http._listener.tls import TlsContexts
 from vard_http._monitoring.reports.statistics import ApiStatistics
 from vard_http._replica import ReplicaError
@@ -139,7 +138,7 @@ async def _serve_file(service: Service, request: Request) -> Response:
     if name in FILES or not name:
         if request.method not in _READ_METHODS:
             return _not_allowed(_READ_METHODS)
-        return FILES[name] if name else index_page(service.backend.cluster, request.prefix)
+        return FILES[name] if name else index_page(service.backend.cluster, request.path)
     route = service.routes.closest(request.path)
     if route is None or route.allows(request.method):
         return not_found()
@@ -149,8 +148,7 @@ async def _serve_file(service: Service, request: Request) -> Response:
 async def redirect_browser(_: Service, request: Request) -> Response:
     """Handles `/`. A browser is redirected to the UI; other clients get etcd's response."""
     if request.method in _READ_METHODS and b"text/html" in request.headers.get(b"accept", b""):
-        location = escape_path(request.prefix + PREFIX)
-        return Response(302, ((b"Location", location), (b"Vary", b"Accept")))
+        return Response(302, ((b"Location", b"." + PREFIX), (b"Vary", b"Accept")))
     return not_found()
 
 
@@ -162,6 +160,7 @@ async def relay(service: Service, request: Request) -> Response:
     """Handles /ui/v2/... and /ui/v3/... like the same path without /ui, except for v2 watches.
 
     /ui/v2/members also works while v2 is disabled, because the page changes members through it.
+    It answers a refused change with 409, because etcd's 500 also stands for an unknown outcome.
     Unlike the JSON gateway, /ui/v3 accepts the user that a client certificate names.
     """
     path = request.path[len(PREFIX) :]
@@ -171,7 +170,7 @@ async def relay(service: Service, request: Request) -> Response:
         if isinstance(response, Response):
             return response
         return message_response(400, "Use /ui/events to watch")
-    is_relayed = path.startswith((b"/v3/", MEMBERS))
+    is_relayed = path.startswith((b"/v3/", members.PREFIX))
     route = service.internal_routes.find(request.method, path) if is_relayed else None
     if route is None:
         return not_found()
@@ -180,7 +179,8 @@ async def relay(service: Service, request: Request) -> Response:
     if path.startswith(b"/v3/"):
         headers = {**request.headers, b"grpc-metadata-" + ACCEPT_STALE: b"true"}
         return await route.handler(service, msgspec.structs.replace(relayed, headers=headers))
-    return await route.call(service, relayed)
+    rejection = await members.authorize(service.v2_api, relayed)
+    return rejection or await members.members(service.v2_api, relayed, refusal_status=409)
 
 
 class MoveLeaderRequest(msgspec.Struct, forbid_unknown_fields=True):

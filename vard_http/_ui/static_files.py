@@ -9,7 +9,6 @@ from vard_http._api.common.request import (
     Headers,
     Response,
 )
-from vard_http._gocompat.urls import escape_path
 from vard_http._statemachine import Cluster
 
 _CONTENT_TYPES: Final = {
@@ -29,16 +28,16 @@ _CONTENT_SECURITY_POLICY: Final = (
 )
 
 
-def index_page(cluster: Cluster, prefix: bytes = b"") -> Response:
+def index_page(cluster: Cluster, path: bytes) -> Response:
     """Returns index.html with a policy that lets it connect to its origin and to the members.
 
-    `prefix` is the path at which the API is mounted in another application.
+    Its links are relative to the request's `path`, because a proxy may have removed a prefix.
     """
     listed = {url for member in cluster.members.values() for url in member.client_urls}
     urls = " ".join(sorted(filter(_BROWSABLE_URL.fullmatch, listed)))
     policy = _CONTENT_SECURITY_POLICY.format(f"'self' {urls}".strip())
     body = _SOURCES[_INDEX].replace(_MEMBERS_PLACEHOLDER, escape(urls).encode())
-    body = body.replace(b'="/ui/', b'="%b/ui/' % escape(escape_path(prefix).decode()).encode())
+    body = body.replace(b'="/ui/', b'="./' if path.endswith(b"/") else b'="./ui/')
     return Response(200, _headers(_INDEX, (b"Content-Security-Policy", policy.encode())), body)
 
 

@@ -108,7 +108,12 @@ def sign_in(page: Page, user: str) -> None:
     page.get_by_label("User").fill(user)
     page.get_by_label("Password").fill(user)
     page.keyboard.press("Enter")
-    expect(page.locator("#sign-in")).to_have_text(user)
+    expect_user(page, user)
+
+
+def expect_user(page: Page, user: str) -> None:
+    """Waits until the header names a user. The page is hidden while it is loaded again."""
+    expect(page.locator("#sign-in:visible")).to_have_text(user)
 
 
 def open_key(page: Page, key: str) -> Locator:

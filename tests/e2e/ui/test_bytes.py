@@ -1,15 +1,10 @@
 """Every action of the web UI keeps the bytes of awkward keys and values, in both APIs."""
 
-import base64
-import json
-import os
-import re
-from urllib.parse import quote
-
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.ui.steps import finish_import, start_import, write_dump
+from tests.e2e.ui.keys_view import KeysView
+from tests.e2e.ui.steps import edit, finish_import, start_import, write_dump
 from tests.harness.clients.browser import open_page
 from tests.harness.samples.awkward import AWKWARD, Store
 from tests.harness.servers.processes import start_server
@@ -25,96 +20,6 @@ def server():
 def page(server, browser):
     with open_page(browser, server.endpoint.client_url) as opened:
         yield opened
-
-
-def escaped(raw):
-    return "".join(f"\\x{byte:02x}" for byte in raw)
-
-
-def typed(raw):
-    """Returns what a user can type for any bytes."""
-    return re.sub(rb"[^/a-z]+", lambda match: escaped(match[0]).encode(), raw).decode()
-
-
-class KeysView:
-    """Performs a user's actions in the Keys view of one API."""
-
-    def __init__(self, page, api):
-        self.page = page
-        self.api = api
-        self.root = page.locator(f"#keys-v{api}")
-        self.dialog = page.get_by_role("dialog")
-        self.field = self.root.get_by_label("Value", exact=True)
-        self.title = self.root.locator("h2.path")
-
-    def press(self, name):
-        self.root.get_by_role("button", name=name, exact=True).click()
-
-    def submit(self, name):
-        self.dialog.get_by_role("button", name=name).click()
-        expect(self.dialog).to_have_count(0)
-
-    def expect_open(self, key):
-        """Waits until the title spells `key`, without any character that is invisible."""
-        forms = [
-            f"(?:{re.escape(character)}|{re.escape(escaped(os.fsencode(character)))})"
-            if character.isprintable()
-            else re.escape(escaped(os.fsencode(character)))
-            for character in os.fsdecode(key)
-        ]
-        expect(self.title).to_have_text(re.compile(f"^{''.join(forms)}$"))
-
-    def open(self, key):
-        link = f"keys{quote(key)}" if self.api == 2 else f"v3/{quote(typed(key), safe='')}"
-        self.page.evaluate("(link) => { location.hash = link; }", link)
-        self.expect_open(key)
-
-    def open_directory(self, key):
-        link = f"keys{key}" if self.api == 2 else f"folder/{quote(key, safe='')}%2F"
-        self.page.evaluate("(link) => { location.hash = link; }", link)
-        expect(self.title).to_have_text(key if self.api == 2 else f"{key}/")
-
-    def create(self, key, value):
-        self.press("New key")
-        self.dialog.get_by_label("Key", exact=True).fill(typed(key))
-        self.dialog.get_by_label("Value").fill(typed(value))
-        self.submit("Create")
-        self.expect_open(key)
-
-    def append(self, text):
-        self.press("Edit")
-        self.field.press("Control+End")
-        self.page.keyboard.type(text)
-        self.press("Save")
-        expect(self.root.locator(".message")).to_contain_text("Saved")
-
-    def take_back(self, changes, button):
-        """Presses a button of the latest of `changes` changes."""
-        history = self.root.get_by_role("list", name="History").get_by_role("listitem")
-        expect(history).to_have_count(changes)
-        history.first.click()
-        self.press(button)
-        expect(history).to_have_count(changes + 1)
-
-    def transfer(self, button, old, new):
-        """Copies or renames the open key by replacing the start of the suggested name."""
-        self.press("Copy or rename")
-        name = self.dialog.get_by_label("New name")
-        name.fill(name.input_value().replace(old, new, 1))
-        self.submit(button)
-        expect(self.title).to_have_text(re.compile(f"^{new}"))
-
-    def export(self, path):
-        """Exports the open directory to `path`, and returns the file's values by key."""
-        with self.page.expect_download() as download:
-            self.press("Export")
-        download.value.save_as(path)
-
-        def field(node, name):
-            return node[name].encode() if name in node else base64.b64decode(node[f"{name}_base64"])
-
-        nodes = [node for node in json.loads(path.read_bytes())["nodes"] if "dir" not in node]
-        return {field(node, "key"): field(node, "value") for node in nodes}
 
 
 @pytest.mark.parametrize("api", [pytest.param(2, marks=pytest.mark.ci), 3])
@@ -137,19 +42,18 @@ def test_actions_on_a_directory_keep_every_byte(server, page, tmp_path, api):
     view.submit("Restore everything")
     assert store.below(b"/all") == AWKWARD
 
-    if api == 2:
-        view.transfer("Copy", "/all", "/duplicate")
-        view.transfer("Rename", "/duplicate", "/moved")
-        found = [store.below(name) for name in (b"/all", b"/duplicate", b"/moved")]
-        assert found == [AWKWARD, {}, AWKWARD]
-    else:
-        view.press("Delete folder")
-        view.submit(f"Delete {len(AWKWARD)} keys")
-        expect(view.root.locator(".message")).to_contain_text(f"Deleted {len(AWKWARD)} keys")
-        assert store.below(b"/all") == {}
-        view.press("Undo")
-        view.submit("Restore everything")
-        assert store.below(b"/all") == AWKWARD
+    view.press("Delete directory" if api == 2 else "Delete folder")
+    view.submit("Delete")
+    expect(view.message).to_contain_text("Deleted")
+    assert store.below(b"/all") == {}
+    view.press("Undo")
+    view.submit("Restore everything")
+    assert store.below(b"/all") == AWKWARD
+
+    view.transfer("Copy", "/all", "/duplicate")
+    view.transfer("Rename", "/duplicate", "/moved")
+    found = [store.below(name) for name in (b"/all", b"/duplicate", b"/moved")]
+    assert found == [AWKWARD, {}, AWKWARD]
 
 
 @pytest.mark.parametrize("api", [2, 3])
@@ -207,15 +111,23 @@ def test_lists_and_events_lead_to_the_right_key(server, page, api):
     expect(names).to_have_text([r"/listed/caf\xe9", "/listed/caf\ufffd"])
 
 
-def test_text_that_looks_like_an_escape_can_be_stored(server, page):
-    view = KeysView(page, 3)
+@pytest.mark.parametrize("api", [2, 3])
+def test_text_that_looks_like_an_escape_is_stored_as_typed(server, page, api):
+    view = KeysView(page, api)
     view.open_directory("/literal")
     view.press("New key")
-    view.dialog.get_by_label("Key", exact=True).fill("/literal/a")
+    view.dialog.get_by_label("Key", exact=True).fill(r"/literal/\x64")
     view.dialog.get_by_label("Value").fill(r"\x1b[0m")
-    view.dialog.get_by_label("is a byte").uncheck()
     view.submit("Create")
-    assert Store(server, 3).below(b"/literal") == {b"a": rb"\x1b[0m"}
+    assert Store(server, api).below(b"/literal") == {rb"\x64": rb"\x1b[0m"}
+    for text in ("plain", r"C:\build\x64\a"):
+        edit(view.root, text)
+        view.press("Save")
+        expect(view.message).to_contain_text("Saved")
+        assert Store(server, api).below(b"/literal") == {rb"\x64": text.encode()}
+    edit(view.root, r"C:\x64")
+    view.root.get_by_label("is a byte").check()
+    expect(view.root.get_by_label("Difference")).to_contain_text("+ C:d")
 
 
 def test_what_cannot_be_complete_writes_nothing(server, page, tmp_path):

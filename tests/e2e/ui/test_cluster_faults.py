@@ -57,7 +57,7 @@ def test_an_election_is_shown_and_browser_downtime_is_not_counted_as_leaderless(
     with open_page(browser, urls[served]) as page:
         expect_healthy(page)
         page.context.set_offline(True)
-        expect(page.locator("#state")).to_have_text("no member responds")
+        expect(page.locator("#state")).to_have_text("not connected")
         page.wait_for_timeout(6000)  # an outage that is longer than a typical election
         page.context.set_offline(False)
         back_online = time.monotonic()

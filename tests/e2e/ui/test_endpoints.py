@@ -103,8 +103,8 @@ async def test_the_static_files_are_small_and_self_hosted(member: Member) -> Non
     assert response.status == 200
     assert response.content_type == "text/html"
     assert "default-src 'none'" in response.headers["Content-Security-Policy"]
-    assert re.findall(r"(?:src|href)=\"(?!/ui/|#)", page) == []
-    assert sum(len(file.body) for file in FILES.values()) + len(page) < 352 << 10
+    assert re.findall(r"(?:src|href)=\"(?!\./ui/|#)", page) == []
+    assert sum(len(file.body) for file in FILES.values()) + len(page) < 384 << 10
     for name in FILES:
         assert (await member.request(f"/ui/{name.decode()}"))[0] == 200
 
@@ -222,6 +222,7 @@ async def test_listing_a_non_directory_fails_with_the_v2_error(
     ("query", "found"),
     [
         ("q=LEAF", ["/a/b/leaf", "/a/leaf"]),
+        ("q=%C3%87%C3%89", ["/çé"]),
         ("q=needle", []),
         ("q=needle&values=true", ["/z"]),
         ("q=leaf&limit=1", ["/a/leaf"]),
@@ -232,6 +233,7 @@ async def test_a_search_matches_paths_and_optionally_values(
 ) -> None:
     for key, value in (("/a/b/leaf", "1"), ("/a/leaf", "2"), ("/_x/leaf", "3"), ("/z", "a Needle")):
         await member.put(key, value)
+    await member.put("/çé")
     _, listed = await member.request(f"/ui/search?{query}")
     assert keys(listed) == found
     assert listed["more"] is ("limit" in query)
@@ -431,7 +433,7 @@ def test_only_browsers_are_redirected_from_the_root() -> None:
     browser = {"Accept": "text/html,application/xhtml+xml;q=0.9,*/*;q=0.8"}
     with start_server("vard") as server, server.connect() as connection:
         sent = connection.request("GET", "/", browser)
-        assert (sent.status, sent.head.get("Location")) == (302, "/ui")
+        assert (sent.status, sent.head.get("Location")) == (302, "./ui")
         for method, headers in (("GET", {}), ("GET", {"Accept": "*/*"}), ("POST", browser)):
             other = connection.request(method, "/", headers)
             unknown = connection.request(method, "/nothing", headers)

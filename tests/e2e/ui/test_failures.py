@@ -1,7 +1,6 @@
 """An action that is refused, fails or is interrupted loses no data, and says what has happened."""
 
 import json
-import re
 
 import pytest
 from playwright.sync_api import expect
@@ -52,7 +51,7 @@ def test_a_save_with_a_ttl_that_times_out_does_not_delete_the_key(cluster, page)
     edit(view, "new")
     view.get_by_label("TTL, seconds").fill("600")
     press(view, "Save")
-    expect(view.locator(".card > .message")).to_contain_text("the value is saved")
+    expect(view.locator(".card > .message")).to_contain_text("Saved, by this write")
     assert value_v3(cluster.leader(), b"timed-out") == b"new"
 
 
@@ -68,8 +67,11 @@ def test_a_write_that_times_out_is_not_reported_as_not_done(cluster, page, api, 
     if action == "Rename":
         page.get_by_label("New name").fill("/unknown-renamed")
     press(page.get_by_role("dialog"), action)
-    expect(page.locator(".message:visible").last).to_contain_text("may have been applied")
-    assert len(writes) == 1
+    if action == "Delete":
+        expect(page.locator(".card > .message:visible")).to_contain_text("Deleted, by this request")
+    else:
+        expect(page.locator("h2.path:visible")).to_have_text("/unknown-renamed")
+    assert len({(write.method, write.url, write.post_data) for write in writes}) == len(writes)
 
 
 def send_twice(route):
@@ -88,7 +90,8 @@ def test_a_save_that_the_browser_repeats_is_not_reported_as_not_done(cluster, pa
     view = page.locator("#keys-v2" if api == 2 else "#keys-v3")
     edit(view, "new")
     press(view, "Save")
-    expect(view.locator(".card > .message")).to_contain_text("The key already has this value")
+    expect(view.locator(".card > .message")).to_contain_text("Saved, by this write")
+    expect(view.locator(".conflict")).to_be_hidden()
 
 
 def test_a_rename_that_the_browser_repeats_is_not_reported_as_not_done(cluster, page):
@@ -99,7 +102,7 @@ def test_a_rename_that_the_browser_repeats_is_not_reported_as_not_done(cluster, 
     page.get_by_label("New name").fill("renamed-once")
     dialog = page.get_by_role("dialog")
     press(dialog, "Rename")
-    expect(dialog.get_by_role("alert")).to_have_text(re.compile("^renamed-once already exists"))
+    expect(page.locator("#keys-v3 h2.path")).to_have_text("renamed-once")
     assert value_v3(cluster.leader(), b"renamed-once") == b"1"
 
 
@@ -109,9 +112,7 @@ def test_a_deletion_that_the_browser_repeats_offers_no_undo_to_a_wrong_revision(
     press(page, "Delete folder")
     page.route("**/kv/txn", send_twice)
     press(page, "Delete 1 key")
-    expect(page.locator("#keys-v3 .message")).to_have_text(
-        "The keys are already deleted, by this request or another."
-    )
+    expect(page.locator("#keys-v3 .message")).to_have_text("Deleted, by this request or another.")
 
 
 def test_a_rename_whose_copy_fails_deletes_nothing(cluster, page):
@@ -124,7 +125,7 @@ def test_a_rename_whose_copy_fails_deletes_nothing(cluster, page):
     press(page, "Copy or rename")
     page.get_by_label("New name").fill("/arrived")
     press(page.get_by_role("dialog"), "Rename")
-    expect(page.get_by_role("dialog")).to_contain_text("The operation is incomplete. /arrived/c")
+    expect(page.get_by_role("dialog")).to_contain_text("The rename is incomplete. /arrived/c")
     assert [value(cluster.leader(), key) for key in keys] == ["1"] * 3
 
 
@@ -169,7 +170,7 @@ def test_a_running_rename_takes_no_more_clicks_and_reports_its_failure_anywhere(
     expect(page.get_by_role("dialog")).to_have_count(0)
     put(cluster.leader(), "/running/a", "new")
     held[0].continue_()
-    expect(page.locator("#notices")).to_contain_text("The operation is incomplete. /running/a")
+    expect(page.locator("#notices")).to_contain_text("Still at the old name: /running/a.")
     assert value(cluster.leader(), "/running/a") == "new"
 
 

@@ -85,8 +85,8 @@ def test_nothing_of_a_user_stays_after_signing_out(browser, successor):
         ):
             sign_in(page, "root")
             open_events(page)
-            while "private" not in page.locator(".events").text_content():
-                root.put("private/key", "private value")
+            root.put("private/key", "private value")
+            expect(page.locator(".events")).to_contain_text("private value")
             open_v3(page, "private/key")
             page.get_by_role("tab", name="Storage").click()
             expect(page.locator("#view-storage")).to_contain_text("private/")
@@ -97,7 +97,7 @@ def test_nothing_of_a_user_stays_after_signing_out(browser, successor):
                 page.click("#sign-in")
                 page.get_by_role("button", name="Sign out").click()
             expect(page.get_by_role("treeitem")).to_have_text(
-                ["No keys yet." if successor else "Sign in to read keys."]
+                ["No keys that you may read." if successor else "Sign in to read keys."]
             )
             fields = page.eval_on_selector_all("input, textarea", "all => all.map(it => it.value)")
             assert "private" not in "".join([page.content(), page.url, *fields])

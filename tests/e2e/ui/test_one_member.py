@@ -4,7 +4,8 @@ from contextlib import ExitStack
 
 from playwright.sync_api import expect
 
-from tests.harness.clients.browser import expect_healthy, open_page
+from tests.e2e.ui.steps import expect_user
+from tests.harness.clients.browser import failed_checks, open_page
 from tests.harness.clients.v3 import enable_auth, put
 from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.ports import lease_port
@@ -35,7 +36,7 @@ def test_the_opened_member_serves_everything_to_the_certificates_user(browser, t
         with open_page(browser, urls[home], **options) as page:
             expect(page.locator(".members .state.follower")).to_have_count(2)
             expect(page.locator(".members .state.leader")).to_have_count(1)
-            expect_healthy(page)
+            expect(failed_checks(page)).to_have_text(["backup"])  # A deployment should have them.
             expect(page.locator(".tiles.of-v3")).to_be_visible()
             expect(page.locator(".tiles.of-v2")).to_be_hidden()
 
@@ -48,7 +49,7 @@ def test_the_opened_member_serves_everything_to_the_certificates_user(browser, t
             page.click("#sign-in")
             page.fill("#password", "root")
             page.keyboard.press("Enter")
-            expect(page.locator("#sign-in")).to_have_text("root")
+            expect_user(page, "root")
             page.reload()
             expect(keys).to_contain_text("only-for-root")
 
@@ -60,5 +61,5 @@ def test_the_opened_member_serves_everything_to_the_certificates_user(browser, t
 
             page.click("#sign-in")
             page.get_by_role("button", name="Sign out").click()
-            expect(page.locator("#sign-in")).to_have_text("u")
+            expect_user(page, "u")
             assert page.evaluate("sessionStorage.length") == 0

@@ -92,7 +92,6 @@ def test_a_plan_lists_what_the_history_may_lack(page):
     text = page.evaluate(script, ["v2", {"expired": ["L2E="], "deletions_start": 7}])
     assert re.search("deleted up to 7 may be missing.* /a is left out", text)
     assert page.evaluate(script, ["v2", {"expired": [], "deletions_start": 0}]) == ""
-    assert "/a/ is left out" in page.evaluate(script, ["v2", {"directories": ["L2E="]}])
 
 
 def test_the_page_recognizes_the_same_objects_as_the_server(page):

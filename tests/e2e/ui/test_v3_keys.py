@@ -297,8 +297,7 @@ def test_without_v2_root_of_v3_adds_and_removes_a_member(browser: Browser) -> No
 def test_v3_events_are_listed_and_link_to_their_keys(cluster: Cluster, page: Page) -> None:
     open_events(page)
     event = page.locator(".events tbody tr").filter(has_text="v3 put").first
-    while not event.count():  # the stream begins some time after the view is shown
-        put_v3(cluster.servers[0], b"streamed/\xff", b"live")
+    put_v3(cluster.servers[0], b"streamed/\xff", b"live")
     expect(event).to_contain_text("live")
     event.get_by_role("link", name="streamed/\\xff").click()
     view = page.locator("#keys-v3")

@@ -54,8 +54,13 @@ def running_browser() -> Iterator[Browser]:
 
 
 @contextlib.contextmanager
-def open_page(browser: Browser, url: str, path: str = "/ui", **context: Any) -> Iterator[Page]:
-    """Opens the UI at `url`. On exit it asserts that there was no CSP violation or script error."""
+def open_page(
+    browser: Browser, url: str, path: str = "/ui", ignored: tuple[str, ...] = (), **context: Any
+) -> Iterator[Page]:
+    """Opens the UI at `url`. On exit it asserts that there was no CSP violation or script error.
+
+    `ignored` has the beginnings of the console's messages that the test causes on purpose.
+    """
     # An endless animation would be rendered in software for as long as the page is open.
     context.setdefault("reduced_motion", "reduce")
     with contextlib.closing(browser.new_context(**context)) as browser_context:
@@ -66,7 +71,7 @@ def open_page(browser: Browser, url: str, path: str = "/ui", **context: Any) -> 
 
         def on_console(message: ConsoleMessage) -> None:
             if message.type in ("error", "warning") and not message.text.startswith(
-                _IGNORED_MESSAGE
+                (_IGNORED_MESSAGE, *ignored)
             ):
                 errors.append(message.text)
 

@@ -27,7 +27,7 @@ def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:
             port = int(program.stdout.readline().rpartition(":")[2])
             with Connection(port) as connection:
                 assert connection.request("GET", "/").body == b"The web UI is at /etcd/ui"
-                assert b'src="/etcd/ui/app.js"' in connection.request("GET", "/etcd/ui").body
+                assert b'src="./ui/app.js"' in connection.request("GET", "/etcd/ui").body
                 form = {"Content-Type": FORM}
                 created = connection.request("PUT", "/etcd/v2/keys/colour", form, b"value=red")
                 assert created.status == 201

@@ -1,25 +1,27 @@
 // The entry point of the web UI. It switches between the views and handles the colour
 // theme, the keyboard shortcuts and the health indicator.
 
-import { changeUser, resumeSession } from "./actions.js";
-import { Cluster } from "./cluster.js";
+import { Changes } from "./changes.js";
+import { Cluster, pageOf } from "./cluster.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { $, dialog, h, notice, setText } from "./dom.js";
+import { $, dialog, h, hasTypedDialog, notice, setText } from "./dom.js";
 import { Events } from "./events.js";
 import { Feed } from "./feed.js";
 import { Keys } from "./keys.js";
 import { Locks } from "./locks.js";
 import { onNavigation, record } from "./navigation.js";
+import { isActing } from "./outcome.js";
 import { Overview } from "./overview.js";
+import { resumeSession, signIn } from "./session.js";
 import { Storage } from "./storage.js";
 import { TopClients, Traffic } from "./traffic.js";
 import { V2Keys } from "./v2.js";
 import { V3Keys } from "./v3.js";
-import { Watch } from "./watch.js";
 
 const VIEWS = ["cluster", "keys", "events", "traffic", "storage", "locks"];
 // Maps the URL fragments that lead to the Keys view to their API.
 const KEY_FRAGMENTS = new Map(Object.entries({ keys: "v2", v3: "v3", folder: "v3", prefix: "v3" }));
+const RELOAD_CHECK_INTERVAL_MS = 100;
 const THEMES = ["auto", "light", "dark"];
 const THEME_TEXTS = { auto: ["◐", "system default"], light: ["☀", "light"], dark: ["☾", "dark"] };
 const SHORTCUTS = [
@@ -41,7 +43,7 @@ const SHORTCUTS = [
 
 // Returns the CSS class and the text of the status badge.
 function describeState({ leader, respondingMembers, check }) {
-  if (!respondingMembers.length) return ["bad", "no member responds"];
+  if (!respondingMembers.length) return ["bad", "not connected"];
   if (!leader) return ["bad", "no leader"];
   if (!check) return ["", "checking"];
   const states = {
@@ -63,10 +65,10 @@ const reports = {
   storage: new Storage($("view-storage"), apis),
   locks: new Locks($("view-locks"), apis.v3),
 };
-const allKeysWatch = new Watch(apis.v3);
-const events = new Events($("view-events"), [
+const changes = new Changes(apis.v3);
+const events = new Events($("view-events"), cluster, [
   [feed, apis.v2],
-  [allKeysWatch, apis.v3],
+  [changes, apis.v3],
 ]);
 
 // `current` names the visible view. `views` holds the Keys view of each API, and `keys` is the
@@ -111,12 +113,9 @@ function choose(name) {
   return keys;
 }
 
-// Opens the v3 watch streams that the visible view needs, and closes the others.
-async function watch() {
+// Runs the v3 watch only while its keys are visible.
+function watch() {
   apis.v3.feed.setActive(current === "keys" && keys === views.v3);
-  const spans =
-    current === "events" ? await cluster.ready.then(() => apis.v3.spans()).catch(() => []) : [];
-  allKeysWatch.follow(current === "events" ? spans : []);
 }
 
 // Shows a view. `path` is the part of the URL fragment that follows the view's name.
@@ -125,6 +124,7 @@ function show(view, path = "") {
   if (view === current) return;
   reports[current]?.close();
   topClients.poller.setActive(view === "cluster");
+  changes.setActive(view === "events");
   current = view;
   for (const name of VIEWS) {
     $(`view-${name}`).hidden = name !== view;
@@ -178,7 +178,7 @@ for (const view of VIEWS) {
 }
 onNavigation(mayLeave, followHash);
 window.addEventListener("beforeunload", (event) => {
-  if (hasEdit()) event.preventDefault();
+  if (hasEdit() || hasTypedDialog()) event.preventDefault();
 });
 // The link's own fragment names no view.
 document.querySelector(".skip").addEventListener("click", (event) => {
@@ -257,13 +257,13 @@ document.addEventListener("keydown", (event) => {
     "/": () => {
       if (current === "events") events.filter.focus();
       else if (current === "locks") reports.locks.search.focus();
-      else visit("keys", () => keys.search.focus());
+      else visit("keys", () => keys.search.field.focus());
     },
     n: () => {
       if (!cluster.readOnly) visit("keys", () => keys.create());
     },
     e: () => {
-      if (current === "keys" && !cluster.readOnly) keys.editor.edit();
+      if (current === "keys" && !cluster.readOnly) keys.editor.draft.edit();
     },
     r: () => setReadOnly(!cluster.readOnly),
     p: () => {
@@ -283,36 +283,59 @@ $("theme").addEventListener("click", nextTheme);
 $("help").addEventListener("click", help);
 $("read-only").addEventListener("click", () => setReadOnly(!cluster.readOnly));
 $("sign-in").addEventListener("click", async () => {
-  if (cluster.user && hasEdit() && !(await mayLeave())) return;
-  await changeUser(cluster, `#${current === "keys" ? keys.api.view : current}`);
+  if (userName() && hasEdit() && !(await mayLeave())) return;
+  await signIn(cluster, { offersSignOut: Boolean(cluster.user) });
+  // The fragment may name a key of the former user.
+  if (cluster.hasFormerUser) record(`#${current === "keys" ? keys.api.view : current}`, { replace: true });
+  reloadAfterUser();
 });
 
+const userName = () => cluster.user || cluster.certificate;
+
+// Loads the page again once a user has left, so that nothing remains of what that user could see.
+// It waits for an action to end, and for the user to save or discard what is typed.
+function reloadAfterUser() {
+  const isBusy = () => isActing() || hasEdit() || document.querySelector("dialog[open]");
+  if (!cluster.hasFormerUser || document.body.hidden || isBusy()) return;
+  document.body.hidden = true;
+  location.reload();
+}
+
+// Returns the notice that says through which member the page works, unless that is its own.
+function describeConnection({ home, members, respondingMembers, list }) {
+  const served = members.get(home);
+  if (!home || served?.responding) return [""];
+  const what = served
+    ? `${served.label}, which served this page, does not respond.`
+    : "The member that served this page has been removed.";
+  const other = served && respondingMembers.find(({ direct }) => direct);
+  const links = (other ? [other] : list.filter((member) => member !== served))
+    .flatMap(({ url, clientURLs }) => url ?? clientURLs.slice(0, 1))
+    .filter((url) => /^https?:/.test(url))
+    .flatMap((url) => [" ", h("a", { href: pageOf(url) }, pageOf(url))]);
+  if (other) return [`${what} The page now uses ${other.label}; if you reload, open`, links];
+  const others = " The others may be up, but this page cannot reach them. Open";
+  return [what + (links.length ? others : ""), links];
+}
+
+let connection = "";
+
 function renderClusterState() {
-  const { leader } = cluster;
   const state = $("state");
   const [kind, text] = describeState(cluster);
   setText(state, text);
   state.className = `pill ${kind}`;
-  $("sign-in").hidden = !cluster.auth.v2 && !cluster.auth.v3;
-  setText($("sign-in"), cluster.user || cluster.certificate || "Sign in");
-  document.title = `${leader ? leader.label : "no leader"} · vard_http`;
+  $("sign-in").hidden = !cluster.user && !cluster.auth.v2 && !cluster.auth.v3;
+  setText($("sign-in"), userName() || "Sign in");
+  document.title = `${cluster.leader?.label ?? text} · vard_http`;
+  const [description, links] = describeConnection(cluster);
+  if (description !== connection) notice("home", description, "warn", links);
+  connection = description;
 }
 
 cluster.addEventListener("change", renderClusterState);
 cluster.addEventListener("credentials", renderClusterState);
-cluster.addEventListener("credentials", watch);
-cluster.addEventListener("lost", ({ detail: member }) => {
-  if (member.id !== cluster.home) return;
-  const other = cluster.respondingMembers.find((candidate) => candidate.direct);
-  notice(
-    "home",
-    `${member.label}, which served this page, does not respond. ${other ? `The page now uses ${other.label}; if you reload, open ${other.url}/ui` : "No other member responds either; it keeps trying."}`,
-    "warn",
-  );
-});
-cluster.addEventListener("back", ({ detail: member }) => {
-  if (member.id === cluster.home) notice("home", "");
-});
+setInterval(reloadAfterUser, RELOAD_CHECK_INTERVAL_MS);
 
 setTheme(stored("theme"));
 setReadOnly(stored("read-only") === "true");

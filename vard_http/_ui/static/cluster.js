@@ -20,9 +20,9 @@ const HEALTH_INTERVAL_MS = 1000;
 const UNKNOWN_OUTCOME_STATUSES = [500, 502, 503, 504];
 
 // A request has no definite result. If `sent` is true, a write may still have been applied.
-export class Unreachable extends Error {
+class Unreachable extends Error {
   constructor(sent, cause = "The member did not respond") {
-    super(sent ? `${cause}; the request may have been applied.` : "No member responds.");
+    super(sent ? `${cause}; the request may have been applied.` : "This page reaches no member.");
     this.sent = sent;
   }
 }
@@ -68,11 +68,17 @@ class Member {
   }
 }
 
-// Another application may serve this member's API below a path of its own.
+// A proxy or another application may serve this member's API below a path of its own.
 const MOUNT_PREFIX = new URL("..", import.meta.url).pathname.slice(0, -1);
 
+const baseOf = (url) => url + (url === location.origin ? MOUNT_PREFIX : "");
+
+// Returns the URL of the web UI at a member's client URL.
+export const pageOf = (url) => `${baseOf(url)}/ui`;
+
 // A Cluster polls the members and sends requests to them. It dispatches the events "change",
-// "credentials", "lost" (a member stopped responding) and "back" (it responds again).
+// "credentials", "unauthorized" (v2 has rejected a request of the user) and "lost" (a member has
+// stopped responding).
 export class Cluster extends EventTarget {
   #resolveReady;
 
@@ -83,6 +89,9 @@ export class Cluster extends EventTarget {
     this.home = null;
     // The ID of the member that served the last request.
     this.current = null;
+    // session.js sets the user and the next three fields.
+    this.user = "";
+    this.hasFormerUser = false;
     // This Authorization header is sent with v2 requests.
     this.authorization = null;
     // This auth token is sent with v3 requests.
@@ -91,7 +100,7 @@ export class Cluster extends EventTarget {
     this.certificate = "";
     // The user sets this with the "Read only" button.
     this.readOnly = false;
-    // Holds the findings of `vardctl check`, as one of the members reports them.
+    // Holds the findings of `vardctl check`, and the URL of the reporting member's `page`.
     this.check = null;
     this.ready = new Promise((resolve) => {
       this.#resolveReady = resolve;
@@ -210,7 +219,7 @@ export class Cluster extends EventTarget {
           signal: this.healthRequest.signal,
           token: this.token,
         });
-        this.check = response.ok ? response.value : null;
+        this.check = response.ok ? { ...response.value, page: pageOf(response.member.url) } : null;
       } catch {
         this.check = null;
       }
@@ -273,10 +282,7 @@ export class Cluster extends EventTarget {
   #recordStatus(member, status) {
     const now = Date.now();
     member.missedAt = 0;
-    if (member.lostAt) {
-      member.lostAt = 0;
-      this.dispatchEvent(new CustomEvent("back", { detail: member }));
-    }
+    member.lostAt = 0;
     if (!(now - member.last?.t < POLL_INTERVAL_MS / 2))
       member.samples.add(status, this.pollStartedAt ?? now);
     const isNew = !member.status;
@@ -364,6 +370,8 @@ export class Cluster extends EventTarget {
       if (!response || (!write && response.status >= 500 && candidate !== candidates.at(-1)))
         continue;
       this.current = candidate.id;
+      if (response.status === 401 && authorization && authorization === this.authorization)
+        this.dispatchEvent(new Event("unauthorized"));
       return response;
     }
     throw new Unreachable(false);
@@ -431,7 +439,7 @@ export class Cluster extends EventTarget {
       ? AbortSignal.any([options.signal, AbortSignal.timeout(timeout)])
       : AbortSignal.timeout(timeout);
     const crossOriginCredentials = base.startsWith("https:") ? "include" : "omit";
-    return fetch(base + (base === location.origin ? MOUNT_PREFIX : "") + path, {
+    return fetch(baseOf(base) + path, {
       ...options,
       signal,
       mode: "cors",

@@ -3,13 +3,14 @@
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, onPress, setText, syncChildren } from "./dom.js";
+import { Limit } from "./limit.js";
 import { bytes, duration, integer, remainingSeconds } from "./measure.js";
 import { Tree } from "./tree.js";
 
 // The table loads this many entries, in at most this many pages, until the user presses "Read all".
 const INITIAL_ENTRIES = 1000;
 const INITIAL_PAGES = 5;
-const MAX_SHOWN_ROWS = 500;
+const INITIAL_ROWS = 500;
 // Events cause at most one redraw in this interval.
 const REDRAW_INTERVAL_MS = 500;
 
@@ -50,6 +51,7 @@ export class Directory {
     );
     this.body = h("tbody");
     this.rows = new Map();
+    this.limit = new Limit(INITIAL_ROWS, () => this.#draw());
     this.element = h(
       "div",
       { class: "directory" },
@@ -59,13 +61,15 @@ export class Directory {
         { class: "scroll", tabindex: "0", role: "group", "aria-label": "Entries" },
         h("table", {}, h("thead", {}, h("tr", {}, this.heads)), this.body),
       ),
+      this.limit.element,
     );
     onPress(this.body, "a", ({ entry }) => open(entry.key, entry.dir));
   }
 
   // Shows the directory `key`, or nothing if it is null.
   show(key) {
-    this.tree = key === null ? null : new Tree(this.api.tableSource(), key);
+    this.tree = key === null ? null : new Tree(this.api.tableSource(), key, () => this.#drawSoon());
+    this.limit.reset();
     this.#read(INITIAL_ENTRIES, INITIAL_PAGES);
   }
 
@@ -135,13 +139,14 @@ export class Directory {
       this.note,
       problem ||
         (!isLoaded && "loading…") ||
-        `${number} ${entries.length === 1 ? "entry" : "entries"}${more ? ", and there are more" : ""}${found.length > MAX_SHOWN_ROWS ? `; ${MAX_SHOWN_ROWS} are shown` : ""}`,
+        `${number} ${entries.length === 1 ? "entry" : "entries"}${more ? ", and there are more" : ""}`,
     );
+    this.limit.count(found.length, "entries");
     this.all.hidden = !more;
     // Rebuilding every row would keep the browser busy while a client floods the directory. An
     // event replaces its entry, so only the rows of those entries and of countdowns are outdated.
     const rows = found
-      .slice(0, MAX_SHOWN_ROWS)
+      .slice(0, this.limit.value)
       .map((entry) => [entry, (!entry.expiration && this.rows.get(entry)) || this.#row(entry)]);
     this.rows = new Map(rows);
     syncChildren(this.body, [...this.rows.values()]);

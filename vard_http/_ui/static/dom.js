@@ -27,6 +27,10 @@ export const h = (tag, properties, ...children) =>
 export const s = (tag, properties, ...children) =>
   fill(document.createElementNS(SVG, tag), properties, children);
 
+// Creates a button that submits no form. `kind` has its CSS classes, and `more` further attributes.
+export const button = (text, kind, onclick, more) =>
+  h("button", { type: "button", class: kind, onclick, ...more }, text);
+
 // These attributes suit input fields for keys and values, which need no spell check.
 export const PLAIN = { spellcheck: "false", autocomplete: "off" };
 export const NUMBER = { ...PLAIN, inputmode: "numeric", placeholder: "none", size: 8 };
@@ -80,8 +84,12 @@ export function syncChildren(root, wanted) {
 }
 
 // Shows a modal dialog whose content comes from `build(close)`. Resolves to the argument of
-// `close`, or to undefined if the dialog was dismissed.
+// `close`, or to undefined if the dialog was dismissed. A click beside it does not dismiss it,
+// because the end of a selection or the second half of a double click looks the same.
 export function dialog(title, build, { wide = false } = {}) {
+  // A double click asks twice, if the page reads something before it shows the dialog.
+  const titles = [...document.querySelectorAll("dialog[open] > h2")];
+  if (titles.some((open) => open.textContent === title)) return Promise.resolve();
   return new Promise((resolve) => {
     let result;
     const close = (value) => {
@@ -99,9 +107,7 @@ export function dialog(title, build, { wide = false } = {}) {
       element.remove();
       resolve(result);
     });
-    element.addEventListener("click", (event) => {
-      if (event.target === element) element.close();
-    });
+    element.addEventListener("input", () => element.classList.add("typed"));
     document.body.append(element);
     element.showModal();
     (
@@ -110,30 +116,12 @@ export function dialog(title, build, { wide = false } = {}) {
   });
 }
 
-// Runs a dialog's action with its controls disabled, because it can be neither repeated nor
-// cancelled. An error is shown in `message`, or as a notice if the dialog has been dismissed.
-export async function runAction(message, action) {
-  const focused = document.activeElement;
-  const controls = message.closest("dialog").querySelectorAll(":enabled");
-  for (const control of controls) control.disabled = true;
-  try {
-    await action();
-  } catch (error) {
-    if (message.isConnected) setText(message, error.message);
-    else notice("action", error.message, "error");
-  }
-  for (const control of controls) control.disabled = false;
-  focused.focus();
-}
+// Returns whether the user has typed something into a dialog that is open.
+export const hasTypedDialog = () => Boolean(document.querySelector("dialog[open].typed"));
 
 // Returns a dialog's button row: "Cancel", followed by `more`.
 export const buttons = (close, ...more) =>
-  h(
-    "div",
-    { class: "buttons" },
-    h("button", { type: "button", class: "quiet", onclick: () => close() }, "Cancel"),
-    more,
-  );
+  h("div", { class: "buttons" }, button("Cancel", "quiet", () => close()), more);
 
 // Shows a confirmation dialog. Resolves to true only if the `action` button was pressed.
 export const confirm = (title, paragraphs, action, { danger = true } = {}) =>
@@ -152,16 +140,14 @@ export function notice(id, text, kind = "info", ...more) {
   const element = h(
     "div",
     { id: `notice-${id}`, class: `notice ${kind}`, role: kind === "error" ? "alert" : null },
-    h("span", {}, text),
-    more,
+    h("span", {}, text, more),
     h(
       "button",
       { class: "quiet icon", "aria-label": "Close", onclick: () => element.remove() },
       "×",
     ),
   );
-  if (old) {
-    if (old.firstChild.textContent !== text) old.replaceWith(element);
-  } else $("notices").append(element);
+  if (old) old.replaceWith(element);
+  else $("notices").append(element);
   if (kind === "info") setTimeout(() => element.remove(), 8000);
 }

@@ -11,7 +11,7 @@ const FORMAT = { format: "vardctl-dump", version: 1 };
 const V3_API = 3;
 
 // Returns the prefix of the keys below `key`.
-const directoryOf = (key) => (!key || key.endsWith("/") ? key : `${key}/`);
+export const directoryOf = (key) => (!key || key.endsWith("/") ? key : `${key}/`);
 
 // Returns whether `key` is `root` or lies below it.
 export const isInSubtree = (key, root) => key === root || key.startsWith(directoryOf(root));
@@ -129,7 +129,7 @@ export function parseDump(text, intoV3) {
     throw new Error(
       `${escapeBytes(stray.key)} is not below ${escapeBytes(root)}, the key of the file.`,
     );
-  return { isV3, root, nodes: intoV3 ? withoutDirectories(nodes) : nodes, leases };
+  return { isV3, root, nodes: intoV3 ? withoutDirectories(nodes) : nodes, leases, taken: file.taken };
 }
 
 // Drops v2's directories. A key gets the shortest TTL among its own and those of its directories.

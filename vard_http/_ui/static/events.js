@@ -1,14 +1,21 @@
 // Shows the live event table, newest first, with a filter and a pause button.
 
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { PLAIN, h, onPress, setProblem, setText, syncChildren } from "./dom.js";
-import { clock, integer } from "./measure.js";
+import { PLAIN, button, h, onPress, setProblem, setText, syncChildren } from "./dom.js";
+import { Limit } from "./limit.js";
+import { clock, integer, plural } from "./measure.js";
 import { masked, preview } from "./secrets.js";
 
 const MAX_EVENTS = 2000;
-const MAX_SHOWN_ROWS = 200;
+const INITIAL_ROWS = 200;
 // New rows are highlighted for this long, unless so many arrive that nothing would stand out.
 const HIGHLIGHT_MS = 500;
+
+const MISSED = {
+  action: "missed",
+  node: { key: "", modifiedIndex: "" },
+  text: "Events may be missing here: there were too many, or they were too old.",
+};
 
 // Returns the text of an event's value column.
 function describeValue({ node, prevNode, text }) {
@@ -28,12 +35,12 @@ function matches(event, text) {
 
 // Events is the view that lists changes of keys as they happen.
 export class Events {
-  // `sources` is a list of [feed, api] pairs, where `api` is V2Keys or V3Keys.
-  constructor(root, sources) {
-    this.buffer = [];
-    this.rows = new Map();
-    this.seen = 0;
-    this.live = false;
+  // `sources` is a list of [source, api] pairs, where `api` is V2Keys or V3Keys.
+  constructor(root, cluster, sources) {
+    Object.assign(this, { cluster, sources, rows: new Map() });
+    this.limit = new Limit(INITIAL_ROWS, () => this.draw(true));
+    this.dropped = h("p", { class: "dim", hidden: true });
+    this.empty = h("p", { class: "empty", hidden: true });
     this.filter = h("input", {
       type: "search",
       placeholder: "Filter by key, value or action",
@@ -63,17 +70,7 @@ export class Events {
         this.filter,
         h("label", {}, "Below ", this.below),
         this.pauseButton,
-        h(
-          "button",
-          {
-            class: "quiet",
-            onclick: () => {
-              this.buffer = [];
-              this.draw(true);
-            },
-          },
-          "Clear",
-        ),
+        button("Clear", "quiet", () => this.#clear(Date.now())),
         this.count,
       ),
       this.problem,
@@ -97,59 +94,50 @@ export class Events {
           this.body,
         ),
       ),
-      (this.empty = h(
-        "p",
-        { class: "empty" },
-        "Nothing has happened since the page was opened. Writes appear here immediately.",
-      )),
+      this.limit.element,
+      this.dropped,
+      this.empty,
     );
     onPress(this.body, "a", (link) => {
       location.hash = link.hash;
     });
-    const problems = new Map();
-    for (const [feed, api] of sources) {
-      feed.addEventListener("live", () => {
-        this.live = true;
-        this.draw(true);
-      });
-      feed.addEventListener("events", ({ detail }) => this.#addEvents(detail, api));
-      feed.addEventListener("gap", () =>
-        this.#addEvents(
-          [
-            {
-              action: "missed",
-              node: { key: "", modifiedIndex: "" },
-              text: "Some events were missed: there were too many, or they were too old.",
-            },
-          ],
-          api,
-        ),
-      );
-      feed.addEventListener("problem", ({ detail }) => {
-        problems.set(api, detail);
-        const text = [...new Set(problems.values())].filter(Boolean).join(" ");
-        setProblem(this.problem, text);
-      });
+    for (const [source, api] of sources) {
+      source.addEventListener("events", ({ detail }) => this.#add(detail, api));
+      source.addEventListener("gap", ({ detail: at }) => this.#add([{ ...MISSED, at }], api));
+      source.addEventListener("state", () => this.#drawState());
     }
+    cluster.addEventListener("change", () => this.#drawState());
+    // The sources begin anew, because the user may read other keys.
+    cluster.addEventListener("credentials", () => this.#clear(null));
+    this.#clear(null);
   }
 
-  #addEvents(events, api) {
-    const now = Date.now();
-    for (const event of events)
-      this.buffer.unshift({
-        ...event,
-        api,
-        key: api.show(event.node.key),
-        at: now,
-        number: ++this.seen,
-      });
-    this.buffer.length = Math.min(this.buffer.length, MAX_EVENTS);
+  // Drops all events. The list is complete from `since` on, or for null once v2's source has begun.
+  #clear(since) {
+    // `seen` counts the events and `added` the rows, which include the marks of gaps.
+    Object.assign(this, { buffer: [], seen: 0, added: 0, since });
+    this.pausedAt = { seen: 0, added: 0 };
+    this.limit.reset();
+    this.draw(true);
+  }
+
+  // Adds events of one API. Revisions order them, and times only place them among the other's.
+  #add(events, api) {
+    const { buffer } = this;
+    const arrived = Date.now();
+    for (const event of events) {
+      const place = buffer.findIndex((other) => other.api === api || !(other.at > event.at));
+      const row = { ...event, api, key: api.show(event.node.key), arrived, number: ++this.added };
+      buffer.splice(place < 0 ? buffer.length : place, 0, row);
+      if (row.key) this.seen++;
+    }
+    buffer.length = Math.min(buffer.length, MAX_EVENTS);
     this.draw();
   }
 
   pause() {
     this.paused = !this.paused;
-    this.pausedAt = this.seen;
+    this.pausedAt = { seen: this.seen, added: this.added };
     this.pauseButton.setAttribute("aria-pressed", String(this.paused));
     setText(this.pauseButton, this.paused ? "Resume" : "Pause");
     this.draw(true);
@@ -159,7 +147,7 @@ export class Events {
   // With `force` it also redraws during a pause, and masks secrets that were hidden again.
   draw(force = false) {
     if (force) this.rows.clear();
-    this.#drawCount();
+    this.#drawState();
     if ((this.paused && !force) || this.planned) return;
     this.planned = requestAnimationFrame(() => {
       this.planned = null;
@@ -167,39 +155,48 @@ export class Events {
     });
   }
 
-  #drawCount() {
-    if (!this.live) return;
-    const behind = this.paused ? this.seen - this.pausedAt : 0;
-    setText(
-      this.count,
-      this.paused
-        ? `paused, ${integer(behind)} new`
-        : `${integer(this.seen)} event${this.seen === 1 ? "" : "s"}`,
-    );
-    this.empty.hidden = this.seen > 0;
+  // Says how many events there were, and why that may not be all.
+  #drawState() {
+    const { sources, cluster, seen } = this;
+    const problems = sources
+      .filter(([{ problem }]) => problem)
+      .map(([{ problem }, api]) => `${api.name}'s changes are missing: ${problem}`);
+    if (cluster.view && !cluster.leader) problems.push("There is no leader, so changes may be missing.");
+    setProblem(this.problem, problems.join(" "));
+    const isWaiting = sources.some(([{ problem }]) => problem === null);
+    let count = isWaiting ? "waiting for the stream" : plural(seen, "event");
+    if (this.paused) count = `paused, ${integer(seen - this.pausedAt.seen)} new`;
+    setText(this.count, count);
+    if (sources.some(([{ problem }, api]) => api.isV2 && problem === "")) this.since ??= Date.now();
+    const isLimited = (cluster.auth.v2 || cluster.auth.v3) && cluster.user !== "root";
+    const keys = isLimited ? " to keys that you may read" : "";
+    setText(this.empty, `Nothing has happened${keys} since ${clock(this.since)}.`);
+    this.empty.hidden = this.added > 0 || isWaiting || problems.length > 0;
+    const dropped = `Older events are gone: this page keeps the last ${integer(MAX_EVENTS)}.`;
+    setProblem(this.dropped, this.added > MAX_EVENTS ? dropped : "");
   }
 
   #drawRows() {
     const wanted = this.filter.value.toLowerCase();
-    const until = this.paused ? this.pausedAt : Infinity;
+    const until = this.paused ? this.pausedAt.added : Infinity;
     const below = `/${this.below.value.replace(/^\/+|\/+$/g, "")}`;
     const inside = ({ key, api }) =>
       below === "/" ||
-      !key ||
       (api.isV2
         ? key === below || key.startsWith(`${below}/`) || below.startsWith(`${key}/`)
         : key.startsWith(this.below.value.trim()));
     const rows = new Map();
-    const recent = this.buffer.findIndex((event) => Date.now() - event.at > HIGHLIGHT_MS);
+    const recent = this.buffer.findIndex((event) => Date.now() - event.arrived > HIGHLIGHT_MS);
     const highlight = recent >= 0 && recent < 10;
-    for (const event of this.buffer) {
-      if (event.number > until || !inside(event)) continue;
-      if (wanted && !matches(event, wanted)) continue;
+    // No filter hides the mark of a gap, because the missing events may match.
+    const isWanted = (event) => !event.key || (inside(event) && (!wanted || matches(event, wanted)));
+    const found = this.buffer.filter((event) => event.number <= until && isWanted(event));
+    for (const event of found.slice(0, this.limit.value)) {
       const row = this.rows.get(event.number) ?? this.#row(event);
-      row.className = highlight && Date.now() - event.at < HIGHLIGHT_MS ? "fresh" : "";
+      row.className = highlight && Date.now() - event.arrived < HIGHLIGHT_MS ? "fresh" : "";
       rows.set(event.number, row);
-      if (rows.size === MAX_SHOWN_ROWS) break;
     }
+    this.limit.count(found.length, "events");
     this.rows = rows;
     syncChildren(this.body, [...rows.values()]);
   }
@@ -209,7 +206,7 @@ export class Events {
     return h(
       "tr",
       {},
-      h("td", { class: "dim" }, clock(event.at)),
+      h("td", { class: "dim" }, event.at ? clock(event.at) : ""),
       h("td", { class: "number" }, String(event.node.modifiedIndex)),
       h(
         "td",

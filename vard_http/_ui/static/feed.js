@@ -6,13 +6,29 @@ import { nodeReader } from "./v2.js";
 const RETRY_DELAY_MS = 1000;
 const POLL_TIMEOUT_MS = 30_000;
 
-// A Feed dispatches "live" when it starts, "events" with a list of etcd events, "gap" when events
-// were missed, and "problem" with a message, which is empty once the problem is over.
-export class Feed extends EventTarget {
+// A Source of changes dispatches "events" with a list of them, "gap" when some were missed, and
+// "state" when its `problem` changes. That is empty while the source is current, and null while
+// nothing is known.
+export class Source extends EventTarget {
+  problem = null;
+
+  deliver(events, missed = false) {
+    if (missed) this.dispatchEvent(new CustomEvent("gap", { detail: events[0]?.at }));
+    if (events.length) this.dispatchEvent(new CustomEvent("events", { detail: events }));
+  }
+
+  report(problem) {
+    if (problem === this.problem) return;
+    this.problem = problem;
+    this.dispatchEvent(new Event("state"));
+  }
+}
+
+// The Feed is the source of v2's changes.
+export class Feed extends Source {
   constructor(cluster) {
     super();
     this.cluster = cluster;
-    this.problem = "";
     this.restart();
     cluster.addEventListener("credentials", () => this.restart());
     // A hung member would stall the long poll, so abort it as soon as the member counts as
@@ -25,6 +41,7 @@ export class Feed extends EventTarget {
   restart() {
     this.stop?.abort();
     this.stop = new AbortController();
+    this.report(null);
     this.#follow(this.stop.signal);
   }
 
@@ -40,37 +57,29 @@ export class Feed extends EventTarget {
           `/ui/events?base64=true${after === "" ? "" : `&after=${after}`}`,
           { signal: AbortSignal.any([stop, this.attempt.signal]), timeout: POLL_TIMEOUT_MS },
         );
-        if (after === "" && (response.ok || response.status === 404))
-          this.dispatchEvent(new Event("live"));
         if (!response.ok) {
           const problems = { 401: "Sign in to read keys.", 404: "" };
-          this.#report(problems[response.status] ?? reason(response));
+          this.report(problems[response.status] ?? reason(response));
           await pause(5 * RETRY_DELAY_MS, stop);
           continue;
         }
-        this.#report("");
         const { index, missed } = response.value;
         const read = nodeReader(response);
-        const events = response.value.events.map(({ action, node, prevNode }) => ({
+        const events = response.value.events.map(({ action, at, node, prevNode }) => ({
           action,
+          at,
           node: read(node),
           prevNode: prevNode && read(prevNode),
         }));
-        if (missed) this.dispatchEvent(new Event("gap"));
-        if (events.length) this.dispatchEvent(new CustomEvent("events", { detail: events }));
+        this.deliver(events, missed);
+        this.report("");
         after = index;
-      } catch {
+      } catch (error) {
         if (stop.aborted) return;
-        if (!this.attempt.signal.aborted) this.#report("No member responds; trying again.");
+        if (!this.attempt.signal.aborted) this.report(error.message);
         await pause(RETRY_DELAY_MS, stop);
       }
     }
-  }
-
-  #report(problem) {
-    if (problem === this.problem) return;
-    this.problem = problem;
-    this.dispatchEvent(new CustomEvent("problem", { detail: problem }));
   }
 }
 

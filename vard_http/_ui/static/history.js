@@ -3,12 +3,13 @@
 
 import { difference, rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { h, onPress, setText, syncChildren } from "./dom.js";
+import { button, h, onPress, setProblem, setText, syncChildren } from "./dom.js";
 import { describeObject, isOwned } from "./kubernetes.js";
 import { renderLease } from "./leases.js";
 import { bytes, integer } from "./measure.js";
 import { isRevealed, masked, maskedYaml, preview, reveal } from "./secrets.js";
 import { valueFields } from "./text.js";
+import { planUndo } from "./undo.js";
 
 const LEASE_REFRESH_INTERVAL_MS = 2000;
 // Limits the reloads of the history of a key that changes constantly.
@@ -35,12 +36,14 @@ export class KeyHistory {
       },
       "Load older changes",
     );
+    this.problem = h("p", { class: "dim", hidden: true });
     this.change = h("div", { class: "change", hidden: true });
     this.element = h(
       "section",
       { class: "past", hidden: true },
       this.lease,
       h("h3", {}, "History"),
+      this.problem,
       this.list,
       this.more,
       this.change,
@@ -57,7 +60,7 @@ export class KeyHistory {
     this.element.hidden = key === null;
     if (isOtherKey) {
       Object.assign(this, { key, changes: [], chosen: null });
-      this.change.hidden = true;
+      this.change.hidden = this.more.hidden = this.problem.hidden = true;
       this.draw();
     }
     if (key === null) return;
@@ -89,9 +92,10 @@ export class KeyHistory {
     }
     this.loading = true;
     const { key } = this;
-    const page = await this.api.history(key, before).catch(() => null);
+    const page = await this.api.history(key, before).catch((error) => ({ error }));
     this.loading = false;
-    if (page && key === this.key) {
+    if (key === this.key) setProblem(this.problem, page.error ? `Not read: ${page.error.message}` : "");
+    if (!page.error && key === this.key) {
       const firstKnown = page.changes.findIndex(
         ({ revision }) => revision === this.changes[0]?.revision,
       );
@@ -168,6 +172,26 @@ export class KeyHistory {
     return { compared, shown, hidden };
   }
 
+  // Takes the key back to `old`, which it was at the revision `then`, unless it has changed since
+  // the revision `seen`.
+  async #restore(old, then, seen) {
+    const { api, editor, key } = this;
+    if (!(await editor.confirmLeave())) return;
+    const { writes, omissions, hasEnded } = await planUndo(api, key, { then }).catch((error) => ({
+      writes: [],
+      omissions: [error.message],
+    }));
+    if (key !== this.key) return;
+    const wanted = writes.find(({ dir }) => !dir)?.wanted;
+    if (wanted) return editor.draft.restore(wanted, then, seen);
+    editor.say(omissions.join(" ") || "The key has this value already.", "warn");
+    const restoreForGood = async () => {
+      if (await editor.confirmLeave()) editor.draft.restore({ ...old, ttl: "0" }, then, seen);
+    };
+    if (hasEnded)
+      editor.message.append(" ", button("Restore it without a TTL", "small writes", restoreForGood));
+  }
+
   // Shows the diff of a change or, with `withNow`, the diff from that change to the current
   // value.
   async #choose(change, withNow = false) {
@@ -202,8 +226,8 @@ export class KeyHistory {
     const lines = difference(...shown);
     const showSecrets = () => {
       reveal(key);
-      this.editor.value.refresh();
-      this.editor.manifest.refresh();
+      this.editor.draft.value.refresh();
+      this.editor.draft.manifest.refresh();
       this.#choose(change, withNow);
     };
     const toggle = (text, since) =>
@@ -250,7 +274,7 @@ export class KeyHistory {
             class: "primary writes",
             disabled: !undo && (!old || same),
             onclick: () =>
-              this.editor.restore(key, then, seen).then(() => this.#choose(change, withNow)),
+              this.#restore(undo ? before : old, then, seen).then(() => this.#choose(change, withNow)),
           },
           undo ? "Undo this change" : restoreLabel,
         ),

@@ -2,10 +2,9 @@
 // contender for the lock NAME has the key NAME/LEASE, and the oldest key below NAME/ holds the
 // lock. Elections work the same way.
 
+import { mapConcurrently } from "./concurrency.js";
 import { below } from "./range.js";
 
-// At most this many keys of a lock are read.
-const MAX_CONTENDERS = 20;
 const MAX_CACHE_ENTRIES = 5000;
 
 // Returns the name of the lock for which `key` contends, or null if it is some other key.
@@ -25,7 +24,11 @@ export class Holders {
   // Returns a lease as V3Keys.lease does, or null if it has ended. `by` and `since` say who created
   // its first key and when, because the granting of a lease is not recorded.
   async lease(ID) {
-    const lease = await this.v3.lease(ID);
+    // A user may read a key, but not its lease, if that has other keys too.
+    const lease = await this.v3.lease(ID).catch((error) => {
+      if (!error.isFinal) throw error;
+      return { ID, keys: null };
+    });
     if (lease.ended) return null;
     const key = lease.keys?.[0];
     if (key === undefined) return lease;
@@ -36,36 +39,25 @@ export class Holders {
     return { ...lease, ...creation };
   }
 
-  // Returns the lease IDs of the first keys with a prefix. They are null for keys without a lease.
-  async leasesOf(prefix) {
-    const [first, end] = below(prefix);
-    const response = await this.v3.call("kv/range", {
-      key: btoa(first),
-      range_end: btoa(end),
-      keys_only: true,
-      limit: MAX_CONTENDERS,
-    });
-    return (response.value.kvs ?? []).map(({ lease = null }) => lease);
-  }
-
-  // Returns { name, contenders, count }. The contenders are nodes with `by` and `since`, the holder
-  // first. There are none if the lock is free or the user may not read it.
-  async lock(name) {
+  // Returns { name, contenders, count }. The contenders are up to `limit` nodes with `by` and
+  // `since`, the holder first. There are none if the lock is free or the user may not read it.
+  async lock(name, limit) {
     const [first, end] = below(`${name}/`);
     const response = await this.v3.call("kv/range", {
       key: btoa(first),
       range_end: btoa(end),
       sort_target: "CREATE",
       sort_order: "ASCEND",
-      limit: MAX_CONTENDERS,
+      limit,
     });
     if (!response.ok && response.status !== 403) throw new Error(this.v3.why(response));
     const nodes = (response.value.kvs ?? []).map((kv) => this.v3.node(kv));
-    if (!nodes.some(({ key, lease }) => lockOf(key, lease) === name))
+    if (!response.value.more && !nodes.some(({ key, lease }) => lockOf(key, lease) === name))
       return { name, contenders: [], count: 0 };
-    const contenders = await Promise.all(
-      nodes.map(async (node) => ({ ...node, ...(await this.#creation(node)) })),
-    );
+    const contenders = await mapConcurrently(nodes, async (node) => ({
+      ...node,
+      ...(await this.#creation(node)),
+    }));
     const [holder] = contenders;
     if (holder.since) holder.since = Math.max(holder.since, await this.#handover(first, holder));
     return { name, contenders, count: Number(response.value.count) };
@@ -74,7 +66,7 @@ export class Holders {
   // Returns { by, since } for the creation of a key, or {} if that is not recorded.
   #creation({ key, createdIndex }) {
     return this.#cached(["creation", key, createdIndex], async () => {
-      const [change] = (await this.v3.history(key, createdIndex + 1)).changes;
+      const [change] = await this.#changesOf(key, createdIndex + 1);
       return change?.revision === createdIndex && change.at
         ? { by: change.by, since: change.at }
         : {};
@@ -87,7 +79,7 @@ export class Holders {
       const changed = await this.v3.was(prefix, { then: createdIndex }).catch(() => []);
       let latest = 0;
       for (const ahead of changed.filter((other) => other.old && other.key !== key)) {
-        const { changes } = await this.v3.history(ahead.key);
+        const changes = await this.#changesOf(ahead.key);
         // A contender that has left may have queued again under the same key.
         const left = changes.findLast(
           ({ deleted, revision }) => deleted && revision > createdIndex,
@@ -96,6 +88,14 @@ export class Holders {
       }
       return latest;
     });
+  }
+
+  // A lock is shown even if its history cannot be read.
+  #changesOf(key, before) {
+    return this.v3.history(key, before).then(
+      ({ changes }) => changes,
+      () => [],
+    );
   }
 
   async #cached(id, read) {

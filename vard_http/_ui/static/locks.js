@@ -1,13 +1,14 @@
 // The Locks view: who holds each v3 lock and lease, since when and for how
 // much longer, and who waits. The user can revoke a lease there.
 
-import { signIn } from "./actions.js";
 import { mapConcurrently } from "./concurrency.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, confirm, h, notice, setProblem, setText } from "./dom.js";
 import { Holders, lockOf } from "./holders.js";
-import { hex, keyLinks, unhex } from "./leases.js";
+import { hex, keyLinks } from "./leases.js";
+import { Limit } from "./limit.js";
 import { clock, duration, integer, plural, remainingSeconds } from "./measure.js";
+import { attempt, describe } from "./outcome.js";
 import { Poller } from "./poller.js";
 import { preview } from "./secrets.js";
 import { Table, panel } from "./table.js";
@@ -15,14 +16,15 @@ import { encoded, escapeBytes, unescapeBytes } from "./text.js";
 
 const POLL_INTERVAL_MS = 5000;
 const SEARCH_DELAY_MS = 250;
-// Each lease takes a request, so they are read in pages of this size.
-const PAGE_SIZE = 50;
+// The server finds all locks and leases, but the details of each take a request.
+const INITIAL_ROWS = 50;
+const MAX_ROWS = 1000;
 const MAX_LISTED_KEYS = 3;
 
 // Locks is the view that lists locks and leases.
 export class Locks {
   constructor(root, v3) {
-    Object.assign(this, { v3, holders: new Holders(v3), limit: PAGE_SIZE, found: null });
+    Object.assign(this, { v3, holders: new Holders(v3), found: null });
     this.search = h("input", {
       type: "search",
       placeholder: "Lock name, key or lease ID",
@@ -35,15 +37,16 @@ export class Locks {
     });
     this.problem = h("p", { class: "problem", hidden: true });
     this.count = h("span", { class: "dim" });
-    this.more = h("button", { hidden: true, onclick: () => this.#readMore() }, "Read more leases");
+    this.limit = new Limit(INITIAL_ROWS, () => this.poller.restart(), MAX_ROWS);
     this.#createTables();
     this.body = h(
       "div",
       { class: "stack" },
+      this.limit.element,
       panel("v3 locks and elections", null, this.locks.element),
       panel("v3 leases", this.count, this.leases.element),
     );
-    root.append(h("div", { class: "toolbar" }, this.search, this.more), this.problem, this.body);
+    root.append(h("div", { class: "toolbar" }, this.search), this.problem, this.body);
     this.poller = new Poller(
       v3.cluster,
       POLL_INTERVAL_MS,
@@ -100,59 +103,42 @@ export class Locks {
     this.poller.setActive(false);
   }
 
-  #readMore() {
-    this.limit += PAGE_SIZE;
-    this.poller.restart();
-  }
-
-  // Reads a page of the leases, and the locks that their keys contend for. The search text filters
-  // them, and is also looked up directly, because what it names may be beyond the page.
+  // Reads the locks and the leases that match the search text.
   async #load(signal) {
-    const text = this.search.value.trim();
-    const wanted = unescapeBytes(text);
-    const ids = await this.v3.leases();
-    const leases = new Map();
-    const readLeases = (some) =>
-      mapConcurrently(
-        [...new Set(some)].filter((ID) => ID && !leases.has(ID)),
-        async (ID) => signal.aborted || leases.set(ID, await this.holders.lease(ID)),
-      );
-    const ofKeys = text ? await this.holders.leasesOf(wanted) : [];
-    await readLeases([
-      ...ofKeys,
-      ids.find((ID) => ID === unhex(text)),
-      ...ids.slice(0, this.limit),
-    ]);
-    const matches = (lease) =>
-      lease && (hex(lease.ID).includes(text) || lease.keys?.some((key) => key.includes(wanted)));
-    const names = [...leases.values()]
-      .filter(matches)
-      .flatMap(({ ID, keys }) => (keys ?? []).map((key) => lockOf(key, ID)));
-    const locks = await mapConcurrently([...new Set(names)].filter(Boolean).sort(), (name) =>
-      this.holders.lock(name),
-    );
+    const contains = btoa(unescapeBytes(this.search.value.trim()));
+    const limit = this.limit.value;
+    const report = await this.v3.report("locks", { contains, limit }, signal);
+    const locks = await mapConcurrently(report.locks, (name) => this.holders.lock(atob(name), limit));
     const contenders = locks.flatMap(({ name, contenders: queue, count }) =>
       queue.map((node, place) => ({ ...node, ID: node.lease, name, place, count })),
     );
-    await readLeases(contenders.map(({ ID }) => ID));
+    const leases = new Map();
+    const ids = new Set([...report.leases, ...contenders.map(({ ID }) => ID)].filter(Boolean));
+    await mapConcurrently([...ids], async (ID) => {
+      if (!signal.aborted) leases.set(ID, await this.holders.lease(ID));
+    });
     if (signal.aborted) return;
-    this.found = { contenders, leases, listed: [...leases.values()].filter(matches) };
-    const isComplete = ids.length <= this.limit;
-    const extent = isComplete ? "" : `; the first ${integer(this.limit)} and their locks were read`;
-    setText(this.count, plural(ids.length, "lease") + extent);
-    this.more.hidden = isComplete;
+    const listed = report.leases.map((ID) => leases.get(ID)).filter(Boolean);
+    const readable = report.partial ? " that you may read" : "";
+    this.found = { contenders, leases, listed, readable, isFiltered: Boolean(contains) };
+    const cut = [
+      [report.lock_count, "locks"],
+      [Math.max(0, ...locks.map(({ count }) => count)), "contenders of a lock"],
+      [report.lease_count, "leases"],
+    ].filter(([total]) => total > limit);
+    const parts = cut.map(([total, noun]) => `${integer(limit)} of ${integer(total)} ${noun}`);
+    this.limit.say(parts.length ? `${parts.join(" and ")} are shown.` : "");
+    setText(this.count, plural(report.lease_count, "lease") + readable);
     this.body.hidden = false;
     setProblem(this.problem, "");
     this.#draw();
   }
 
   #draw() {
-    const isFiltered = Boolean(this.search.value.trim());
-    this.locks.update(this.found.contenders, isFiltered ? "No lock matches." : "No lock is held.");
-    this.leases.update(
-      this.found.listed,
-      isFiltered ? "No lease matches." : "There are no leases.",
-    );
+    const { contenders, listed, isFiltered, readable } = this.found;
+    this.locks.update(contenders, `No lock${readable} ${isFiltered ? "matches" : "is held"}.`);
+    const none = isFiltered ? `No lease${readable} matches.` : `There are no leases${readable}.`;
+    this.leases.update(listed, none);
   }
 
   #describeSince(since) {
@@ -164,7 +150,7 @@ export class Locks {
 
   #describeTimeLeft(ID) {
     const lease = this.found.leases.get(ID);
-    if (!lease) return "–";
+    if (!lease?.expiration) return "–";
     const granted = h("span", { class: "dim note" }, `of ${duration(lease.granted)}`);
     return [duration(remainingSeconds(lease, 0)), granted];
   }
@@ -182,14 +168,12 @@ export class Locks {
   // Revokes a lease after a confirmation that names its current keys.
   async #revoke(ID) {
     const lease = await this.holders.lease(ID);
-    if (!lease) notice("action", `The lease ${hex(ID)} has already ended.`);
+    const ended = `The lease ${hex(ID)} has already ended.`;
+    if (!lease) notice("action", ended);
     else if (await confirm(`Revoke the lease ${hex(ID)}?`, consequences(lease), "Revoke")) {
-      let { is, text } = await this.v3.revoke(ID);
-      const { cluster } = this.v3;
-      if (is === "forbidden" && (await signIn(cluster, "v3")))
-        ({ is, text } = await this.v3.revoke(ID));
-      if (is === "ok") notice("action", `The lease ${hex(ID)} is revoked.`);
-      else notice("action", `The lease ${hex(ID)} is not revoked: ${text}`, "error");
+      const what = `Revoking the lease ${hex(ID)}`;
+      const result = await attempt(this.v3.cluster, { what, api: "v3" }, () => this.v3.revoke(ID));
+      notice("action", ...(result.isInferred ? [ended] : describe(what, result)));
     }
     this.poller.restart();
   }

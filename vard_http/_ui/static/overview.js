@@ -1,11 +1,11 @@
 // The Cluster view: headline metrics of both APIs, health findings, the
 // busiest clients, the member table, the election timeline and the charts.
 
-import { addMember, moveLeader, removeMember } from "./actions.js";
 import { LineChart, sparkline } from "./charts.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
 import { bytes, duration, integer, rate, seconds, shortSeconds } from "./measure.js";
+import { addMember, moveLeader, removeMember } from "./members.js";
 import { Tiles } from "./tiles.js";
 import { Timeline } from "./timeline.js";
 
@@ -220,7 +220,7 @@ export class Overview {
           h("span", { class: `pill ${result.level === "fail" ? "bad" : "warn"}` }, result.check),
           h("span", {}, result.member ? h("b", {}, `${result.member}: `) : null, result.finding),
           h("span", { class: "dim" }, result.advice),
-          result.runbook ? h("span", { class: "dim" }, "See ", manualLink(result.runbook)) : null,
+          result.runbook ? h("span", { class: "dim" }, "See ", manualLink(check.page, result.runbook)) : null,
         ),
       ),
     );
@@ -451,8 +451,9 @@ function snapshotText({ sent, expected }) {
   return `receiving a snapshot: ${Math.min(99, Math.floor((100 * sent) / expected))}%`;
 }
 
-/** Returns a link to the section of the installed manual that a finding cites. */
-function manualLink(reference) {
-  const href = new URL(`./${reference.replace("#", "?")}`, import.meta.url).href;
+// Returns a link to the section of the manual that a finding cites. The member that has reported it
+// serves the manual, because the one that served the page may be the subject of the finding.
+function manualLink(page, reference) {
+  const href = `${page}/${reference.replace("#", "?")}`;
   return h("a", { href, target: "_blank" }, reference);
 }

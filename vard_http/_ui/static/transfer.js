@@ -1,171 +1,18 @@
-// Copies, renames, exports and imports keys. No key is overwritten before the user has seen the
-// change.
+// Exports and imports keys. No key is overwritten before the user has seen the change.
 
+import { completeSubtree, forEachNode, line, listed, requirePermission, ttlOf } from "./bulk.js";
 import { mapConcurrently } from "./concurrency.js";
-import { rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { PLAIN, buttons, dialog, h, notice, runAction, setText } from "./dom.js";
-import { isInSubtree, parseDump, relocate, rootOf, writeDump } from "./dump.js";
-import { USE_KUBECTL, isOwned } from "./kubernetes.js";
-import { hex } from "./leases.js";
-import { integer, remainingSeconds } from "./measure.js";
-import { preview as previewValue } from "./secrets.js";
+import { buttons, dialog, h, notice, setText } from "./dom.js";
+import { parseDump, relocate, rootOf, writeDump } from "./dump.js";
+import { NameField } from "./escapes.js";
+import { isOwned } from "./kubernetes.js";
+import { integer, plural, remainingSeconds } from "./measure.js";
+import { runAction } from "./outcome.js";
 
-const MAX_CONCURRENT_WRITES = 8;
-// A preview shows at most this many diff lines.
-const MAX_PREVIEW_LINES = 100;
 const PREVIEW_DELAY_MS = 250;
-
-// Returns one line of a preview, as a [sign, text] pair for diff.js.
-export const line = (api, sign, node) => [
-  sign,
-  `${api.show(node.key)}  ${node.dir ? "directory" : oneLine(previewValue(node))}${lifetime(api, node)}`,
-];
-
-// Joins the lines of a value, which would otherwise look like further keys.
-const oneLine = (text) => text.replace(/\r?\n/g, " ");
-
-// Returns a preview's note of a node's lease or TTL, which is empty if it has neither.
-function lifetime(api, node) {
-  if (node.lease) return `  (lease ${hex(node.lease)})`;
-  const seconds = Number(ttl(api, node)) || Number(node.ttl);
-  return seconds ? `  (TTL ${integer(seconds)} s)` : "";
-}
-
-// Renders the first lines of a preview.
-export const listed = (lines) =>
-  lines.length
-    ? rendered(
-        lines.length > MAX_PREVIEW_LINES
-          ? [...lines.slice(0, MAX_PREVIEW_LINES), ["…", ""]]
-          : lines,
-      )
-    : "";
-
-// Returns a key's remaining TTL in seconds as a string, which is empty if it has none.
-function ttl(api, node) {
-  const secondsLeft = remainingSeconds(node, api.cluster.view?.offset ?? 0);
-  return secondsLeft === null ? "" : String(Math.max(1, Math.round(secondsLeft)));
-}
-
-// Calls `act` for each node. Directories are handled one at a time because they may be nested.
-// Returns the first error message, or null.
-export async function forEachNode(api, nodes, act) {
-  let problem = null;
-  const work = async (queue) => {
-    for (let node = queue.pop(); node && !problem; node = queue.pop()) {
-      const { is, text } = await act(node).catch((error) => ({
-        is: "failed",
-        text: error.message,
-      }));
-      if (is !== "ok")
-        problem ??= `${api.show(node.key)}: ${is === "changed" ? "it already exists, or another client changed it" : text}`;
-    }
-  };
-  const parts = [nodes.filter((node) => node.dir), nodes.filter((node) => !node.dir)];
-  // A deletion lists children first, so its keys must be handled before its directories.
-  if (nodes[0] && !nodes[0].dir) parts.reverse();
-  for (const part of parts) {
-    part.reverse();
-    await Promise.all(
-      Array.from({ length: part[0]?.dir ? 1 : MAX_CONCURRENT_WRITES }, () => work(part)),
-    );
-  }
-  return problem;
-}
-
-// Returns the result of `api.subtree`. Throws if it lacks any key.
-async function completeSubtree(api, key) {
-  const subtree = await api.subtree(key);
-  if (subtree.omission) throw new Error(subtree.omission);
-  return subtree;
-}
-
-// Throws unless the user may write all of the nodes, so that an action does not stop halfway.
-export async function requirePermission(api, nodes) {
-  const { auth, user } = api.cluster;
-  if (auth[api.name] && user !== "root" && !(await api.mayWrite(nodes.map(({ key }) => key))))
-    throw new Error("You may not write all of these keys; nothing was written.");
-}
-
-// Throws if `forEachNode` has returned a problem.
-function check(problem) {
-  if (problem) throw new Error(`The operation is incomplete. ${problem}`);
-}
-
-// Copies or renames a v2 key or directory. Whatever can be known to fail does so before a write.
-async function transferV2(v2, from, to, rename) {
-  if (rename && isInSubtree(to, from))
-    throw new Error("The new name must not be the old one, or lie below it.");
-  const { nodes, writable } = await completeSubtree(v2, from);
-  if (!nodes.length) throw new Error(`${v2.show(from)} no longer exists.`);
-  if (rename && !writable) throw new Error(`You may not delete ${v2.show(from)}.`);
-  const copies = nodes
-    .map((node) => ({ ...node, key: relocate(node.key, from, to), ttl: ttl(v2, node) }))
-    // The root always exists.
-    .filter(({ key, dir }) => !(dir && key === "/"));
-  // Nothing can be below a name that is not in use, so only the topmost copies can collide.
-  for (const { key } of copies.filter(({ key }) => key === to || v2.parent(key) === "/"))
-    if ((await v2.read(key, { sure: true })).is === "ok")
-      throw new Error(`${v2.show(key)} already exists; nothing was written.`);
-  await requirePermission(v2, copies);
-  check(await forEachNode(v2, copies, (copy) => v2.create(copy.key, copy)));
-  if (!rename) return;
-  const keysFirst = [...nodes.filter(({ dir }) => dir), ...nodes.filter(({ dir }) => !dir)].reverse();
-  check(await forEachNode(v2, keysFirst, (node) => v2.remove(node, { recursive: false })));
-}
-
-// Copies or renames a v3 key. It has nothing below it: other keys merely begin with the same bytes.
-async function transferV3(v3, from, to, rename) {
-  const { node } = await v3.read(from);
-  if (!node) throw new Error(`${v3.show(from)} no longer exists, or cannot be read.`);
-  if (isOwned(node)) throw new Error(USE_KUBECTL);
-  if (to === from) throw new Error("The new name must not be the old one.");
-  const { is, text } = await (rename ? v3.rename(node, to) : v3.create(to, node));
-  // A browser repeats a request whose connection breaks, so this write may be the conflicting one.
-  if (is === "changed") throw new Error(`${v3.show(to)} already exists, or the key has changed.`);
-  if (is !== "ok") throw new Error(`Nothing was written: ${text}.`);
-}
-
-// Prompts for a new name, then copies or renames a key or a whole directory. Resolves to the new
-// name.
-export const copyOrRename = (api, { key }) =>
-  dialog(
-    `Copy or rename ${api.show(key)}`,
-    (close) => {
-      const name = h("input", {
-        id: "new-name",
-        value: api.show(key),
-        autofocus: true,
-        ...PLAIN,
-      });
-      const message = h("p", { class: "message bad", role: "alert" });
-      const submit = async (event, rename = true) => {
-        event.preventDefault();
-        await runAction(message, async () => {
-          // In v2, a blank name would be read as the root.
-          if (!name.value.trim()) throw new Error("Enter the new name.");
-          const to = api.parseInput(name.value);
-          await (api.isV2 ? transferV2 : transferV3)(api, key, to, rename);
-          close(to);
-        });
-      };
-      return h(
-        "form",
-        { onsubmit: submit },
-        h("label", { for: "new-name" }, "New name"),
-        name,
-        h("p", { class: "dim" }, "Existing keys are not overwritten. TTLs are preserved."),
-        message,
-        buttons(
-          close,
-          h("button", { type: "button", onclick: (event) => submit(event, false) }, "Copy"),
-          h("button", { class: "primary" }, "Rename"),
-        ),
-      );
-    },
-    { wide: true },
-  );
+// TTLs count down and are rounded, so two that differ by no more than this are the same.
+const TTL_TOLERANCE_SECONDS = 5;
 
 // Reads a v2 directory and everything in it as a dump.
 async function dumpV2(v2, top) {
@@ -173,7 +20,7 @@ async function dumpV2(v2, top) {
     key: node.key,
     dir: node.dir,
     bytes: node.raw,
-    ttl: Number(ttl(v2, node)) || null,
+    ttl: ttlOf(v2, node),
   }));
   return { isV3: false, root: top, nodes };
 }
@@ -237,7 +84,7 @@ export function importFile(api) {
         ...(node.dir ? {} : api.value(bytes)),
       }));
       notice("import", "");
-      await showImport(api, { root: dump.root, nodes, leases: dump.leases });
+      await showImport(api, { ...dump, nodes });
     } catch (error) {
       notice("import", error.message, "error");
     }
@@ -260,9 +107,19 @@ function checkKinds(v2, wanted, stored) {
   }
 }
 
+// Returns whether the stored node `old` expires as the dump says. A v2 TTL may also have counted
+// down since the dump was `taken`. In v3, a TTL leads to a new lease.
+function expiresAlike(api, { old, ttl, lease = null }, taken) {
+  if (!api.isV2) return !ttl && lease === old.lease;
+  const left = ttlOf(api, old);
+  if (!ttl || !left) return !ttl && !left;
+  const age = (Date.now() - Date.parse(taken)) / 1000;
+  return [ttl, ttl - age].some((seconds) => Math.abs(seconds - left) <= TTL_TOLERANCE_SECONDS);
+}
+
 // Compares the nodes of a dump, moved to `to`, with the stored keys. Returns the `added` and the
 // `changed` nodes, of which the latter have the stored node as `old`, and the number of the others.
-async function planImport(api, { root, nodes }, to) {
+async function planImport(api, { root, nodes, taken }, to) {
   if (to !== root && nodes.some(isOwned))
     throw new Error("The file has Kubernetes objects, which are valid only under their own keys.");
   const wanted = nodes
@@ -277,12 +134,15 @@ async function planImport(api, { root, nodes }, to) {
   if (omission && api.isV2 && wanted.some(({ key }) => key.includes("/_", to.length - 1)))
     throw new Error(omission);
   const stored = new Map(found.map((node) => [node.key, node]));
-  if (api.isV2) checkKinds(api, wanted, stored);
-  const differs = ({ old, raw, lease }) => old.raw !== raw || (lease && lease !== old.lease);
+  if (api.isV2) {
+    checkKinds(api, wanted, stored);
+    for (const { ttl = 0 } of wanted) api.checkTtl(ttl);
+  }
+  const differs = (node) => node.old.raw !== node.raw || !expiresAlike(api, node, taken);
   const added = wanted.filter(({ key }) => !stored.has(key));
   const changed = wanted
     .map((node) => ({ ...node, old: stored.get(node.key) }))
-    .filter((node) => node.old && !node.dir && differs(node));
+    .filter((node) => node.old && differs(node));
   return { added, changed, unchanged: wanted.length - added.length - changed.length };
 }
 
@@ -302,7 +162,8 @@ async function writeImport(api, nodes, leases) {
   await requirePermission(api, nodes);
   const write = (node) => {
     const wanted = { ...node, ttl: node.lease ? "" : String(node.ttl ?? 0) };
-    return node.old ? api.write(node.old, wanted) : api.create(node.key, wanted);
+    if (!node.old) return api.create(node.key, wanted);
+    return node.dir ? api.writeDirectory(node.old, wanted) : api.write(node.old, wanted);
   };
   // A short lease can expire before its last key is written. It is then granted again.
   const writeWithLease = async (node) => {
@@ -314,6 +175,7 @@ async function writeImport(api, nodes, leases) {
   const ready = api.isV2 ? nodes : await withLeases(api, nodes, leases);
   const problem = await forEachNode(api, ready, api.isV2 ? write : writeWithLease);
   if (problem) throw new Error(`The import is incomplete. ${problem}`);
+  notice("action", `Imported ${plural(nodes.length, "key")}.`);
 }
 
 // Shows the dialog that previews and writes the nodes of a dump.
@@ -322,11 +184,11 @@ const showImport = (api, dump) =>
     "Import",
     (close) => {
       let [plan, timer] = [null, null];
-      const into = h("input", {
+      const into = new NameField(api, {
         id: "into",
-        value: api.show(dump.root),
-        ...PLAIN,
-        oninput: () => {
+        label: "Into",
+        suggested: api.show(dump.root),
+        changed: () => {
           add.disabled = all.disabled = true;
           clearTimeout(timer);
           timer = setTimeout(preview, PREVIEW_DELAY_MS);
@@ -349,11 +211,9 @@ const showImport = (api, dump) =>
         "Import everything",
       );
       const preview = async () => {
-        const text = into.value;
-        const found = await planImport(api, dump, api.parseInput(text)).catch((error) => ({
-          error,
-        }));
-        if (text !== into.value) return undefined;
+        const { key } = into;
+        const found = await planImport(api, dump, key).catch((error) => ({ error }));
+        if (key !== into.key) return undefined;
         setText(message, found.error?.message ?? "");
         if (found.error) return shownPlan.replaceChildren();
         plan = found;
@@ -379,13 +239,7 @@ const showImport = (api, dump) =>
         });
       };
       preview();
-      return [
-        h("label", { for: "into" }, "Into"),
-        into,
-        shownPlan,
-        message,
-        buttons(close, add, all),
-      ];
+      return [into.elements, shownPlan, message, buttons(close, add, all)];
     },
     { wide: true },
   );

@@ -14,6 +14,9 @@ const PAGE_SIZE = 200;
 const LARGE_PAGE_SIZE = 1000;
 // `reach` reads at most this many large pages before it jumps to the key.
 const MAX_LARGE_PAGES = 3;
+// At most this many v2 directories are counted again in each interval.
+const MAX_RECOUNTS = 10;
+const RECOUNT_INTERVAL_MS = 1000;
 
 // Returns whether an event's action removes its key.
 export const isRemoval = (action) => ["delete", "compareAndDelete", "expire"].includes(action);
@@ -40,8 +43,11 @@ const covers = ({ from, next }, key) => key >= from && (next === null || key < n
 
 // A Tree holds the loaded keys below the directory `root`, and records which directories are open.
 export class Tree {
-  constructor(source, root) {
-    this.source = source;
+  // `recounted()` is called when a count has changed without an event.
+  constructor(source, root, recounted) {
+    Object.assign(this, { source, recounted });
+    // Holds the v2 directories whose counts may be outdated.
+    this.uncounted = new Set();
     this.top = { key: root, dir: true };
     // Maps each open directory to a listing, which has the `entries` in the range [from, next).
     this.opened = new Map();
@@ -120,8 +126,37 @@ export class Tree {
       Object.assign(listing, { problem: error.message, failedAt: Date.now() });
     } finally {
       listing.loading = null;
-      if (!--this.loads) for (const event of this.pendingEvents.splice(0)) this.apply(event);
+      this.#endLoad();
     }
+  }
+
+  #endLoad() {
+    if (!--this.loads) for (const event of this.pendingEvents.splice(0)) this.apply(event);
+  }
+
+  #recountSoon(directories) {
+    for (const directory of directories) this.uncounted.add(directory);
+    if (!this.uncounted.size) return;
+    this.recounting ??= setTimeout(async () => {
+      for (const directory of [...this.uncounted].slice(0, MAX_RECOUNTS)) await this.#recount(directory);
+      this.recounting = null;
+      this.recounted?.();
+      this.#recountSoon([]);
+    }, RECOUNT_INTERVAL_MS);
+  }
+
+  async #recount(directory) {
+    this.uncounted.delete(directory);
+    this.loads++;
+    // If the directory is gone, an event says so.
+    const page = await this.source.page(directory, "", 1).catch(() => null);
+    const fields = page && { count: page.count, counted: page.counted };
+    if (directory === this.top.key) Object.assign(this.top, fields);
+    for (const { entries } of this.opened.values()) {
+      const at = positionOf(directory, entries);
+      if (entries[at]?.key === directory && entries[at].dir) entries[at] = { ...entries[at], ...fields };
+    }
+    this.#endLoad();
   }
 
   // Reloads all open directories, because after a gap in the events any row may be stale.
@@ -152,8 +187,12 @@ export class Tree {
     const child = this.source.childOf(entry.key, event.node.key);
     if (!child || entry.count === undefined) return entry;
     const listing = this.opened.get(entry.key);
-    const hasNewChild = listing && covers(listing, child.key) && this.#place(listing, child, event);
-    const growth = this.source.hasFolders || !child.dir ? growthOf(event) : Number(hasNewChild ?? 0);
+    const isListed = Boolean(listing) && covers(listing, child.key);
+    const hasNewChild = isListed && this.#place(listing, child, event);
+    // A v2 key creates the directories above it, and its event does not say which were new.
+    const isIndirect = !this.source.hasFolders && child.dir;
+    if (isIndirect && !isListed && growthOf(event) > 0) this.#recountSoon([entry.key]);
+    const growth = isIndirect ? Number(hasNewChild) : growthOf(event);
     if (!growth || event.node.modifiedIndex <= entry.counted) return entry;
     return { ...entry, count: Math.max(0, entry.count + growth) };
   }

@@ -1,15 +1,31 @@
 // Shows and applies the plan that takes keys back to an earlier time. The server makes the plan.
 
+import { forEachNode, line, listed, requirePermission } from "./bulk.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { PLAIN, buttons, dialog, h, runAction, setText } from "./dom.js";
+import { PLAIN, buttons, dialog, h, notice, setText } from "./dom.js";
 import { isOwned } from "./kubernetes.js";
-import { integer } from "./measure.js";
-import { forEachNode, line, listed, requirePermission } from "./transfer.js";
+import { integer, plural } from "./measure.js";
+import { runAction } from "./outcome.js";
 
 const USE_UNDELETE =
   "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners, addresses and volumes.";
 const TOO_SHORT = "the history does not go back that far";
-const EMPTY = "only `vardctl undo --v2` brings back a directory without keys";
+// A revision may have the separators with which the page prints it.
+const REVISION = /^(\d{1,15}|\d{1,3}(,\d{3}){1,4})$/;
+const TIME = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(\.\d+)?)?) ?(Z|[+-]\d\d:\d\d)?)?$/;
+
+// Returns the fields of a query for the revision or the time that the user has typed. Throws for
+// any other text, of which `Date.parse` would make some date.
+function parseMoment(text) {
+  if (REVISION.test(text)) return { then: Number(text.replaceAll(",", "")) };
+  const [, day, time = "00:00", fraction, zone = ""] = TIME.exec(text) ?? [];
+  const at = day ? Date.parse(`${day}T${time}${zone}`) : NaN;
+  // February 30 would become a day in March.
+  if (!(at > 0) || new Date(day).getUTCDate() !== Number(day.slice(-2)))
+    throw new Error("Enter a time such as 2026-12-24 18:00, or an index or revision.");
+  if (at > Date.now()) throw new Error("That time is in the future.");
+  return { at, now: Date.now(), rough: !fraction };
+}
 
 // Returns a sentence for each way in which the history may be incomplete.
 function gapsOf(api, { expired, deletions_start: deletionsStart }) {
@@ -28,7 +44,8 @@ function describeUnknown(api, prefix) {
 }
 
 // Returns the plan for a query of /ui/history. Each of `writes` has the key as it is `now` and as
-// it is `wanted`, or null for no key. `omissions` has a sentence for all that stays as it is.
+// it is `wanted`, or null for no key. `omissions` has a sentence for all that stays as it is, and
+// `hasEnded` says that the end of a lease or a TTL is among the reasons.
 export async function planUndo(api, key, query) {
   const plan = await api.undoPlan(key, { ...query, partial: true });
   const node = (base64, fields) =>
@@ -38,13 +55,16 @@ export async function planUndo(api, key, query) {
     now: node(current, { key: atob(name), modifiedIndex: revision }),
     wanted: node(value, { key: atob(name), lease, ttl: lease ? "" : String(ttl ?? 0) }),
   }));
+  plan.directories.map(atob).forEach((name, at) => {
+    const wanted = { key: name, dir: true, ttl: String(plan.directory_ttls?.[at] ?? 0) };
+    writes.push({ key: name, dir: true, now: null, wanted });
+  });
   const omissions = [
     ...gapsOf(api, plan),
     ...plan.unknown.map((prefix) => describeUnknown(api, atob(prefix))),
-    ...plan.directories.map((key) => `${api.show(atob(key))}/ is left out: ${EMPTY}.`),
     ...plan.skipped.map((each) => `${api.show(atob(each.key))} is skipped: ${each.reason}.`),
   ];
-  return { writes, omissions };
+  return { writes, omissions, hasEnded: plan.skipped.some(({ reason }) => /has ended$/.test(reason)) };
 }
 
 // Throws an Error for the user. Deletions go first, to make room for v2's directories.
@@ -57,6 +77,7 @@ async function applyWrites(api, writes) {
     (await forEachNode(api, deletions, ({ now }) => api.remove(now))) ??
     (await forEachNode(api, puts, put));
   if (problem) throw new Error(`The undo is incomplete. ${problem}`);
+  notice("action", `Restored ${plural(writes.length, "key")}.`);
 }
 
 // Returns the part of a plan that creates keys again, and so loses no later write.
@@ -109,14 +130,7 @@ export const showPointInTime = (api, top, revision) =>
       let writes = [];
       const preview = async () => {
         const text = when.value.trim();
-        // Adding 999 ms includes the whole of the given second.
-        const moment = /^\d+$/.test(text)
-          ? { then: Number(text) }
-          : { at: Date.parse(text.replace(" ", "T")) + 999, now: Date.now(), rough: true };
-        if (Number.isNaN(moment.at))
-          throw new Error("Enter a time such as 2026-12-24 18:00, or an index or revision.");
-        if (moment.at - 999 > Date.now()) throw new Error("That time is in the future.");
-        const all = await planUndo(api, top, { ...moment, below: true });
+        const all = await planUndo(api, top, { ...parseMoment(text), below: true });
         if (text !== when.value.trim()) return;
         const found = text === String(revision) ? onlyDeleted(api, all) : all;
         writes = found.writes;

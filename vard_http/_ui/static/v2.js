@@ -1,10 +1,10 @@
 // Gives the Keys view and the editor access to v2 keys; v3.js has the same interface
-// for v3. A request results in { is, node, text, offset }. `is` is "ok", "missing", "changed"
-// (`node` is then the current state), "forbidden" or "failed", and `text` is the error message.
+// for v3. A request has a result as in outcome.js, with the `offset` of the member's clock.
 
 import { reason } from "./cluster.js";
 import { mapConcurrently } from "./concurrency.js";
 import { remainingSeconds } from "./measure.js";
+import { conditionalWrite } from "./outcome.js";
 import { preview } from "./secrets.js";
 import {
   encoded,
@@ -23,6 +23,10 @@ const UNREACHED_INDEX = Number.MAX_SAFE_INTEGER;
 const LONG_READ_TIMEOUT_MS = 60_000;
 // A page with more entries than this gets the long timeout.
 const LARGE_PAGE_SIZE = 1000;
+// v2 keeps an expiry in 64 bits of nanoseconds. A later one wraps around, as in etcd.
+const LAST_EXPIRY_MS = Date.UTC(2262, 0, 1);
+// The page knows a member's clock to within this.
+const CLOCK_ERROR_SECONDS = 2;
 
 const parentOf = (key) => key.slice(0, key.lastIndexOf("/")) || "/";
 const nameOf = (key) => key.slice(key.lastIndexOf("/") + 1);
@@ -111,12 +115,17 @@ export class V2Keys {
     return parentOf(key);
   }
   // Converts what the user typed into a key.
-  parseInput(text) {
-    return clean(unescapeBytes(text.trim()));
+  parseInput(text, bytesOf = unescapeBytes) {
+    return clean(bytesOf(text.trim()));
   }
   // Returns whether a key can have this name.
   isValid(key) {
     return key === clean(key);
+  }
+  // Throws if a key cannot have this TTL.
+  checkTtl(seconds) {
+    if (Date.now() + 1000 * seconds > LAST_EXPIRY_MS)
+      throw new Error("A v2 TTL must end before the year 2262.");
   }
   isDeletable({ key }) {
     return key !== "/";
@@ -156,9 +165,9 @@ export class V2Keys {
   }
 
   // Searches the keys for `text`, and with `values` their values too. Returns { nodes, more }.
-  async find(text, values, signal) {
+  async find(text, { values, limit, signal }) {
     const response = await this.cluster.request(
-      `/ui/search?base64=true&q=${percentEncode(unescapeBytes(text))}${values ? "&values=true" : ""}`,
+      `/ui/search?base64=true&limit=${limit}&q=${percentEncode(unescapeBytes(text))}${values ? "&values=true" : ""}`,
       { signal, timeout: 15_000 },
     );
     if (!response.ok) throw new Error(reason(response));
@@ -196,7 +205,8 @@ export class V2Keys {
       write: false,
       body: { key: btoa(key), api: 2, before, whole },
     });
-    return response.ok ? response.value : { changes: [], more: false };
+    if (!response.ok) throw new Error(reason(response));
+    return response.value;
   }
 
   // Returns the server's plan for an undo, which undo.js reads.
@@ -219,17 +229,23 @@ export class V2Keys {
   // Writes a value unless `node` has changed. An empty `ttl` preserves the remaining TTL.
   write(node, { raw, ttl, offset }) {
     const secondsLeft = remainingSeconds(node, offset);
-    return this.#put(
-      node.key,
-      raw,
-      ttl || (secondsLeft === null ? "" : String(Math.max(1, Math.round(secondsLeft)))),
-      `prevIndex=${node.modifiedIndex}`,
-    );
+    const kept = secondsLeft === null ? "" : String(Math.max(1, Math.round(secondsLeft)));
+    return this.#put(node, { raw, ttl: ttl || kept }, `prevIndex=${node.modifiedIndex}`);
+  }
+
+  // Gives a directory another TTL, unless it has changed. v2 has no such condition for directories,
+  // and the request would empty a key of that name, so it is read first.
+  async writeDirectory(node, { ttl }) {
+    const current = await this.read(node.key, { sure: true });
+    if (current.is !== "ok") return current;
+    if (current.node.modifiedIndex !== node.modifiedIndex)
+      return { is: "changed", text: "another client changed the directory" };
+    return this.#put(node, { dir: true, ttl }, "prevExist=true");
   }
 
   // Creates a key or a directory that does not exist yet.
-  create(key, { raw, ttl, dir }) {
-    return this.#put(key, dir ? null : raw, ttl, "prevExist=false");
+  create(key, wanted) {
+    return this.#put({ key }, wanted, "prevExist=false");
   }
 
   // Returns whether the user may write all of these keys. The permission is checked before the
@@ -244,34 +260,42 @@ export class V2Keys {
     return responses.every((response) => toResult(response).is !== "forbidden");
   }
 
-  async #put(key, value, ttl, condition) {
-    const form = value === null ? { dir: "true" } : { value };
-    if (ttl && ttl !== "0") form.ttl = encoded(ttl);
-    const result = await this.#conditionalResult(
-      key,
-      await this.cluster.request(`${API}${path(key)}?${condition}`, { method: "PUT", form }),
-    );
-    // The response has text, so the bytes come from the request.
-    if (result.is === "ok")
-      result.node = { ...result.node, ...(value !== null && valueFields(value)), key };
-    return result;
+  #put({ key, modifiedIndex }, { raw, ttl, dir }, condition) {
+    const seconds = Number(ttl);
+    const form = { ...(dir ? { dir: "true" } : { value: raw }), ...(seconds && { ttl }) };
+    const sentAt = Date.now();
+    const send = async () => {
+      this.checkTtl(seconds);
+      const result = await this.#send("PUT", key, condition, form);
+      // The response has text, so the bytes come from the request.
+      if (result.is === "ok") result.node = { ...result.node, ...(!dir && valueFields(raw)), key };
+      return result;
+    };
+    const hasTtl = (node) => {
+      const left = remainingSeconds(node, this.cluster.view?.offset ?? 0);
+      if (!seconds || left === null) return !seconds && left === null;
+      const least = seconds - (Date.now() - sentAt) / 1000;
+      return left > least - CLOCK_ERROR_SECONDS && left < seconds + CLOCK_ERROR_SECONDS;
+    };
+    const isOwn = (node) =>
+      Boolean(node) &&
+      node.modifiedIndex !== modifiedIndex &&
+      (dir ? node.dir : node.raw === raw) &&
+      hasTtl(node);
+    return conditionalWrite(this, key, send, isOwn);
   }
 
-  async remove({ key, dir, modifiedIndex }, { recursive = true } = {}) {
-    return this.#conditionalResult(
-      key,
-      await this.cluster.request(
-        `${API}${path(key)}?${dir ? `dir=true&recursive=${recursive}` : `prevIndex=${modifiedIndex}`}`,
-        { method: "DELETE" },
-      ),
-    );
+  // Deletes a directory, or a key unless it has changed. The result has the last index `before`.
+  remove({ key, dir, modifiedIndex }, { recursive = true } = {}) {
+    const query = dir ? `dir=true&recursive=${recursive}` : `prevIndex=${modifiedIndex}`;
+    const send = async () => {
+      const result = await this.#send("DELETE", key, query);
+      return { ...result, before: result.node?.modifiedIndex - 1 };
+    };
+    return conditionalWrite(this, key, send, (node) => !node);
   }
 
-  // Returns the result of a conditional write. After a conflict it reads the key's current state.
-  async #conditionalResult(key, response) {
-    const result = toResult(response);
-    if (result.is !== "changed") return result;
-    const current = await this.read(key, { sure: true });
-    return current.is === "ok" ? { ...current, is: "changed" } : current;
+  async #send(method, key, query, form) {
+    return toResult(await this.cluster.request(`${API}${path(key)}?${query}`, { method, form }));
   }
 }

@@ -5,8 +5,10 @@ import { reason } from "./cluster.js";
 import { Folders } from "./folders.js";
 import { describeObject } from "./kubernetes.js";
 import { bytes as formatBytes, plural } from "./measure.js";
+import { conditionalWrite, outcomeOf } from "./outcome.js";
 import { below, intersect, within } from "./range.js";
 import { isRevealed, preview } from "./secrets.js";
+import { withToken } from "./session.js";
 import {
   decoded,
   escapeKey,
@@ -19,29 +21,16 @@ import { Tree } from "./tree.js";
 import { Watch } from "./watch.js";
 
 // These are gRPC status codes.
-const [INVALID, DENIED, UNAUTHENTICATED] = [3, 7, 16];
+const [INVALID, NOT_FOUND, DENIED, UNAUTHENTICATED] = [3, 5, 7, 16];
 const PAGE_SIZE = 200;
 // This is the default of --max-txn-ops.
 const MAX_TXN_OPERATIONS = 128;
 // A tree that could not be listed is tried again after this delay.
 const RETRY_DELAY_MS = 1000;
 const REPORT_TIMEOUT_MS = 30_000;
-// A search stops at this many matches, or after this long.
-const MAX_MATCHES = 200;
-const SEARCH_TIMEOUT_MS = 15_000;
-
-// Authenticates to v3 with a user name and password, and returns the response.
-export async function logIn(cluster, { user, password }) {
-  const response = await cluster.request("/ui/v3/auth/authenticate", {
-    method: "POST",
-    write: false,
-    authorization: null,
-    body: { name: user, password },
-  });
-  cluster.token = response.ok ? response.value.token : null;
-  if (response.value.code === INVALID) response.value = { message: "Wrong name or password" };
-  return response;
-}
+// A search stops after this long for each match that it may find, which is 15 s for 200.
+const SEARCH_MS_PER_MATCH = 75;
+const MAX_MATCHES_PER_PAGE = 1000;
 
 // Returns the fields of a node that describe its value, which may be a Kubernetes object.
 const objectFields = (bytes) => Object.assign(valueFields(bytes), { object: describeObject(bytes) });
@@ -64,7 +53,7 @@ const nodeOf = ({
   });
 
 // Returns whether an error means that the token has expired or predates a change of users or roles.
-const isStaleToken = ({ code, message = "" }) =>
+const isStaleToken = ({ value: { code, message = "" } }) =>
   code === UNAUTHENTICATED || message.includes("revision of auth store is old");
 
 // Returns whether an error means that the user has not signed in.
@@ -73,14 +62,14 @@ const isAnonymous = ({ code, message = "" }) =>
 
 // Returns the message to show for a failed response.
 function why(response) {
-  if (response.status === 404)
+  if (response.status === 404 && response.value.code !== NOT_FOUND)
     return "The v3 API is not served as JSON here (--enable-grpc-gateway).";
   return isAnonymous(response.value)
     ? "Sign in to read keys."
     : reason(response).replace("etcdserver: ", "");
 }
 
-// Converts a response to the result that v2.js describes.
+// Converts a response to a result, as in outcome.js.
 function toResult(response, kv) {
   const { code } = response.value;
   const forbidden = code === DENIED || code === UNAUTHENTICATED || isAnonymous(response.value);
@@ -88,6 +77,13 @@ function toResult(response, kv) {
   if (!response.ok) is = forbidden ? "forbidden" : "failed";
   return { is, node: kv && nodeOf(kv), text: why(response), offset: 0 };
 }
+
+// Returns the comparison that holds while a key is at this revision, which is 0 for a missing key.
+const isAt = ({ key, modifiedIndex }) => ({
+  key: btoa(key),
+  target: "MOD",
+  mod_revision: String(modifiedIndex),
+});
 
 // Returns the error for a failed response. `isFinal` says that trying again will not help.
 const failure = (response) =>
@@ -108,11 +104,9 @@ export class V3Keys {
     this.tree = new Tree(new Folders(this), "");
   }
 
-  // Calls the JSON gateway. A token expires when it is idle or when members restart; the call
-  // then authenticates again and is retried.
-  async call(name, body, { write = false } = {}) {
+  // Calls the JSON gateway, or with the name "history" the key history.
+  call(name, body, { write = false } = {}) {
     const { cluster } = this;
-    const { token } = cluster;
     const send = () =>
       cluster.request(name === "history" ? "/ui/history" : `/ui/v3/${name}`, {
         method: "POST",
@@ -121,17 +115,13 @@ export class V3Keys {
         authorization: cluster.token,
         timeout: name === "history" ? REPORT_TIMEOUT_MS : undefined,
       });
-    const response = await send();
-    if (!isStaleToken(response.value) || !token) return response;
-    await (cluster.token === token ? this.reauthenticate() : this.authenticating);
-    return send();
+    return withToken(cluster, send, isStaleToken);
   }
 
   // Returns a report from /ui/vard/NAME, which covers what the user may see of both APIs. Throws an
   // Error with a message for the user.
   async report(name, body, signal) {
     const { cluster } = this;
-    const { token } = cluster;
     const send = () =>
       cluster.request(`/ui/vard/${name}`, {
         method: "POST",
@@ -141,27 +131,24 @@ export class V3Keys {
         timeout: REPORT_TIMEOUT_MS,
         token: cluster.token,
       });
-    let response = await send();
-    if (token && (response.status === 401 || response.value.scope?.v3 === "none")) {
-      await (cluster.token === token ? this.reauthenticate() : this.authenticating);
-      response = await send();
-    }
+    const isStale = ({ status, value }) => status === 401 || value.scope?.v3 === "none";
+    const response = await withToken(cluster, send, isStale);
     signal?.throwIfAborted();
     if (response.ok) return response.value;
     throw new Error(response.status === 401 ? "Sign in to see this." : reason(response));
   }
 
   // Searches the keys for `text`, and with `values` their values too. Returns { nodes, more }.
-  async find(text, values, signal) {
-    const deadline = Date.now() + SEARCH_TIMEOUT_MS;
+  async find(text, { values, limit: wanted, signal }) {
+    const deadline = Date.now() + wanted * SEARCH_MS_PER_MATCH;
     const nodes = [];
     let after = null;
     do {
-      const limit = MAX_MATCHES - nodes.length;
+      const limit = Math.min(MAX_MATCHES_PER_PAGE, wanted - nodes.length);
       const page = await this.report("search", { text, values, after, limit }, signal);
       nodes.push(...page.matches.map((match) => ({ ...match, key: atob(match.key) })));
       after = page.after;
-    } while (after !== null && nodes.length < MAX_MATCHES && Date.now() < deadline);
+    } while (after !== null && nodes.length < wanted && Date.now() < deadline);
     return { nodes, more: after !== null };
   }
 
@@ -171,18 +158,6 @@ export class V3Keys {
     const keys = nodes.map(({ key }) => btoa(key));
     const { objects = [] } = await this.report("describe", { keys }).catch(() => ({}));
     objects.forEach((object, at) => (nodes[at].object = object));
-  }
-
-  reauthenticate() {
-    this.cluster.token = null;
-    this.authenticating ??= (
-      this.cluster.password === undefined ? Promise.resolve() : logIn(this.cluster, this.cluster)
-    )
-      .catch(() => null)
-      .finally(() => {
-        this.authenticating = null;
-      });
-    return this.authenticating;
   }
 
   // Returns the sorted [first, end] ranges that the signed-in user may read. An end of "\0" means
@@ -204,18 +179,6 @@ export class V3Keys {
   }
   why(response) {
     return why(response);
-  }
-
-  // Returns the ranges to watch: all keys if the user may read them, or else the readable ranges.
-  async spans() {
-    const all = ["\0", "\0"];
-    const response = await this.call("kv/range", {
-      key: btoa(all[0]),
-      range_end: btoa(all[1]),
-      count_only: true,
-    });
-    if (response.status === 403) return this.readable();
-    return response.status === 404 ? [] : [all];
   }
 
   // Reads a range with the `options` of a RangeRequest. If the user may not read all of it, its
@@ -348,8 +311,8 @@ export class V3Keys {
     return null;
   }
   // Converts what the user typed into a key.
-  parseInput(text) {
-    return unescapeBytes(text);
+  parseInput(text, bytesOf = unescapeBytes) {
+    return bytesOf(text);
   }
   // Returns the key that the "New key" dialog suggests while `node` is shown.
   start(node) {
@@ -357,14 +320,14 @@ export class V3Keys {
     return escapeKey(dir ? key : key.slice(0, key.lastIndexOf("/") + 1));
   }
 
-  // Reads a key. With `dir`, `key` is a folder, which needs no read.
-  async read(key, { dir = false } = {}) {
+  // Reads a key. With `dir`, `key` is a folder, which needs no read. A key that `isShown` in the
+  // editor is watched from the revision of this read on.
+  async read(key, { dir = false, isShown = false } = {}) {
     if (dir) return { is: "ok", node: { key, dir }, offset: 0 };
-    // The key in the editor (`shown`) is watched from the revision of this read (`since`).
-    this.shown = key;
-    this.since = this.tree.top.counted;
+    if (isShown) Object.assign(this, { shown: key, since: this.tree.top.counted });
     const response = await this.call("kv/range", { key: btoa(key) });
-    if (response.ok && this.shown === key) this.since = Number(response.value.header.revision);
+    if (isShown && response.ok && this.shown === key)
+      this.since = Number(response.value.header.revision);
     return this.#withExpiration(toResult(response, response.value.kvs?.[0]));
   }
 
@@ -396,7 +359,7 @@ export class V3Keys {
     let response = await this.call("lease/timetolive", { ID, keys: true });
     const all = response.ok;
     if (!all) response = await this.call("lease/timetolive", { ID });
-    if (!response.ok) throw new Error(why(response));
+    if (!response.ok) throw failure(response);
     const { TTL = 0, grantedTTL = 0, keys = [] } = response.value;
     return {
       ID,
@@ -407,13 +370,6 @@ export class V3Keys {
     };
   }
 
-  // Returns the IDs of all leases, in a stable order.
-  async leases() {
-    const response = await this.call("lease/leases", {});
-    if (!response.ok) throw new Error(why(response));
-    return (response.value.leases ?? []).map(({ ID }) => ID).sort();
-  }
-
   // Grants a lease and returns its ID. If `ID` is given and that lease exists, it is left as it is.
   async grant(TTL, ID) {
     const response = await this.call("lease/grant", { TTL, ID }, { write: true });
@@ -422,32 +378,39 @@ export class V3Keys {
     throw new Error(why(response));
   }
 
-  // Revokes a lease, which deletes its keys.
+  // Revokes a lease, which deletes its keys. The result `isInferred` if it had already ended.
   async revoke(ID) {
     const response = await this.call("lease/revoke", { ID }, { write: true });
-    return response.ok ? { is: "ok" } : toResult(response);
+    const isInferred = response.value.code === NOT_FOUND;
+    return response.ok || isInferred ? { is: "ok", isInferred } : toResult(response);
   }
 
   // Writes a value unless `node` has changed. Without `ttl` and `lease`, it keeps its lease.
   write(node, wanted) {
-    return this.#put(node.key, wanted, node.modifiedIndex);
+    return this.#put(node, wanted);
   }
 
   // Creates a key that does not exist yet.
   create(key, wanted) {
-    return this.#put(key, wanted, null);
+    return this.#put({ key, modifiedIndex: 0, lease: null }, wanted);
   }
 
-  async #put(key, { raw, ttl, lease }, revision) {
-    const put = { key: btoa(key), value: btoa(raw) };
-    if (ttl && ttl !== "0") {
-      const granted = await this.call("lease/grant", { TTL: ttl }, { write: true });
+  async #put(old, { raw, ttl, lease: given }) {
+    let lease = ttl ? null : (given ?? old.lease);
+    if (Number(ttl)) {
+      const granted = await outcomeOf(() => this.call("lease/grant", { TTL: ttl }, { write: true }));
+      // Whatever has become of the lease, the key is not written.
+      if (granted.is) return { is: "failed", text: `no lease is known to be granted (${granted.text})` };
       if (!granted.ok) return toResult(granted);
-      put.lease = granted.value.ID;
-    } else if (!ttl && lease) put.lease = lease;
-    else if (!ttl && revision !== null) put.ignore_lease = true;
-    // A new lease is left to expire if the write fails. Revoking it could delete the key.
-    return this.#compareAndExecute(key, revision, { request_put: put });
+      // A new lease is left to expire if the write fails. Revoking it could delete the key.
+      lease = granted.value.ID;
+    }
+    // Naming a lease needs the permission for all its keys, but keeping it does not.
+    const attachment = lease && lease === old.lease ? { ignore_lease: true } : { lease: lease ?? "0" };
+    const put = { key: btoa(old.key), value: btoa(raw), ...attachment };
+    const isOwn = (node) =>
+      node?.raw === raw && node.lease === lease && node.modifiedIndex !== old.modifiedIndex;
+    return conditionalWrite(this, old.key, () => this.#executeIfAt(old, { request_put: put }), isOwn);
   }
 
   // Returns whether the user may write all of these keys. A transaction needs the permissions for
@@ -463,10 +426,10 @@ export class V3Keys {
     return true;
   }
 
-  remove({ key, modifiedIndex }) {
-    return this.#compareAndExecute(key, modifiedIndex, {
-      request_delete_range: { key: btoa(key) },
-    });
+  // Deletes a key unless it has changed.
+  remove(node) {
+    const send = () => this.#executeIfAt(node, { request_delete_range: { key: btoa(node.key) } });
+    return conditionalWrite(this, node.key, send, (current) => !current);
   }
 
   // Deletes the keys with a prefix, unless one was created after `revision`. The result has the
@@ -482,54 +445,43 @@ export class V3Keys {
     );
     if (!response.ok) return toResult(response);
     const { header, succeeded, responses } = response.value;
-    if (!succeeded) return { is: "changed" };
+    if (!succeeded) return { is: "changed", text: "another client has added keys" };
     const deleted = Number(responses[0].response_delete_range.deleted ?? 0);
-    return { is: "ok", deleted, before: Number(header.revision) - 1 };
+    return { is: "ok", isInferred: !deleted, deleted, before: Number(header.revision) - 1 };
   }
 
   // Gives a key a name that is not in use, in one transaction, unless the key has changed.
-  async rename({ key, raw, lease, modifiedIndex }, to) {
-    const response = await this.call(
-      "kv/txn",
-      {
-        compare: [
-          { key: btoa(key), target: "MOD", mod_revision: String(modifiedIndex) },
-          { key: btoa(to), target: "VERSION", version: "0" },
-        ],
-        success: [
-          { request_put: { key: btoa(to), value: btoa(raw), lease: lease ?? "0" } },
-          { request_delete_range: { key: btoa(key) } },
-        ],
-      },
-      { write: true },
-    );
-    return response.ok ? { is: response.value.succeeded ? "ok" : "changed" } : toResult(response);
+  async rename(node, to) {
+    const { key, raw, lease } = node;
+    const move = [
+      { request_put: { key: btoa(to), value: btoa(raw), lease: lease ?? "0" } },
+      { request_delete_range: { key: btoa(key) } },
+    ];
+    const send = () => this.#executeIfAt(node, move, isAt({ key: to, modifiedIndex: 0 }));
+    const result = await conditionalWrite(this, key, send, (current) => !current);
+    if (result.is === "changed") return { ...result, text: "the key has changed, or the name is taken" };
+    if (!result.isInferred || (await this.read(to)).node?.raw === raw) return result;
+    return { is: "unknown", text: "The key is gone, but the new name does not have its value." };
   }
 
-  // Executes one operation if the key is still at `revision` or, for null, if it does not exist.
-  async #compareAndExecute(key, revision, operation) {
-    const read = { request_range: { key: btoa(key) } };
-    const compare =
-      revision === null
-        ? { target: "VERSION", version: "0" }
-        : { target: "MOD", mod_revision: String(revision) };
-    const response = await this.call(
-      "kv/txn",
-      { compare: [{ key: btoa(key), ...compare }], success: [operation, read], failure: [read] },
-      { write: true },
-    );
+  // Executes operations if `node` is unchanged and the further comparisons hold. The result has
+  // the node as it is afterwards.
+  async #executeIfAt(node, operations, ...comparisons) {
+    const success = [operations, { request_range: { key: btoa(node.key) } }].flat();
+    const txn = { compare: [isAt(node), ...comparisons], success };
+    const response = await this.call("kv/txn", txn, { write: true });
     if (!response.ok) return toResult(response);
-    const kv = response.value.responses[response.value.succeeded ? 1 : 0].response_range.kvs?.[0];
-    const result = await this.#withExpiration(toResult(response, kv));
-    if (!response.value.succeeded) return kv ? { ...result, is: "changed" } : result;
-    return { ...result, is: "ok" };
+    if (!response.value.succeeded) return { is: "changed" };
+    const kv = response.value.responses.at(-1).response_range.kvs?.[0];
+    return { ...(await this.#withExpiration(toResult(response, kv))), is: "ok" };
   }
 
   // Returns the changes of a key, newest first, optionally only those before the revision
   // `before`. Values are truncated unless `whole` is set.
   async history(key, before, whole = false) {
     const response = await this.call("history", { key: btoa(key), before, whole, objects: !whole });
-    return response.ok ? response.value : { changes: [], more: false };
+    if (!response.ok) throw new Error(reason(response));
+    return response.value;
   }
 
   // Returns the keys with a prefix that have changed since `moment`, as { key, old }. `old` is null

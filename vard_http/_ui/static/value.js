@@ -4,9 +4,10 @@
 import { difference, rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, setText } from "./dom.js";
+import { EscapeOption } from "./escapes.js";
 import { detectFormat } from "./formats.js";
 import { isSecret, masked, reveal } from "./secrets.js";
-import { decoded, encoded, hasEscape, unescapeBytes, valueFields } from "./text.js";
+import { decoded, valueFields } from "./text.js";
 
 const unixLines = (text) => text.replaceAll("\r\n", "\n");
 
@@ -21,26 +22,6 @@ function copy(text) {
     { once: true },
   );
   document.execCommand("copy");
-}
-
-// An EscapeOption lets the user say whether \xNN in a text field is a byte or four characters. It
-// is visible only while that makes a difference.
-export class EscapeOption {
-  constructor(field, changed) {
-    this.field = field;
-    this.box = h("input", { type: "checkbox", checked: true, onchange: changed });
-    this.element = h("label", { class: "check", hidden: true }, this.box, "\\xNN is a byte");
-    field.addEventListener("input", () => this.update());
-  }
-
-  update() {
-    this.element.hidden = this.field.readOnly || !hasEscape(this.field.value);
-  }
-
-  // Returns the bytes that `text` stands for.
-  bytesOf(text) {
-    return this.box.checked ? unescapeBytes(text) : encoded(text);
-  }
 }
 
 // A Value is the field in which the user reads and edits a key's value.
@@ -158,11 +139,9 @@ export class Value {
   #fill({ value, escaped }) {
     // A text field has only LF. Text that is not escaped has CR only if every line ends in CRLF.
     this.crlf = value.includes("\r");
-    // Stored text that merely looks like an escape must stay as it is.
-    this.escapes.box.checked = escaped || !hasEscape(value);
     this.field.value = unixLines(this.editing ? value : masked(this.stored.key, value));
     this.field.readOnly = !this.editing;
-    this.escapes.update();
+    this.escapes.set(escaped);
     setText(this.copy, "Copy");
     this.#draw();
   }
@@ -178,11 +157,10 @@ export class Value {
     this.mask.hidden = this.editing || !isSecret(key, value);
     this.copy.hidden = this.editing;
     setText(this.mask, this.hidden ? "Show" : "Hide");
-    this.changes.replaceChildren(
-      ...(this.changed
-        ? [h("h3", {}, "Unsaved changes"), rendered(difference(unixLines(value), this.field.value))]
-        : []),
-    );
+    if (!this.changed) return this.changes.replaceChildren();
+    // The diff shows the bytes that would be stored, not how they were typed.
+    const lines = difference(unixLines(value), unixLines(valueFields(this.raw).value));
+    return this.changes.replaceChildren(h("h3", {}, "Unsaved changes"), rendered(lines));
   }
 }
 

@@ -1,15 +1,15 @@
-// Receives v3 events through one watch stream for the ranges that are shown. It
-// dispatches the same events as feed.js.
+// Receives v3 events through one watch stream, for the ranges that the Keys view shows.
 
-import { pause, visible } from "./feed.js";
+import { Source, pause, visible } from "./feed.js";
+import { renew } from "./session.js";
 
 const RETRY_DELAY_MS = 1000;
 
 // A Watch owns the watch stream and dispatches its events.
-export class Watch extends EventTarget {
+export class Watch extends Source {
   constructor(v3) {
     super();
-    Object.assign(this, { v3, problem: "", active: true });
+    Object.assign(this, { v3, active: true });
     v3.cluster.addEventListener("lost", ({ detail }) => {
       if (detail.id === v3.cluster.current) this.attempt?.abort();
     });
@@ -68,7 +68,7 @@ export class Watch extends EventTarget {
         );
       } catch (error) {
         if (stop.aborted) return;
-        if (!this.attempt.signal.aborted) this.#report(error.message);
+        if (!this.attempt.signal.aborted) this.report(error.message);
       }
       // Close whatever remains of the stream.
       this.attempt.abort();
@@ -83,11 +83,11 @@ export class Watch extends EventTarget {
       if (result.compact_revision) {
         this.stop.abort();
         this.v3.since = undefined;
-        this.dispatchEvent(new Event("gap"));
+        this.deliver([], true);
         return;
       }
       if (result.cancel_reason) {
-        if (/Unauthenticated|store is old/.test(result.cancel_reason)) this.v3.reauthenticate();
+        if (/Unauthenticated|store is old/.test(result.cancel_reason)) renew(this.v3.cluster, "v3");
         throw new Error(
           this.v3.why({
             value: { code: 3, message: result.cancel_reason.replace(/.* desc = /, "") },
@@ -101,13 +101,7 @@ export class Watch extends EventTarget {
         range.next = Number(kv.mod_revision) + 1;
       }
     }
-    this.#report("");
-    if (events.length) this.dispatchEvent(new CustomEvent("events", { detail: events }));
-  }
-
-  #report(problem) {
-    if (problem === this.problem) return;
-    this.problem = problem;
-    this.dispatchEvent(new CustomEvent("problem", { detail: problem }));
+    this.deliver(events);
+    this.report("");
   }
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from base64 import b64encode
+from urllib.parse import urljoin
 
 import aiohttp
 import orjson
@@ -149,12 +150,13 @@ async def test_redirects_and_the_ui_stay_below_the_prefix(aiohttp_client):
             "/../../secret": "/secret",
         }.items():
             response = await api.request("GET", target, headers={"Accept": "text/html"})
-            assert response.headers["Location"] == PREFIX + location
+            assert urljoin(PREFIX + target, response.headers["Location"]) == PREFIX + location
         page = await (await api.request("GET", "/ui")).text()
-        links = re.findall(r'(?:href|src)="(/[^"]*)"', page)
+        links = re.findall(r'(?:href|src)="([^"#]*)"', page)
         assert len(links) >= 3
         for link in links:
-            assert (await api.session.get(api.origin.with_path(link))).status == 200, link
+            path = urljoin(f"{PREFIX}/ui", link)
+            assert (await api.session.get(api.origin.with_path(path))).status == 200, link
         created = await api.request("PUT", "/v2/keys/a%0Ab", data={"value": "1"})
         assert (await created.json())["node"]["key"] == "/a\nb"
 

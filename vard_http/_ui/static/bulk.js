@@ -1,0 +1,79 @@
+// Previews and performs the writes of an action on many keys: a copy, an import or an undo.
+
+import { rendered } from "./diff.js";
+// `h(tag, attributes, ...children)` creates an HTML element.
+import { h } from "./dom.js";
+import { hex } from "./leases.js";
+import { Limit } from "./limit.js";
+import { integer, remainingSeconds } from "./measure.js";
+import { outcomeOf, sentence } from "./outcome.js";
+import { preview } from "./secrets.js";
+
+const MAX_CONCURRENT_WRITES = 8;
+const PREVIEW_LINES = 100;
+
+// Returns one line of a preview, as a [sign, text] pair for diff.js.
+export const line = (api, sign, node) => [
+  sign,
+  `${api.show(node.key)}  ${node.dir ? "directory" : oneLine(preview(node))}${lifetime(api, node)}`,
+];
+
+// Joins the lines of a value, which would otherwise look like further keys.
+const oneLine = (text) => text.replace(/\r?\n/g, " ");
+
+// Returns a preview's note of a node's lease or TTL, which is empty if it has neither.
+function lifetime(api, node) {
+  if (node.lease) return `  (lease ${hex(node.lease)})`;
+  const seconds = ttlOf(api, node) ?? Number(node.ttl);
+  return seconds ? `  (TTL ${integer(seconds)} s)` : "";
+}
+
+// Renders the lines of a preview.
+export function listed(lines) {
+  if (!lines.length) return "";
+  const element = h("div");
+  const draw = () => {
+    element.replaceChildren(rendered(lines.slice(0, limit.value)), limit.element);
+    limit.count(lines.length, "lines");
+  };
+  const limit = new Limit(PREVIEW_LINES, draw);
+  draw();
+  return element;
+}
+
+// Returns the whole seconds that a node has left, or null if it has no TTL.
+export function ttlOf(api, node) {
+  const secondsLeft = remainingSeconds(node, api.cluster.view?.offset ?? 0);
+  return secondsLeft === null ? null : Math.max(1, Math.round(secondsLeft));
+}
+
+// Calls `act` for each node until a result is not "ok", and returns a sentence about that one, or
+// null. Directories come first, in order and one at a time, because they may be nested.
+export async function forEachNode(api, nodes, act) {
+  let problem = null;
+  const work = async (queue) => {
+    for (const node of queue) {
+      if (problem) return;
+      const { is, text } = await outcomeOf(() => act(node));
+      if (is !== "ok") problem ??= `${api.show(node.key)}: ${sentence(text)}`;
+    }
+  };
+  await work(nodes.filter(({ dir }) => dir));
+  const keys = nodes.filter(({ dir }) => !dir).values();
+  await Promise.all(Array.from({ length: MAX_CONCURRENT_WRITES }, () => work(keys)));
+  return problem;
+}
+
+// Returns the result of `api.subtree`. Throws if it lacks any key.
+export async function completeSubtree(api, key) {
+  const subtree = await api.subtree(key);
+  if (subtree.omission) throw new Error(subtree.omission);
+  return subtree;
+}
+
+// Throws unless the user may write all of the nodes, so that an action does not stop halfway.
+export async function requirePermission(api, nodes) {
+  const { auth, user } = api.cluster;
+  if (auth[api.name] && user !== "root" && !(await api.mayWrite(nodes.map(({ key }) => key))))
+    throw new Error("You may not write all of these keys; nothing was written.");
+}
