@@ -142,7 +142,6 @@ spec:
             - "--initial-cluster=vard-http-0=http://vard-http-0.vard-http-members.$(POD_NAMESPACE).svc:2380,vard-http-1=http://vard-http-1.vard-http-members.$(POD_NAMESPACE).svc:2380,vard-http-2=http://vard-http-2.vard-http-members.$(POD_NAMESPACE).svc:2380"
             - "--auto-compaction-retention=1h"
             - "--claim-version=3.5.24"
-            - "--quota-mode=recover"
             - "--watch-progress-notify-interval=5s"
           env:
             - name: POD_NAME
