@@ -54,7 +54,7 @@ def _peers_to_ask(local: EtcdData, flags: Flags, reports: Reports) -> list[tuple
     own = local.log
     responding = responses(reports)
     peers = [member.peer_urls for member in latest_log(local, reports).others(own.member_id)]
-    if (reports and not responding) or not own.lists_itself:
+    if not peers or (reports and not responding) or not own.lists_itself:
         peers += (urls for name, urls in flags.initial_cluster.items() if name != flags.name)
     peers += ((url,) for url in responding)
     return sorted(set(peers))

@@ -39,6 +39,11 @@ def explain(reason: Reason, local: EtcdData, reports: Reports) -> str:
                 " replace it. To continue with etcd's, stop all members, and move vard.db* away on"
                 " each"
             )
+        case Cause.OTHERS_AHEAD:
+            return (
+                f"--force-new-cluster would lose writes, because {latest.name} has a later log;"
+                " remove that setting. To abandon those writes, stop the other members first"
+            )
         case Cause.REMOVED_FROM_ETCD:
             return (
                 f"{local.directory} is the directory of a member that was removed from etcd's"
@@ -48,12 +53,12 @@ def explain(reason: Reason, local: EtcdData, reports: Reports) -> str:
             return f"{latest.name} has the latest log, and imports it"
 
 
-def explain_two_stores(data_dir: str, etcd_directory: str) -> str:
+def explain_two_stores(data_dir: str) -> str:
     return (
         f"there are two stores: this server's in {data_dir}/vard.db, and etcd's in"
-        f" {etcd_directory}/member, which it was not made from, or on which etcd has run since."
+        f" {data_dir}/member, which it was not made from, or on which etcd has run since."
         " Each may have writes that the other lacks. To continue with this server's,"
-        f" {_drop_etcd(etcd_directory)}. To continue with etcd's, stop all members, and move"
+        f" {_drop_etcd(data_dir)}. To continue with etcd's, stop all members, and move"
         f" {shell_word(data_dir)}/vard.db* away on each"
     )
 

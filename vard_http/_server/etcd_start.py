@@ -45,23 +45,21 @@ ETCD_EXIT_SECONDS: Final = 2.0
 
 
 class EtcdStart:
-    """Deals with the files of etcd that a member has found in `directory`."""
+    """Deals with the files of etcd that a member has found in its data directory."""
 
-    def __init__(self, config: Config, directory: Path) -> None:
-        """Checks that the member may use them, or ignore them. Raises StartError, StorageError."""
+    def __init__(self, config: Config) -> None:
+        """Checks that the member may use them. Raises StartError and StorageError."""
         self._config = config
         self._data_dir = Path(config.data_dir)
-        self._files = EtcdFiles(directory, Path(config.wal_dir) if config.wal_dir else None)
+        self._files = EtcdFiles(self._data_dir, Path(config.wal_dir) if config.wal_dir else None)
         origin = read_origin(self._data_dir)
         is_in_repair = config.auto_rejoin and origin and set_aside.has_had_data(self._data_dir)
         self.is_due = not (exists(self._data_dir) or is_in_repair)
         """The member has never had data of its own, and has to `run`."""
         if self.is_due:
             self._require_vacant()
-        elif directory != self._data_dir and not origin:
-            log.warning(f"ignoring etcd's {directory}, because {self._data_dir} has other data")
         elif self._read_fingerprint() not in origin.values():
-            raise StartError(explain_two_stores(config.data_dir, str(directory)))
+            raise StartError(explain_two_stores(config.data_dir))
 
     def _require_vacant(self) -> None:
         if self._config.standby_of:

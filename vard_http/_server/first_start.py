@@ -34,18 +34,13 @@ RETRY_SECONDS: Final = 1.0
 
 
 def find_etcd_files(config: Config) -> "EtcdStart | None":
-    """Looks for the files that etcd would use with these flags. Raises StartError, StorageError."""
-    directories = [config.data_dir]
-    # A standby may run beside the etcd that it follows.
-    if config.etcd_default_dir and not config.standby_of:
-        directories.append(config.etcd_default_dir)
-    directory = next(filter(has_etcd_files, map(Path, directories)), None)
-    if directory is None:
+    """Looks for etcd's files in the data directory. Raises StartError and StorageError."""
+    if not has_etcd_files(Path(config.data_dir)):
         return None
     # The import is late, because it loads the backup commands.
     from vard_http._server.etcd_start import EtcdStart
 
-    return EtcdStart(config, directory)
+    return EtcdStart(config)
 
 
 def backup_search(config: Config) -> Callable[[str], Backups] | None:

@@ -9,6 +9,7 @@ import gc
 import signal
 
 from vard_http._config import Config
+from vard_http._server.default_directory import choose_data_dir
 from vard_http._server.heap import freeze_growing_index, frozen_afterwards
 from vard_http._server.member import Member
 from vard_http._server.ports import log_start
@@ -31,6 +32,7 @@ async def run_member(config: Config) -> signal.Signals | None:
     StorageError, DiscoveryError or Stopped during startup. Raises StorageFailed if the disk fails
     later.
     """
+    config = choose_data_dir(config)
     log_start(config)
     prepare_process(config)
     member = Member(config)

@@ -201,23 +201,54 @@ def test_one_torn_log_of_three_is_no_obstacle():
         assert_serves(servers[0])
 
 
+def run_without_data_dir(server, working_directory):
+    words_of = server.command
+
+    def command():
+        words = words_of()
+        at = words.index("--data-dir")
+        return ["env", "-C", str(working_directory), *words[:at], *words[at + 2 :]]
+
+    server.command = command
+
+
+def test_a_default_directory_does_not_hide_later_writes_in_the_other(tmp_path):
+    with Server("vard") as server:
+        run_without_data_dir(server, tmp_path)
+        server.start()
+        start_as("etcd", server)
+        server.terminate()
+        server.kind = "vard"
+        assert "two data directories" in failure_of(server)
+
+
+def test_a_cluster_that_has_grown_since_keeps_its_founder_from_importing_again():
+    with stopped_etcd() as founder, Server("vard") as joiner:
+        start_as("vard", founder)
+        url = joiner.endpoint.peer_url
+        v3.post_v3(founder, "cluster/member/add", peerURLs=[url])
+        cluster = f"--initial-cluster=default={founder.endpoint.peer_url},joiner={url}"
+        joiner.extra_flags = ("--name=joiner", cluster, "--initial-cluster-state=existing")
+        joiner.spawn()
+        wait_until(lambda: all(each["name"] for each in members(founder)), "the joiner has started")
+        founder.kill()
+        for path in data_of(founder).glob("vard.db*"):
+            path.unlink()
+        founder.extra_flags = (cluster, "--initial-cluster-state=existing")
+        founder.spawn()
+        wait_for_log(founder, "already has data of its own")
+
+
 def test_etcds_default_directory_and_its_wal_directory_are_found(tmp_path):
     with Server("etcd", extra_flags=[f"--wal-dir={tmp_path / 'wal'}"]) as server:
-        command = server.command
-
-        def in_default_directory():
-            words = command()
-            at = words.index("--data-dir")
-            return ["env", "-C", str(tmp_path), *words[:at], *words[at + 2 :]]
-
-        server.command = in_default_directory
+        run_without_data_dir(server, tmp_path)
         server.start()
         v2.write(server, "key", "old")
         v3.put(server, "key", "old")
         for _ in range(2):
             start_as("vard", server)
             assert_serves(server)
-        assert sorted(os.listdir(tmp_path)) == ["default.etcd", "default.vard", "wal"]
+        assert sorted(os.listdir(tmp_path)) == ["default.etcd", "wal"]
         start_as("etcd", server)
         server.terminate()
         server.kind = "vard"

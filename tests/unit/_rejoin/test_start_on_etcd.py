@@ -95,6 +95,12 @@ def test_a_forced_member_waits_for_nobody():
     assert decide(log_of("a"), {}, force_new_cluster=True) == ImportEtcd({"a": "a"})
 
 
+def test_a_forgotten_flag_does_not_force_a_log_that_lags():
+    lagging = log_of("a", last_entry=(3, 5))
+    outcome = decide(lagging, {"b": waiting(log_of("b"))}, force_new_cluster=True)
+    assert outcome == Exit(Cause.OTHERS_AHEAD)
+
+
 def test_a_member_joins_once_and_only_with_the_files_that_were_compared():
     origin = {id: id for id in "abc"}
     source = Report("1", False, members("abc"), member_id="b", origin=origin)

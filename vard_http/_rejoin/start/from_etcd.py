@@ -13,10 +13,6 @@ from vard_http._rejoin.start.outcomes import AwaitCopy, Cause, Exit, ImportEtcd,
 
 def decide(local: EtcdData, flags: Flags, reports: Reports) -> ImportEtcd | AwaitCopy | Wait | Exit:
     own = local.log
-    if flags.force_new_cluster:
-        if not own.is_usable:
-            return Exit(Cause.ETCD_LOGS_IN_DOUBT)
-        return ImportEtcd({own.member_id: own.fingerprint})
     latest = latest_log(local, reports)
     others = {member.peer_urls[0]: member.id for member in latest.others(own.member_id)}
     running = {
@@ -26,6 +22,8 @@ def decide(local: EtcdData, flags: Flags, reports: Reports) -> ImportEtcd | Awai
     }
     if running:
         return _follow(own, running)
+    if flags.force_new_cluster:
+        return _force(own, latest)
     if own.member_id in latest.removed and latest.is_usable:
         return Exit(Cause.REMOVED_FROM_ETCD)
     if others.keys() - reports.keys():
@@ -43,6 +41,15 @@ def decide(local: EtcdData, flags: Flags, reports: Reports) -> ImportEtcd | Awai
     if latest != own:
         return Wait(Cause.ETCD_NOT_IMPORTED_YET)
     return ImportEtcd({log.member_id: log.fingerprint for log in compared})
+
+
+def _force(own: EtcdLog, latest: EtcdLog) -> ImportEtcd | Exit:
+    """Waits for nobody. The flag may be left from an old repair, so a later log still counts."""
+    if not own.is_usable:
+        return Exit(Cause.ETCD_LOGS_IN_DOUBT)
+    if latest.last_entry > own.last_entry:
+        return Exit(Cause.OTHERS_AHEAD)
+    return ImportEtcd({own.member_id: own.fingerprint})
 
 
 def _follow(own: EtcdLog, running: Mapping[str, Report]) -> AwaitCopy | Wait:
