@@ -159,6 +159,7 @@ def bump_revision(content: Content, amount: int) -> Content:
         content,
         applier_chunks=_WithV3Header(content.applier_chunks, with_revision(header, new)),
         # Members with different bumps have different data, so they must not form one cluster.
-        seed=f"{content.seed}+{amount}",
+        # That includes a member restored by 0.13, which raises only v3's revision.
+        seed=f"{content.seed}+{amount}+v2",
         notes=[*content.notes, note],
     )

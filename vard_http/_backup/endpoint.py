@@ -14,6 +14,7 @@ from vard_http._backup.locations.times import truncate_time
 from vard_http._backup.scheduled.preconditions import incarnation_tag
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica import ReplicaError, ServerReplica
+from vard_http._statemachine.members import V2_DATA_SETTING_PATH
 from vard_http._statemachine.v2.tree import find, walk
 
 
@@ -41,6 +42,8 @@ async def backup(service: Service, request: Request) -> Response:
     """
     top = Form(b"", request.query).values.get(b"v2-subtree")
     replica = service.replica
+    if top is not None and replica.store.peek(V2_DATA_SETTING_PATH) is not None:
+        return without_cors(message_response(409, "--v2-data keeps v2's keys in v3's store"))
     parts = await backup_parts(replica) if top is None else _subtree_parts(replica, top)
     content_type = (b"Content-Type", b"application/octet-stream")
     return Response(200, (content_type, service.v2_api.cluster_id), parts=parts, cors=False)

@@ -264,6 +264,11 @@ def _member_in(config_file: Path) -> tuple[Path, str, str, str, str]:
             f"{config_file} does not list the members, because it uses discovery; give --data-dir,"
             " --name and --initial-cluster instead"
         )
+    if not (Path(config.data_dir).is_absolute() or config_file.parent.samefile(".")):
+        raise TransferError(
+            f"the data-dir of {config_file} is relative, so it depends on where the member runs;"
+            " run this command in that file's folder, or give the file an absolute data-dir"
+        )
     members = (f"{name}={url}" for name, urls in config.initial_cluster.items() for url in urls)
     peer_urls = ",".join(config.initial_advertise_peer_urls)
     return Path(config.data_dir).absolute(), config.name, ",".join(members), "", peer_urls
@@ -366,7 +371,7 @@ def import_(
         target = Side.of(target_url, target_options)
         if follow:
             require_no_v3_data(source, choices)
-            move_v2(prepare_v2(source, target, choices))
+            move_v2(prepare_v2(source, target, choices, follows=True))
         else:
             import_online(source, target, choices)
         return {}

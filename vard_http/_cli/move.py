@@ -74,7 +74,7 @@ def move(
             source = stack.enter_context(_private_gateway(source, parse_prefix(from_prefix)))
         if prefix is not None:
             target = stack.enter_context(_private_gateway(target, parse_prefix(prefix)))
-        copier = prepare_v2(source, target, choices)
+        copier = prepare_v2(source, target, choices, follows=True)
         if isinstance(target, _Gateway):
             copier.bulk_writer = partial(_create_files, target.upstream, target.url)
         gateways = [side for side in (source, target) if isinstance(side, _Gateway)]

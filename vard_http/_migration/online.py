@@ -41,7 +41,7 @@ def import_online(source: Side, target: Side, choices: Choices) -> None:
     v2_copier = None
     v2_problem = ""
     try:
-        v2_copier = prepare_v2(source, target, choices)
+        v2_copier = prepare_v2(source, target, choices, follows=False)
         _print_all(v2_copier.copy())
     except V2Incomplete as incomplete:
         if v2_copier is None:
@@ -104,7 +104,7 @@ def _print_all(lines: Iterable[str]) -> None:
         print_status(line)
 
 
-def prepare_v2(source: Side, target: Side, choices: Choices) -> V2Copier:
+def prepare_v2(source: Side, target: Side, choices: Choices, *, follows: bool) -> V2Copier:
     """Checks that v2's keys may be copied, raises the target's index, and returns the copier.
 
     Raises V2Missing, other TransferErrors, and ClientError.
@@ -123,7 +123,7 @@ def prepare_v2(source: Side, target: Side, choices: Choices) -> V2Copier:
         accepts_altered_bytes="bytes" in choices.leave_out,
     )
     has_keys, source_index = copier.survey_source()
-    if has_keys:
+    if has_keys or follows:
         copier.target_index()  # A target without v2 is not called unprotected.
         if "auth" not in choices.leave_out:
             require_v2_protection(source, target)

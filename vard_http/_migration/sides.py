@@ -76,7 +76,12 @@ class Side:
             anonymous.get("/")
         except Unauthorized:
             return Access()
+        if self.options.cert_file and self.is_member_of_vard_http and self._has_v3_auth():
+            return Access()  # It was the certificate that logged in.
         return None if has_auth else FULL_ACCESS
+
+    def _has_v3_auth(self) -> bool:
+        return self.v3 is not None and self.v3.is_authenticated
 
     def find_hidden(self) -> Collection[bytes] | None:
         """Returns the hidden v2 nodes, or None if they cannot be known. Raises OSError."""

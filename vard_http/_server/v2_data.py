@@ -10,6 +10,7 @@ from typing import Final
 
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica import ReplicaError, ServerReplica, StartError, await_callback
+from vard_http._statemachine.members import V2_DATA_SETTING_PATH
 from vard_http._statemachine.v2 import (
     Command,
     Create,
@@ -21,9 +22,6 @@ from vard_http._statemachine.v2 import (
 )
 from vard_http._util import clocks
 from vard_http._util.formatting import summarize_paths
-
-V2_DATA_SETTING_PATH: Final = b"/0/v2-data"
-"""The v2 store holds the cluster's value of `--v2-data` at this path."""
 
 _OWN: Final = "own"
 """This value of `--v2-data` returns a cluster to v2's own store."""

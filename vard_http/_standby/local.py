@@ -167,13 +167,13 @@ class LocalCopy:
                 raise
 
     @property
-    def must_fence_source(self) -> bool:
-        """Returns whether a source that was replaced by force has yet to be fenced."""
+    def fence_source_from(self) -> int:
+        """Returns the copied revision of a source that has yet to be fenced, or else 0."""
         node = self.replica.store.peek(_FENCE_SOURCE_PATH)
-        return isinstance(node, Node) and node.value == b"true"
+        return int(node.value or 0) if isinstance(node, Node) else 0
 
-    async def set_must_fence_source(self, *, is_due: bool) -> None:
-        command = Set(self.now_ns(), _FENCE_SOURCE_PATH, b"true" if is_due else b"false")
+    async def set_fence_source_from(self, revision: int) -> None:
+        command = Set(self.now_ns(), _FENCE_SOURCE_PATH, b"%d" % revision)
         await await_callback(partial(self.replica.proposals.propose_as_leader, command))
 
     async def update(self, *only_in: Phase, **changes: Unpack[_Fields]) -> None:

@@ -126,7 +126,7 @@ async def _look_for_old_source(local: LocalCopy, source: Source) -> None:
     progress.old_source_url = url
     progress.old_source_comparison = comparison
     is_replaced = was_forced(local.store) and comparison in ("given up", "diverged")
-    if is_replaced and local.must_fence_source:
+    if is_replaced and local.fence_source_from:
         await _fence_old_source(local, source, url)
 
 
@@ -137,10 +137,12 @@ async def _fence_old_source(local: LocalCopy, source: Source, url: str) -> None:
     """
     fence = fence_id(~local.replica.cluster_id % 2**64, 0)
     async with source.connect(url) as connection:
-        if (await connection.header()).cluster_id != local.state.source_id:
+        header = await connection.header()
+        # An etcd that was set up anew with the same flags has the same ID, but not the revision.
+        if header.cluster_id != local.state.source_id or header.revision < local.fence_source_from:
             return
         await connection.set_fence(AlarmAction.ACTIVATE, fence)
-    await local.set_must_fence_source(is_due=False)
+    await local.set_fence_source_from(0)
     log.warning("the old source is fenced with a CORRUPT alarm", source=url)
 
 

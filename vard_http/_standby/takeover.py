@@ -305,7 +305,7 @@ class Takeover:
         if bump_to > MAX_COUNTER:
             raise Refused(f"--bump-revision is too large: a revision's limit is {MAX_COUNTER}")
         if query.action == "force":
-            await local.set_must_fence_source(is_due=True)
+            await local.set_fence_source_from(local.revision)
             copied = local.revision
             await local.propose(commands.Promote(copied, local.state.serial, bump_to))
             log.warning("promoted by force", copied_revision=copied, revision=bump_to)

@@ -58,6 +58,13 @@ def test_one_command_on_each_machine_restores_with_higher_counters(tmp_path):
         cluster.close()
 
 
+def test_a_relative_directory_is_not_restored_in_another_folder(tmp_path):
+    (tmp_path / "member.yaml").write_text("data-dir: data\n")
+    assert "is relative" in run(
+        "restore", "none", f"--config-file={tmp_path}/member.yaml", status=1
+    )
+
+
 def test_the_counters_rise_above_a_location_in_which_only_v2_is_ahead(tmp_path):
     with start_server("vard") as server:
         for _ in range(2):
@@ -100,6 +107,9 @@ def test_a_snapshot_has_v2s_keys_and_users_but_etcd_does_not_pass_them_on(tmp_pa
         for later in (tmp_path / "later.db", etcd.directory / "data/member/snap/db"):
             content = read_snapshot_file(later, tmp_path, skip_hash_check=True)
             assert content.store.index == 0
+    restore_snapshot(tmp_path / "later.db", tmp_path / "again")
+    run("import", "--data-dir", tmp_path / "again", "--into", tmp_path / "imported-again")
+    assert not read_member(tmp_path / "imported-again").store.peek(b"/1/_hidden")
 
 
 @pytest.mark.etcd

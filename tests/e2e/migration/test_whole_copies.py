@@ -1,4 +1,4 @@
-"""Each way to copy gives the source's keys and admits no stranger, or its status is not 0.
+"""Each way to copy gives the source's keys and admits nobody new, or its status is not 0.
 
 The sources are generated: hidden and plain keys of both APIs, with and without authentication.
 """
@@ -167,6 +167,13 @@ def test_an_etcd_that_has_lost_events_needs_the_users_word_on_hidden_nodes():
 
 
 @pytest.mark.ci
+def test_a_move_from_a_protected_source_that_is_still_empty_needs_a_protected_target():
+    with start_server("etcd") as etcd, start_server("vard") as target:
+        protect(etcd)
+        sides = ("--from", url_of(etcd), "--to", url_of(target), "--from-user=root:secret")
+        assert "--leave-out auth" in run("move", *sides, status=1)
+
+
 def test_an_import_raises_the_counters_once_and_they_survive_a_restart():
     with start_server("etcd") as etcd, start_server("vard") as target:
         write(etcd, "key", "1")

@@ -86,6 +86,15 @@ def test_a_snapshot_of_etcd_deletes_no_v2_key(tmp_path):
         assert (value_of(etcd, "key"), v3.get(etcd, "key")) == ("kept", "old")
 
 
+def test_keys_that_v2_keeps_in_v3_are_dumped_and_not_taken_for_absent(tmp_path):
+    with start_server("vard", ["--v2-data=v3:/legacy"]) as server:
+        write(server, "key", "old")
+        succeeds(server, "backup", str(tmp_path / "backup"))
+        assert "old" in succeeds(server, "dump", "--v2", "/").out
+        undo = run(server, "undo", "--v2", f"--from={tmp_path / 'backup'}", "--yes")
+        assert "none of v2's data" in undo.err
+
+
 def test_the_values_are_not_held_in_memory(tmp_path, monkeypatch):
     monkeypatch.setattr("vard_http._vardctl.commands.data.undo.print_diff", lambda *_, **__: None)
     megabytes = 200

@@ -148,7 +148,8 @@ class EtcdDirectory:
         if self._start.index and not (self._stored.index or is_v2):
             notes += self._risk(f"{self._database} is missing or new", allow_loss)
         # `etcdutl snapshot restore` leaves the term 1, and etcd's first election ends it.
-        if self._state.term <= 1 and self._stored.transaction is not None:
+        has_run = self._state.term > 1 or self._stored.version
+        if not has_run and self._stored.transaction is not None:
             with open_database(self._database) as database:
                 if is_v2_withheld(database):
                     notes += self._risk("v2's data was withheld from its snapshot", allow_loss)

@@ -89,7 +89,9 @@ def read_snapshot_file(
         notes.append(missing_leases_note(flaws.orphans))
     notes += alarm_notes(store)
     chunks = _Joined(metadata, rows)
-    return Content(machine, 0, store.applied, 1, digest[:8], chunks, notes, lacks_v2=lacks_v2)
+    # 0.13 restores the same file without v2's data, and its members must not join these.
+    seed = digest[:8] + ("+v2" if machine.store.index else "")
+    return Content(machine, 0, store.applied, 1, seed, chunks, notes, lacks_v2=lacks_v2)
 
 
 def _reject_compressed(path: Path) -> None:

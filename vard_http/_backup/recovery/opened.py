@@ -39,8 +39,9 @@ class OpenedBackup:
         self.is_from_location = is_from_location
         self.revision = revisions.revision
         self.time_ns = content.time_ns
-        self.has_v2 = content.store.index > 0
-        """False for a snapshot of etcd, which says nothing about v2's keys."""
+        keys = content.store.peek(KEYS_PREFIX)
+        self.has_v2 = isinstance(keys, Directory) and bool(keys.children)
+        """False for a snapshot of etcd, a standby's backup, and one with `--v2-data` in v3."""
         self._v2 = content.store
         self._revisions = revisions
 

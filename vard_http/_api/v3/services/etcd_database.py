@@ -90,6 +90,8 @@ class EtcdDatabase:
         )
         if has_nodes or any(not event.path.startswith(SYSTEM_PREFIX) for event in v2.history):
             self._v2_chunks = tuple if is_withheld else partial(encode_store_snapshot, v2)
+            # etcd records the version when it first runs, and so marks the bucket as outdated.
+            self._small_buckets[b"cluster"] = {}
 
     def checksums(self) -> Iterator[int | Pause]:
         """Yields a running checksum after each slice. The last one is the result of etcd's Hash."""

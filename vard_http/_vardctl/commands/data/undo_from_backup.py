@@ -120,7 +120,7 @@ def plan_v2(
         reason = "the backup has v3 keys here, and an undo is of one API: give --v2 or --v3"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     if not backup.has_v2:
-        raise command_error(ExitCode.SERVER_ERROR, "this snapshot has none of v2's data")
+        raise command_error(ExitCode.SERVER_ERROR, "this backup has none of v2's data")
     root = path_of(key)
     nodes = list(backup.v2_nodes(root))
     hidden = hidden_roots(node.path for node in nodes)
