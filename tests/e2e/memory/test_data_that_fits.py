@@ -3,6 +3,7 @@
 import random
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from json import JSONDecodeError
 from typing import NamedTuple
 
 import pytest
@@ -62,7 +63,9 @@ def draw(seed):
 def send(case, server, number, value):
     """Writes a key, or deletes it if `value` is None. Overload may fail the call."""
     key = f"{number % case.keys:0{case.name_bytes}}"
-    with suppress(OSError, ConnectionEnded, MalformedResponse, ReadTimeout, ServerDied):
+    # The body of a 429 is not JSON.
+    failures = (OSError, ConnectionEnded, MalformedResponse, ReadTimeout, JSONDecodeError)
+    with suppress(*failures, ServerDied):
         if case.api == "v3" and value is None:
             return "error" not in v3.post_v3(server, "kv/deleterange", key=v3.to_base64(key))
         if case.api == "v3":
