@@ -27,15 +27,15 @@ _REPORT_FILE = "report.md"
 _CHART = Path("images/speed.svg")
 _TITLES: Mapping[Suite, str] = {
     "v3": "The v3 API",
-    "json": "The JSON gateway of v3 (built-in listener)",
-    "v2": "The v2 API (built-in listener)",
+    "json": "The JSON gateway of v3",
+    "v2": "The v2 API",
     "locust": "Simulated users",
     "commands": "Commands and client calls",
     "startup": "Start-up",
 }
 _SLOW_DISK_TITLES: Mapping[Suite, str] = {
     "slow-v3": "Disks that become slow, with the v3 API",
-    "slow-v2": "Disks that become slow, with the v2 API (built-in listener)",
+    "slow-v2": "Disks that become slow, with the v2 API",
 }
 _MAX_MESSAGE_CHARACTERS = 200
 _LEGEND = "\n".join(pairs.LEGEND)
@@ -57,8 +57,8 @@ SUMMARY_ROWS: Mapping[Suite, Mapping[str, str]] = {
         "large-join": "A new member catches up with 400,000 keys of 2 KB",
     },
     "v2": {
-        "v2-get-64": "v2 GETs on 64 connections to the built-in listener",
-        "v2-put-64": "v2 PUTs on 64 connections to the built-in listener",
+        "v2-get-64": "v2 GETs on 64 connections",
+        "v2-put-64": "v2 PUTs on 64 connections",
     },
 }
 """Names the rows of the manual's page, each with a title that is clear without its group."""
@@ -74,7 +74,6 @@ The manual's page `docs/benchmarks/method.md` describes the method and the workl
   A row with one round has no range, and is less certain.
 - In `8 / 4`, the first figure is vard_http's and the second is the other server's.
 - More is better for `ops/s` and `nodes`, and less is better for all other units.
-- vard_http serves HTTP from its built-in listener, unless a row names aiohttp.
 - "With syncs of 2 ms" means that this delay was added to every fsync of both servers.
   The *fast disk* is the machine's own disk, without a delay.
 - *CPU µs/op* is the user and system time of all members, divided by the number of operations.

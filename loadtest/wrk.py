@@ -6,15 +6,13 @@ import re
 import shutil
 import subprocess
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
-from loadtest.client import FORM, request_ok
-
 SCRIPTS = Path(__file__).parent / "wrk"
 
-_WRITER_THREADS = 16
+_FILL_CONNECTIONS = 256
+_FILL_TIMEOUT_SECONDS = 300
 _MILLISECONDS_PER_UNIT = {"us": 0.001, "ms": 1.0, "s": 1000.0, "m": 60_000.0, "h": 3_600_000.0}
 _TOTAL = re.compile(r"^\s*(\d+) requests in ([\d.]+)(us|ms|s|m|h),", re.MULTILINE)
 _PERCENTILE = re.compile(r"^\s+(50|99)%\s+([\d.]+)(us|ms|s|m|h)\s*$", re.MULTILINE)
@@ -62,24 +60,26 @@ def run(
     port: int, script: str, arguments: Sequence[object], *, connections: int, seconds: int
 ) -> LoadResult:
     """Saturates 127.0.0.1:port from one thread. Raises WrkFailed."""
+    return parse(_output(port, script, arguments, connections, seconds))
+
+
+def write_keys(port: int, keys: int, size: int) -> None:
+    """Creates the keys that the scripts use, with values of `size` bytes. Raises WrkFailed."""
+    output = _output(port, "fill.lua", (keys, size), _FILL_CONNECTIONS, _FILL_TIMEOUT_SECONDS)
+    if _TOTAL.search(output):  # The script exits before this summary, unless keys are missing.
+        raise WrkFailed(output)
+
+
+def _output(
+    port: int, script: str, arguments: Sequence[object], connections: int, seconds: int
+) -> str:
     options = ["-t1", f"-c{connections}", f"-d{seconds}s", "--latency", "--timeout", "10s"]
     target = ["-s", str(SCRIPTS / script), f"http://127.0.0.1:{port}"]
     command = ["wrk", *options, *target, "--", *map(str, arguments)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise WrkFailed(done.stdout + done.stderr)
-    return parse(done.stdout)
-
-
-def write_keys(port: int, keys: int, size: int) -> None:
-    """Writes the keys that the scripts use, with values of `size` bytes. Raises RequestFailed."""
-
-    def write(number: int) -> None:
-        request_ok(port, "PUT", f"/v2/keys/bench/k{number}", "value=" + "x" * size, FORM)
-
-    write(0)  # creates the directory
-    with ThreadPoolExecutor(_WRITER_THREADS) as writers:
-        list(writers.map(write, range(1, keys)))
+    return done.stdout
 
 
 def require() -> None:

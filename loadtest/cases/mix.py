@@ -18,7 +18,6 @@ from loadtest.servers import ROOT
 
 USERS = 100
 MIN_SECONDS = 10
-AIOHTTP_FLAGS = ("--http-server=aiohttp",)
 LOCUSTFILE = "loadtest/locustfile.py"
 
 
@@ -30,8 +29,7 @@ def _measure(bench: Bench, rows: Sequence[str]) -> Turns:
     """Measures the latency, not the throughput, for 100 users that pause between requests."""
     seconds = max(math.ceil(bench.seconds), MIN_SECONDS)
     for row in rows:
-        flags = (*V2_FLAGS, *(AIOHTTP_FLAGS if row == "locust-aiohttp" else ()))
-        with bench.cluster(flags=flags) as cluster, tempfile.TemporaryDirectory() as directory:
+        with bench.cluster(flags=V2_FLAGS) as cluster, tempfile.TemporaryDirectory() as directory:
             total = run_locust(cluster.leader().port, USERS, seconds, Path(directory) / "mix")
         measurement = bench.measurement(row, float(total["99%"]))
         measurement.p50_ms = float(total["50%"])
@@ -92,14 +90,5 @@ def run_headless(files: Sequence[str], port: int, users: int, options: Mapping[s
         raise LocustMissing(done.stdout + done.stderr)
 
 
-_ROWS = (
-    Row("locust-mix", f"{USERS} Locust users: p99", "ms"),
-    Row(
-        "locust-aiohttp",
-        "The same with `--http-server=aiohttp`",
-        "ms",
-        vard_only=True,
-        baseline="locust-mix",
-    ),
-)
+_ROWS = (Row("locust-mix", f"{USERS} Locust users: p99", "ms"),)
 GROUPS = (Group("locust", "locust", _ROWS, _measure),)

@@ -9,12 +9,13 @@ from dataclasses import dataclass
 
 from loadtest import procfs, wrk
 from loadtest.case import Bench, Group, Row, Turns
-from loadtest.cases.throughput import KEYS, VALUE_BYTES, Script, saturate
+from loadtest.cases.throughput import VALUE_BYTES, Script, saturate
 from loadtest.client import FORM, request_ok
 from loadtest.cluster import V2_FLAGS, Cluster
 from loadtest.results import Measurement
 from loadtest.watchers import open_watchers
 
+KEYS = 100_000
 WATCHERS = 10_000
 
 
@@ -97,7 +98,7 @@ GROUPS = (
     ),
     _throughput_group(
         "v2-single",
-        Load("v2-put-1k", "One member: PUT of 1 KiB, 64 connections", "put.lua", 1024, 64),
+        Load("v2-put-1k", "One member: PUT of 1 KiB of JSON, 64 connections", "put.lua", 1024, 64),
         members=1,
     ),
     _throughput_group(

@@ -2,9 +2,9 @@
 
 Each reads and writes in turn. Without their pauses, the users of locustfile.py would not do: a
 server that reads faster would get a larger share of reads, and so different work than the others.
-That file still provides the keys and the options, such as `--api`.
+That file still provides the options, such as `--api`.
 
-The users write prepared requests to a socket. Even a FastHttpUser costs as much processor time for
+The users write requests to a socket. Even a FastHttpUser costs as much processor time for
 a request as a whole cluster, so it would measure the capacity of Locust.
 """
 
@@ -14,22 +14,21 @@ import json
 import random
 import socket
 import time
-from functools import cache
-from itertools import product
-from typing import NamedTuple
-from urllib.parse import urlsplit
+from typing import ClassVar, NamedTuple
+from urllib.parse import urlencode, urlsplit
 
 from geventhttpclient.response import HTTPParseError, HTTPResponse
 from locust import User, task
 
 from loadtest.client import FORM
-from loadtest.locustfile import APPLICATIONS, SETTINGS, object_key, setting_path, to_base64
+from loadtest.locustfile import to_base64
 
 _TIMEOUT_SECONDS = 60
 _RECEIVE_BYTES = 65536
-_KEYS = list(product(range(APPLICATIONS), range(SETTINGS)))
-_VALUE = str(time.time())
-"""The watchers of locustfile.py expect a time in these keys."""
+_KEYS = 100_000
+_VALUE = json.dumps({"host": "10.0.0.1", "port": 8080, "tags": ["blue", "eu-west"], "weight": 100})
+_V2_FORM = urlencode({"value": _VALUE, "ttl": 3600})
+_V3_VALUE = to_base64(_VALUE)
 
 
 class _Request(NamedTuple):
@@ -42,11 +41,6 @@ class _Request(NamedTuple):
     body: str = ""
 
 
-def _v3_request(name: str, path: str, **fields: str) -> _Request:
-    return _Request(name, "POST", path, "application/json", json.dumps(fields))
-
-
-@cache
 def _encode(request: _Request, authority: str) -> bytes:
     """Returns the request in HTTP/1.1. All its parts are ASCII."""
     lines = [f"{request.method} {request.path} HTTP/1.1", f"Host: {authority}"]
@@ -56,11 +50,17 @@ def _encode(request: _Request, authority: str) -> bytes:
 
 
 class _Client(User):
-    """Reads one random key and writes another, on one connection without TLS."""
+    """Writes a random key and reads one that exists, on one connection without TLS."""
 
     abstract = True
-    gets: tuple[_Request, ...]
-    puts: tuple[_Request, ...]
+    written: ClassVar[list[int]]
+    """The numbers of the keys that the users of one API have written."""
+
+    def get(self, number: int) -> _Request:
+        raise NotImplementedError
+
+    def put(self, number: int) -> _Request:
+        raise NotImplementedError
 
     def on_start(self) -> None:
         self._url = urlsplit(self.host)
@@ -70,12 +70,14 @@ class _Client(User):
         self._disconnect()
 
     @task
-    def get_and_put(self) -> None:
-        self._measure(random.choice(self.gets))
-        self._measure(random.choice(self.puts))
+    def put_and_get(self) -> None:
+        number = random.randrange(_KEYS)
+        if self._measure(self.put(number)):
+            self.written.append(number)
+        self._measure(self.get(random.choice(self.written or [number])))
 
-    def _measure(self, request: _Request) -> None:
-        """Sends a request, and reports it to Locust's statistics."""
+    def _measure(self, request: _Request) -> bool:
+        """Sends a request, reports it to Locust's statistics, and returns whether it succeeded."""
         began = time.perf_counter()
         length = 0
         failure: Exception | None = None
@@ -96,6 +98,7 @@ class _Client(User):
             exception=failure,
             context={},
         )
+        return failure is None
 
     def _exchange(self, request: _Request) -> HTTPResponse:
         """Returns the complete response. Raises OSError or HTTPParseError."""
@@ -120,20 +123,31 @@ class _Client(User):
 
 
 class V2Client(_Client):
-    """Reads and writes the settings."""
+    """Writes JSON values with a TTL."""
 
-    gets = tuple(_Request("v2 get", "GET", setting_path(*key)) for key in _KEYS)
-    puts = tuple(
-        _Request("v2 put", "PUT", setting_path(*key), FORM["Content-Type"], f"value={_VALUE}")
-        for key in _KEYS
-    )
+    written: ClassVar[list[int]] = []
+
+    def get(self, number: int) -> _Request:
+        return _Request("v2 get", "GET", f"/v2/keys/capacity/k{number}")
+
+    def put(self, number: int) -> _Request:
+        path = f"/v2/keys/capacity/k{number}"
+        return _Request("v2 put", "PUT", path, FORM["Content-Type"], _V2_FORM)
 
 
 class V3Client(_Client):
-    """Reads and writes the objects."""
+    """Writes JSON values."""
 
-    gets = tuple(_v3_request("v3 get", "/v3/kv/range", key=object_key(*key)) for key in _KEYS)
-    puts = tuple(
-        _v3_request("v3 put", "/v3/kv/put", key=object_key(*key), value=to_base64(_VALUE))
-        for key in _KEYS
-    )
+    written: ClassVar[list[int]] = []
+
+    def get(self, number: int) -> _Request:
+        body = f'{{"key": "{_v3_key(number)}"}}'
+        return _Request("v3 get", "POST", "/v3/kv/range", "application/json", body)
+
+    def put(self, number: int) -> _Request:
+        body = f'{{"key": "{_v3_key(number)}", "value": "{_V3_VALUE}"}}'
+        return _Request("v3 put", "POST", "/v3/kv/put", "application/json", body)
+
+
+def _v3_key(number: int) -> str:
+    return to_base64(f"/capacity/k{number}")

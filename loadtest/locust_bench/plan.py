@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import product
 
-from loadtest.cases.mix import AIOHTTP_FLAGS, LOCUSTFILE
+from loadtest.cases.mix import LOCUSTFILE
 from loadtest.servers import VARD, Server
 from vard_http import __version__
 
@@ -53,7 +53,7 @@ def contenders(reference: Server) -> list[Contender]:
     aiohttp = replace(VARD, name=f"{VARD.name} {__version__} (aiohttp)")
     builtin = replace(VARD, name=f"{VARD.name} {__version__} (built-in listener)")
     return [
-        Contender("aiohttp", aiohttp, AIOHTTP_FLAGS),
+        Contender("aiohttp", aiohttp, ("--http-server=aiohttp",)),
         Contender("builtin", builtin, ("--http-server=builtin",)),
         Contender("etcd", reference),
     ]

@@ -263,7 +263,7 @@ def test_names_select_rows_groups_and_suites():
     assert [[row.name for row in group.rows] for group in chosen] == [
         ["list"],
         ["auth-get", "auth-put"],
-        ["locust-mix", "locust-aiohttp"],
+        ["locust-mix"],
     ]
     with pytest.raises(UnknownRow, match="put-3"):
         choose(["put-1", "put-3"])

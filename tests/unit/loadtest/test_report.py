@@ -76,10 +76,10 @@ def test_the_better_figure_is_bold(row, ours, cells):
 
 def test_a_row_with_a_baseline_is_compared_with_that_row_of_etcd():
     results = results_of(
-        measured("locust-aiohttp", "vard_http", 5), measured("locust-mix", "etcd", 10)
+        measured("k8s-backup", "vard_http", 5), measured("k8s-no-backup", "etcd", 10)
     )
 
-    assert table_line(results, "locust-aiohttp")["ratio"] == "0.50"
+    assert table_line(results, "k8s-backup")["ratio"] == "0.50"
 
 
 def test_each_reference_has_a_table_and_the_chart_uses_the_newest():

@@ -1,0 +1,17 @@
+-- This script sends the requests of put.lua in order, and exits with 0 once all keys exist:
+--   wrk -s fill.lua URL -- KEYS VALUE_BYTES
+dofile((debug.getinfo(1, "S").source:sub(2):gsub("fill.lua$", "put.lua")))
+
+local sent, created = 0, 0
+
+function request()
+  sent = sent + 1
+  return requests[sent % #requests + 1]
+end
+
+function response(status)
+  created = created + (status == 201 and 1 or 0)
+  if created == #requests then
+    os.exit(0)
+  end
+end
