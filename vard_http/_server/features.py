@@ -104,6 +104,9 @@ def client_shares(shares: SharePolicy) -> Feature:
 
 
 def storage_maintenance(replica: ServerReplica, eraser: HistoryEraser) -> Feature:
+    if bump := replica.machine.bump:
+        # 0.13 cannot replay that entry, but starts on a snapshot that covers it.
+        bump.on_apply = replica.disk.request_snapshot
     jobs = (close_log_gap, keep_commit_recorded, keep_file_small, keep_index_stored, scrub)
     return Feature(jobs=[eraser.run, *(partial(job, replica) for job in jobs)])
 

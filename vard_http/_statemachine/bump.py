@@ -4,7 +4,7 @@ Clients that come from the other cluster then never see a counter go back. As af
 earlier event is kept, so their watches fail instead of missing changes.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Annotated, Final
 
 import msgspec
@@ -39,6 +39,7 @@ class BumpApplier:
     def __init__(self, v2: Store, v3: V3Applier) -> None:
         self._v2 = v2
         self._v3 = v3
+        self.on_apply: Callable[[int], None] = lambda index: None
 
     def check(self, kind: str, body: bytes) -> None:
         _decode(body)
@@ -48,6 +49,7 @@ class BumpApplier:
         if bump.v2_index > self._v2.index:
             self._v2.skip_to(bump.v2_index)
         self._v3.apply(index, kind, b"%d" % bump.revision)
+        self.on_apply(index)
         return index
 
     def freeze(self) -> Iterator[bytes]:

@@ -118,11 +118,12 @@ class ServerMachine:
         self._v3 = next((each for each in appliers if isinstance(each, V3Applier)), None)
         self.backup = BackupProgressApplier()
         self.incarnation_applier = IncarnationApplier()
+        self.bump = BumpApplier(self.store, self._v3) if self._v3 else None
         self.appliers: tuple[Applier, ...] = (
             *appliers,
             *(PurgeApplier(self.store, applier.changes) for applier in histories),
             *((self.backup, self.incarnation_applier) if self._v3 else ()),
-            *((BumpApplier(self.store, self._v3),) if self._v3 else ()),
+            *((self.bump,) if self.bump else ()),
         )
         self._by_kind = {kind: applier for applier in self.appliers for kind in applier.kinds}
         self.cluster: Cluster = read_cluster(self.store)

@@ -6,10 +6,11 @@ from contextlib import closing
 import pytest
 
 from loadtest.releases import last_source
+from tests.harness.clients import v3
 from tests.harness.clients.v2 import value_of, wait_converged, write
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.membership import add_member, joining_server, members
-from tests.harness.servers.processes import Endpoint, Server
+from tests.harness.servers.processes import Endpoint, Server, start_server
 from tests.harness.servers.repairs import (
     REJOIN,
     assert_healthy,
@@ -23,6 +24,8 @@ from tests.harness.servers.repairs import (
 )
 from tests.harness.servers.resizing import FLAGS, resize, start_alone
 from tests.harness.servers.stable_clusters import STABLE_LEADER, leader_first
+from tests.harness.servers.transfers import import_keys
+from vard_http._backup.bump import DEFAULT_BUMP
 from vard_http._rejoin import detection
 
 IDLE_SECONDS = 2 * detection.SERVING_INTERVAL_SECONDS + 2
@@ -116,3 +119,17 @@ def test_resizing(sources):
         assert resize(cluster.servers, []).returncode == 0
         third.start()
         assert_stays_healthy(cluster.servers)
+
+
+@pytest.mark.ci
+def test_the_last_release_starts_after_an_import_has_raised_the_counters():
+    with start_server("vard") as source, start_server("vard") as target:
+        write(source, "key", "kept")
+        revision = v3.put(source, "key", "kept")
+        assert "raised" in import_keys(source, target)
+        target.terminate()
+        target.source = last_source()
+        target.start()
+        assert write(target, "other", "1") > DEFAULT_BUMP
+        assert v3.put(target, "other", "1") == revision + DEFAULT_BUMP + 2
+        assert (value_of(target, "key"), v3.get(target, "key")) == ("kept", "kept")
