@@ -230,6 +230,36 @@ def test_a_rename_that_meets_a_write_says_what_remains_and_can_be_repeated(serve
     assert (store.below(b"/old"), store.below(b"/new")) == ({}, {b"a": b"1", b"b": b"2"})
 
 
+def test_a_rename_does_not_merge_into_a_directory_that_expires_sooner(server, page):
+    view = KeysView(page, 2)
+    put(server, "/lasting/key", "1")
+    request_as_root(server, "PUT", "/v2/keys/brief?dir=true&ttl=600")
+    view.open_directory("/lasting")
+    view.press("Copy or rename")
+    view.dialog.get_by_label("New name").fill("/brief")
+    press(view.dialog, "Rename")
+    view.dialog.get_by_label("Add to what exists there").check()
+    press(view.dialog, "Rename")
+    expect(view.dialog).to_contain_text("/brief exists and expires sooner")
+
+
+def test_a_rename_keeps_a_key_that_has_replaced_a_directory(server, page):
+    store, view = Store(server, 2), KeysView(page, 2)
+    request_as_root(server, "PUT", "/v2/keys/first/empty?dir=true")
+
+    def replace_directory():
+        request_as_root(server, "DELETE", "/v2/keys/first/empty?dir=true")
+        store.put(b"/first/empty", b"theirs")
+
+    view.open_directory("/first")
+    view.press("Copy or rename")
+    view.dialog.get_by_label("New name").fill("/second")
+    with Fault("rival", meanwhile=replace_directory).on(page):
+        press(view.dialog, "Rename")
+        expect(view.dialog).to_contain_text("Still at the old name: /first/empty.")
+    assert store.below(b"/first") == {b"empty": b"theirs"}
+
+
 def test_an_import_changes_ttls_and_reports_its_success(server, page, tmp_path):
     for name, query in (("gains", ""), ("loses", "ttl=600"), ("keeps", "")):
         put(server, f"/timed/{name}", "1", query)

@@ -9,8 +9,10 @@ import { NameField } from "./escapes.js";
 import { USE_KUBECTL, isOwned } from "./kubernetes.js";
 import { integer } from "./measure.js";
 import { describe, runAction } from "./outcome.js";
+import { noticeAfterReload } from "./session.js";
 
 const MAX_NAMED_KEYS = 5;
+const TTL_TOLERANCE_SECONDS = 2;
 
 // Returns { nodes, writable } for a node and all below it. A v3 key has nothing below it: other
 // keys merely begin with the same bytes.
@@ -25,6 +27,10 @@ const isCopyOf = (a, b) =>
   a.dir || b.dir
     ? a.dir === b.dir
     : a.raw === b.raw && a.lease === b.lease && !a.expiration === !b.expiration;
+
+// A v2 TTL is copied in whole seconds, so a copy may expire a little before its source.
+const expiresSooner = (api, target, source) =>
+  api.isV2 && (ttlOf(api, target) ?? Infinity) + TTL_TOLERANCE_SECONDS < (ttlOf(api, source) ?? Infinity);
 
 // Returns the `nodes` to copy, and the `copies` that do not exist yet. Whatever can be known to
 // fail throws here, before a write. With `merge`, the new name may be in use.
@@ -49,6 +55,8 @@ async function plan(api, { key: from, dir }, to, { rename, merge }) {
   }
   const other = wanted.find((copy) => existing.has(copy.key) && !isCopyOf(existing.get(copy.key), copy));
   if (other) throw new Error(`${api.show(other.key)} exists and differs; nothing was written.`);
+  const brief = wanted.find((copy) => existing.has(copy.key) && expiresSooner(api, existing.get(copy.key), copy));
+  if (brief) throw new Error(`${api.show(brief.key)} exists and expires sooner; nothing was written.`);
   // The root always exists.
   const copies = wanted.filter((copy) => !existing.has(copy.key) && !(copy.dir && copy.key === "/"));
   await requirePermission(api, rename && !api.isV2 ? [...copies, ...nodes] : copies);
@@ -65,6 +73,9 @@ async function deleteSources(api, nodes, created) {
     return { is: "ok" };
   };
   const deleteIfEmpty = async (node) => {
+    // v2 has no condition for a directory, and would also delete a key that has replaced it.
+    const current = await api.read(node.key, { sure: true });
+    if (!current.node?.dir) return { is: "ok" };
     const result = await api.remove(node, { recursive: false });
     return result.is === "unknown" ? result : { is: "ok" };
   };
@@ -85,7 +96,8 @@ async function perform(api, { key, dir }, { nodes, copies }, rename) {
   const created = new Map();
   const problem = await forEachNode(api, copies, async (copy) => {
     const result = await api.create(copy.key, copy);
-    if (result.is === "ok") created.set(copy.source, result.node);
+    // An inferred result may be another client's equal key.
+    if (result.is === "ok" && !result.isInferred) created.set(copy.source, result.node);
     return result;
   });
   if (problem) return `${problem} Nothing was deleted.`;
@@ -134,6 +146,8 @@ function form(api, node, close) {
       await transfer(api, node, to, { rename, merge: merge.checked }).catch((error) => {
         option.hidden &&= !error.isTaken;
         merge.checked ||= Boolean(error.isHalfway);
+        if (error.isHalfway && api.cluster.hasFormerUser)
+          noticeAfterReload("The former user's copy or rename is incomplete.", "warn");
         throw error;
       });
       close(to);

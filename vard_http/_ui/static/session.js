@@ -70,8 +70,10 @@ async function authenticate(cluster, given, needed) {
 function adopt(cluster, session) {
   const former = cluster.user || cluster.certificate;
   const { user, password, authorization, token } = session;
+  // The two APIs may have different users of one name.
+  const isNamesake = cluster.user && password !== cluster.password;
   Object.assign(cluster, { user, password, authorization, token });
-  if (former && former !== (user || cluster.certificate)) cluster.hasFormerUser = true;
+  if (isNamesake || (former && former !== (user || cluster.certificate))) cluster.hasFormerUser = true;
   swap(SESSION_KEY, user && JSON.stringify({ user, password }));
   showLimits(cluster);
   cluster.dispatchEvent(new Event("credentials"));
