@@ -61,6 +61,7 @@ FOLLOWED_BY = {
     "the one that differs": "test_a_member_that_is_damaged_or_restored_alone_is_replaced",
     "may be the last copy": "test_the_only_member_rejects_writes_and_gives_a_backup",
     "vard-http salvage": "test_the_only_copy_is_salvaged",
+    "has a later log": "test_a_forgotten_force_flag_yields_to_a_later_log",
     "go on without them": "test_a_missing_member_is_waited_for_or_left_out_by_an_import",
     "If etcd has crashed": "test_a_torn_log_is_repaired_by_etcd_or_imported_at_a_risk",
     "correct the URL with": "test_a_wrong_peer_url_is_updated",

@@ -319,6 +319,21 @@ def test_force_new_cluster_continues_with_one_directory():
         assert_healthy([survivor])
 
 
+def test_a_forgotten_force_flag_yields_to_a_later_log():
+    with stopped_cluster() as (*others, lagging):
+        for server in others:
+            server.kind = "vard"
+            server.spawn()
+            wait_for_log(server, "must compare")
+        flags = lagging.extra_flags
+        lagging.kind = "vard"
+        lagging.extra_flags = (*flags, "--force-new-cluster")
+        assert "has a later log" in failure_of(lagging)
+        lagging.extra_flags = flags
+        lagging.spawn()
+        assert_serves(lagging)
+
+
 def test_a_member_that_loses_its_own_data_does_not_return_to_etcds():
     with stopped_cluster() as servers:
         for server in servers:

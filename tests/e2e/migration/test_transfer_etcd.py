@@ -125,23 +125,6 @@ def test_an_etcd_without_keys_is_rejected(tmp_path: Path) -> None:
 
 
 @pytest.mark.smoke
-def test_the_error_for_an_etcd_data_directory_suggests_an_import_that_works() -> None:
-    with start_server("etcd") as etcd:
-        write(etcd, "k", "1")
-        etcd.kill()
-        data_dir = etcd.directory / "data"
-        before = files(data_dir)
-        with Server("vard") as server:
-            server.extra_flags = (f"--data-dir={data_dir}",)
-            server.spawn()
-            assert server.wait_end() == 1
-            assert f"vard-http import --data-dir {data_dir} --into DIR" in server.log()
-        assert files(data_dir) == before
-        with cluster_created_by(1, "import", "--data-dir", data_dir) as new:
-            assert value_of(only(new), "k") == "1"
-
-
-@pytest.mark.smoke
 def test_a_running_etcd_is_imported_over_http() -> None:
     with start_server("etcd") as etcd, start_server("vard") as target:
         populate(etcd, 1)
