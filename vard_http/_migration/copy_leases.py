@@ -9,7 +9,7 @@ import threading
 from typing import Final, Self
 
 from vard_http._backup.etcd.database import MISSING_LEASE_SECONDS
-from vard_http._migration.execution import WORKER_THREADS
+from vard_http._migration.execution import CONCURRENT_REQUESTS
 from vard_http._migration.v3_server import V3Server
 from vard_http._util import clocks, threads
 from vard_http.client import ClientError
@@ -89,7 +89,7 @@ class LeaseCopier:
         with self._renewing:
             now = clocks.monotonic()
             due = [lease for lease, at in self._renewals.copy().items() if at <= now]
-            with threads.ThreadPoolExecutor(WORKER_THREADS) as pool:
+            with threads.ThreadPoolExecutor(CONCURRENT_REQUESTS) as pool:
                 list(pool.map(self._renew_if_alive, due))
 
     def _keep_renewing(self) -> None:

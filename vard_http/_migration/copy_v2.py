@@ -13,7 +13,8 @@ from typing import Final
 from vard_http._api.v2_gateway.layout import in_order_number
 from vard_http._backup.errors import TransferError
 from vard_http._migration.execution import (
-    WORKER_THREADS,
+    CONCURRENT_REQUESTS,
+    Send,
     StepResult,
     execute_phases,
     execute_step,
@@ -41,7 +42,7 @@ from vard_http._util.formatting import (
     printable_path,
     summarize_paths,
 )
-from vard_http.client import ApiError, Client, errors
+from vard_http.client import ApiError, Client, errors, keys
 from vard_http.client._tree import (
     TreeEntry,
     is_within,
@@ -293,7 +294,7 @@ class V2Copier:
         tops = {top for top in tops if _HIDDEN_NAME not in top}
         if b"/" in tops or len(tops) * _LISTED_NODES_PER_REQUEST > len(self._ledger):
             tops = {b"/"}
-        with threads.ThreadPoolExecutor(WORKER_THREADS) as pool:
+        with threads.ThreadPoolExecutor(CONCURRENT_REQUESTS) as pool:
             subtrees = {pair[0].top: pair for pair in pool.map(self._read_both, sorted(tops))}
         for top, (originals, copies) in subtrees.items():
             if subtrees.keys().isdisjoint(_above(top)):
@@ -392,17 +393,17 @@ class V2Copier:
             return
         copies: Versions = {}
 
-        def execute(client: Client, step: Step) -> int:
+        async def execute(send: Send, step: Step) -> int:
             if step.action == "remove":
-                return execute_step(client, step)
-            copy = copies[step.path] = self._put(step)
+                return await execute_step(send, step)
+            copy = copies[step.path] = await self._put(send, step)
             return copy.modified
 
         remaining = [[step for step in phase if step.path not in done] for phase in plan.phases]
         for result in execute_phases(self.target, remaining, execute):
             yield result, copies.pop(result.step.path, None)
 
-    def _put(self, step: Step) -> Version:
+    async def _put(self, send: Send, step: Step) -> Version:
         """Creates or changes a node, with the TTL that is left now. Raises ClientError."""
         key = text_of(step.path)
         asked = clocks.monotonic()
@@ -410,18 +411,19 @@ class V2Copier:
         value = step.entry.value
         existing = step.existing
         if value is None and existing is not None:
-            return self._set_directory_ttl(step, ttl)
+            return await self._set_directory_ttl(send, step, ttl)
         if value is None:
-            result = self.target.make_directory(key, ttl=ttl, prev_exist=False)
+            call = keys.make_directory(key, ttl=ttl, prev_exist=False)
         elif existing is None:
-            result = self.target.set(key, text_of(value), ttl=ttl, prev_exist=False)
+            call = keys.set(key, text_of(value), ttl=ttl, prev_exist=False)
         elif _is_renewal(step):
-            result = self.target.set(key, None, ttl=ttl, prev_index=existing.modified, refresh=True)
+            call = keys.set(key, None, ttl=ttl, prev_index=existing.modified, refresh=True)
         else:
-            result = self.target.set(key, text_of(value), ttl=ttl, prev_index=existing.modified)
+            call = keys.set(key, text_of(value), ttl=ttl, prev_index=existing.modified)
+        result = await send(call)
         return Version.of(result.node, asked, clocks.monotonic())
 
-    def _set_directory_ttl(self, step: Step, ttl: int | None) -> Version:
+    async def _set_directory_ttl(self, send: Send, step: Step, ttl: int | None) -> Version:
         """Changes a directory's TTL, unless another client has. Raises ClientError.
 
         v2 has no compare-and-swap for directories. So if the response shows that this write has
@@ -430,11 +432,12 @@ class V2Copier:
         """
         key = text_of(step.path)
         asked = clocks.monotonic()
+        if _is_renewal(step):
+            call = keys.set(key, None, ttl=ttl, prev_exist=True, refresh=True)
+        else:
+            call = keys.make_directory(key, ttl=ttl, prev_exist=True)
         try:
-            if _is_renewal(step):
-                result = self.target.set(key, None, ttl=ttl, prev_exist=True, refresh=True)
-            else:
-                result = self.target.make_directory(key, ttl=ttl, prev_exist=True)
+            result = await send(call)
         except (errors.OutcomeUnknown, errors.RaftInternal):
             self.problems[step.path] = Problem.TTL_REPLACED
             raise
@@ -446,7 +449,7 @@ class V2Copier:
         their_ttl = None if replaced.expiration is None else max(replaced.ttl or 0, 1)
         value = None if replaced.dir else replaced.value
         try:
-            self.target.set(key, value, ttl=their_ttl, prev_exist=True)
+            await send(keys.set(key, value, ttl=their_ttl, prev_exist=True))
         except errors.ClientError:
             self.problems[step.path] = Problem.TTL_REPLACED
             raise

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from vard_http._api.v2_gateway.layout import in_order_number
-from vard_http._migration.execution import WORKER_THREADS
+from vard_http._migration.execution import CONCURRENT_REQUESTS
 from vard_http._migration.plan import Plan, Step
 from vard_http._migration.versions import Versions
 from vard_http._util import threads
@@ -43,7 +43,7 @@ def raise_next_name(target: Client, above: int) -> int:
         reached = in_order_number(target.create_in_order(scratch, "").node.key.encode())
         if not 0 < above - reached <= MAX_FILLER_WRITES:
             return reached
-        with threads.ThreadPoolExecutor(WORKER_THREADS) as pool:
+        with threads.ThreadPoolExecutor(CONCURRENT_REQUESTS) as pool:
             writes = pool.map(lambda _: target.set(f"{scratch}/filler", ""), range(above - reached))
             return max(result.node.modified_index for result in writes)
     finally:

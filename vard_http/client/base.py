@@ -223,6 +223,9 @@ class BaseClient(ClientResource):
     def _exchange(self, call: Call[T]) -> Operation[T]:
         return exchange(call, self._endpoints)
 
+    async def _call(self, call: Call[T]) -> T:
+        return await self._execute(self._exchange(call))
+
     def _body_reader(self, endpoint: str, request: Request, timeout: float) -> EventSource[bytes]:
         return BodyReader(self._endpoints, endpoint, request, timeout)
 
@@ -232,7 +235,7 @@ class BlockingBaseClient(Blocking, BaseClient):
 
     def call(self, call: Call[T], timeout: float | None = None) -> T:
         """Sends a call and returns its result. `timeout` is in seconds for each endpoint."""
-        return self._run(self._execute(self._exchange(_with_timeout(call, timeout))))
+        return self._run(self._call(_with_timeout(call, timeout)))
 
 
 class AsyncBaseClient(Asynchronous, BaseClient):
@@ -240,7 +243,7 @@ class AsyncBaseClient(Asynchronous, BaseClient):
 
     async def call(self, call: Call[T], timeout: float | None = None) -> T:
         """Sends a call and returns its result. `timeout` is in seconds for each endpoint."""
-        return await self._execute(self._exchange(_with_timeout(call, timeout)))
+        return await self._call(_with_timeout(call, timeout))
 
 
 def _etcdctl_variable(*names: str) -> str | None:

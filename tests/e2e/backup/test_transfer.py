@@ -42,7 +42,7 @@ from tests.harness.servers.transfers import (
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from vard_http._backup.archive import read_backup
-from vard_http._migration.execution import WORKER_THREADS
+from vard_http._migration.execution import CONCURRENT_REQUESTS
 from vard_http._statemachine.v2 import Node
 
 
@@ -281,7 +281,7 @@ def test_a_killed_import_resumes_without_rewriting_keys(server: Server, target: 
     written = int(output.partition("; ")[2].split()[0])
     assert len(copied) < 800
     # The writes that were in flight at the kill can be applied after `copied` was read.
-    assert 800 - len(copied) - WORKER_THREADS <= written <= 800 - len(copied)
+    assert 800 - len(copied) - CONCURRENT_REQUESTS <= written <= 800 - len(copied)
 
 
 def test_conflicting_keys_in_the_target_are_only_replaced_with_overwrite(

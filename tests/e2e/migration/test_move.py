@@ -90,11 +90,11 @@ class TimeoutClient(Client):
 
     arrives: bool | None = None
 
-    def call(self, call: Call[T]) -> T:
+    async def _call(self, call: Call[T]) -> T:
         if self.arrives is None or call.request.method == "GET":
-            return super().call(call)
+            return await super()._call(call)
         if self.arrives:
-            super().call(call)
+            await super()._call(call)
         self.arrives = None
         raise OutcomeUnknown({})
 

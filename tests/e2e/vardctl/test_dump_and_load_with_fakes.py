@@ -7,12 +7,13 @@ from collections.abc import Callable
 from email.utils import formatdate
 from types import SimpleNamespace
 from typing import Any, cast
+from urllib.parse import urlsplit
 
 import pytest
 
 from tests.harness.in_process.v2_snapshots import dump
 from vard_http._backup.archive import Header, write_archive
-from vard_http._migration.execution import WORKER_THREADS, execute_phases
+from vard_http._migration.execution import CONCURRENT_REQUESTS, execute_phases
 from vard_http._migration.plan import Step
 from vard_http._statemachine.v2 import Store
 from vard_http._vardctl.apis.subtree import read_subtree
@@ -26,9 +27,10 @@ from vard_http.client import (
     OutcomeUnknown,
     Response,
     Result,
+    keys,
 )
 from vard_http.client._tree import TreeEntry, possibly_mangled_paths, tree_of
-from vard_http.client.requests import Call
+from vard_http.client.requests import Call, Request
 
 pytestmark = pytest.mark.ci
 
@@ -144,22 +146,14 @@ class _RecordingClient:
     """Fakes a client that records writes. `before_write` may raise to make one fail."""
 
     def __init__(self, before_write: Callable[[str], None] = lambda key: None) -> None:
-        self.calls: list[tuple[str, str, dict[str, Any]]] = []
+        self.requests: list[Request] = []
         self._before_write = before_write
 
-    def _record(self, kind: str, key: str, options: dict[str, Any]) -> Result:
-        self.calls.append((kind, key, options))
+    async def _call(self, call: Call[Result]) -> Result:
+        self.requests.append(call.request)
+        key = urlsplit(call.request.target).path.removeprefix("/v2/keys")
         self._before_write(key)
         return Result("", Node(key))
-
-    def set(self, key: str, value: str, **options: Any) -> Result:
-        return self._record("set", key, {"value": value, **options})
-
-    def make_directory(self, key: str, **options: Any) -> Result:
-        return self._record("make_directory", key, options)
-
-    def delete(self, key: str, **options: Any) -> Result:
-        return self._record("delete", key, options)
 
 
 def _errors(client: _RecordingClient, *phases: list[Step]) -> dict[bytes, ClientError | None]:
@@ -182,31 +176,31 @@ def _failing_with(error: ClientError, *keys: str) -> Callable[[str], None]:
     [
         (
             Step("create", b"/\xff", TreeEntry(b"\xfe", 5)),
-            ("set", "/\udcff", {"value": "\udcfe", "ttl": 5, "prev_exist": False}),
+            keys.set("/\udcff", "\udcfe", ttl=5, prev_exist=False),
         ),
         (
             Step("change", b"/k", TreeEntry(b"v"), TreeEntry(b"old", modified=7)),
-            ("set", "/k", {"value": "v", "ttl": None, "prev_index": 7}),
+            keys.set("/k", "v", ttl=None, prev_index=7),
         ),
         (
             Step("create", b"/d", TreeEntry(None, 5)),
-            ("make_directory", "/d", {"ttl": 5, "prev_exist": False}),
+            keys.make_directory("/d", ttl=5, prev_exist=False),
         ),
         (
             Step("change", b"/d", TreeEntry(None), TreeEntry(None, 5, modified=7)),
-            ("make_directory", "/d", {"ttl": None, "prev_exist": True}),
+            keys.make_directory("/d", ttl=None, prev_exist=True),
         ),
         (
             Step("remove", b"/k", TreeEntry(b"v", modified=7), TreeEntry(b"v", modified=7)),
-            ("delete", "/k", {"prev_index": 7}),
+            keys.delete("/k", prev_index=7),
         ),
-        (Step("remove", b"/d", TreeEntry(None), TreeEntry(None)), ("delete", "/d", {"dir": True})),
+        (Step("remove", b"/d", TreeEntry(None), TreeEntry(None)), keys.delete("/d", dir=True)),
     ],
 )
-def test_each_write_is_conditional(step: Step, call: tuple[str, str, dict[str, Any]]) -> None:
+def test_each_write_is_conditional(step: Step, call: Call[Result]) -> None:
     client = _RecordingClient()
     assert _errors(client, [step]) == {step.path: None}
-    assert client.calls == [call]
+    assert client.requests == [call.request]
 
 
 def _creations(count: int) -> list[Step]:
@@ -227,7 +221,7 @@ def test_remaining_steps_are_skipped_when_the_cluster_is_unavailable() -> None:
 
     errors = _errors(client, _creations(1000), _creations(5))
 
-    assert len(errors) == len(client.calls) <= 4 * WORKER_THREADS
+    assert len(errors) == len(client.requests) <= 4 * CONCURRENT_REQUESTS
     assert all(errors.values())
 
 
@@ -245,4 +239,4 @@ def test_phases_run_in_order() -> None:
 
     _errors(client, first, [], second)
 
-    assert client.calls[-1][1] == "/x"
+    assert client.requests[-1].method == "DELETE"

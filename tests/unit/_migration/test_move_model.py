@@ -14,12 +14,15 @@ import random
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from types import SimpleNamespace
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 import pytest
 
 from tests.harness.tiers import first_in_smoke
 from vard_http._backup import TransferError
+from vard_http._migration import copy_v2
 from vard_http._migration.copy_v2 import V2Copier, describe_problems
+from vard_http._migration.execution import execute_phases
 from vard_http._statemachine.v2 import Directory, Store, StoreError
 from vard_http._util import clocks, threads
 from vard_http.client import ClientError, Node, OutcomeUnknown, Result
@@ -47,7 +50,7 @@ class StoreClient:
             node = self._node(key, self.store.peek(self._path(key)))
             return Result("get", node, None, self.store.index)
 
-        return self._call(send, is_write=False)
+        return self._send(send, is_write=False)
 
     def set(self, key, value, *, ttl=None, prev_exist=None, prev_index=0, refresh=False):
         data = (value or "").encode()
@@ -72,6 +75,23 @@ class StoreClient:
             return self._write(self.store.compare_and_delete, key, prev_index=prev_index)
         return self._write(self.store.delete, key, directory=dir, recursive=recursive)
 
+    async def _call(self, call):
+        """Executes the request of a plan's step."""
+        url = urlsplit(call.request.target)
+        key = unquote(url.path.removeprefix("/v2/keys"))
+        form = dict(parse_qsl(url.query or (call.request.body or b"").decode(), True))
+        prev_index = int(form.get("prevIndex", 0))
+        if call.request.method == "DELETE":
+            return self.delete(key, dir="dir" in form, prev_index=prev_index)
+        options = {
+            "ttl": int(form["ttl"]) if form.get("ttl") else None,
+            "prev_exist": form["prevExist"] == "true" if "prevExist" in form else None,
+        }
+        if "dir" in form:
+            return self.make_directory(key, **options)
+        options |= {"prev_index": prev_index, "refresh": "refresh" in form}
+        return self.set(key, form.get("value"), **options)
+
     def _write(self, method, key, *arguments, ttl=None, **options):
         def send():
             now = clocks.time_ns()
@@ -81,9 +101,9 @@ class StoreClient:
             previous = event.prev and self._node(name, event.prev)
             return Result(event.action, self._node(name, event.node or event.prev), previous)
 
-        return self._call(send, is_write=True)
+        return self._send(send, is_write=True)
 
-    def _call(self, send, *, is_write):
+    def _send(self, send, *, is_write):
         try:
             return self._around(send, is_write)
         except StoreError as error:
@@ -364,6 +384,10 @@ def new_run(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Run]:
         """Runs the calls in the order that is worst for code that relies on their order."""
         return [function(item) for item in reversed(list(items))][::-1]
 
+    def execute_backwards(client, phases, execute):
+        return execute_phases(client, [phase[::-1] for phase in phases], execute)
+
+    monkeypatch.setattr(copy_v2, "execute_phases", execute_backwards)
     inline = SimpleNamespace(map=map_backwards)
     monkeypatch.setattr(threads, "ThreadPoolExecutor", lambda _: nullcontext(inline))
 
