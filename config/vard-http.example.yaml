@@ -16,6 +16,9 @@ name: node1
 # One SQLite file holds the log and the snapshots. Use a local disk, never a network file system.
 data-dir: /var/lib/vard-http/node1
 
+# Set this only for a start on the data of an etcd that kept its log elsewhere.
+# wal-dir: /var/lib/etcd-wal
+
 # The host of a listen URL is an IP address or localhost. 0.0.0.0 means all addresses.
 listen-peer-urls: http://10.0.0.1:2380
 listen-client-urls: http://10.0.0.1:2379,http://127.0.0.1:2379
@@ -207,6 +210,9 @@ pre-vote: true
 
 # Serve the web UI at /ui. If false, /ui returns 404.
 # enable-ui: true
+
+# With "builtin", HTTP requests skip the aiohttp application, and take less processor time.
+# http-server: aiohttp
 
 # Security
 

@@ -102,7 +102,8 @@ def test_a_mirror_that_was_refused_follows_again_in_v3(monkeypatch):
             enable_v3_auth(server)
             server.restart()
             root.put("/config/colour", "green")
-            with pytest.raises(v3.Refused, match="user name is empty"):
+            # The open watch ends with the first error, and each new one fails with the second.
+            with pytest.raises(v3.Refused, match=r"permission denied|user name is empty"):
                 wait_forever(config)
             assert config["colour"] == "blue"
             root.call(accounts.disable_auth())

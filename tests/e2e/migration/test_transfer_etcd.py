@@ -289,7 +289,9 @@ def test_a_log_that_ends_before_the_database_is_named(tmp_path: Path) -> None:
         etcd.terminate()
         assert "warning" not in run("import", "--data-dir", data, "--into", tmp_path / "whole")
         wal.write_bytes(earlier)
-        assert "its log ends at" in run("import", "--data-dir", data, "--into", tmp_path / "cut")
+        cut = ("import", "--data-dir", data, "--into", tmp_path / "cut")
+        assert "its log ends at" in run(*cut, status=1)
+        assert "its log ends at" in run(*cut, "--allow-loss")
 
 
 def test_what_was_deleted_since_an_earlier_import_stays_and_is_named() -> None:
