@@ -41,19 +41,17 @@ validation:
   nav: {omitted_files: warn, not_found: warn, absolute_links: warn}
   links: {not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn}
 
-# Each section is a folder of docs/, except "Running a cluster", whose pages are in docs/ itself.
+# Each section is a folder of docs/.
 nav:
   - Home: index.md
   - Getting started:
       - Quick start: start/quickstart.md
       - Deployment: start/deploy.md
-  - Running a cluster:
-      - Operations: operations.md
-      - Troubleshooting: troubleshooting.md
-      - Command-line tools: tools.md
-      - The Helm chart: helm.md
-      - The v2 gateway: gateway.md
   - Guides:
+      - Operations: guides/operations.md
+      - Troubleshooting: guides/troubleshooting.md
+      - The Helm chart: guides/helm.md
+      - The v2 gateway: guides/gateway.md
       - Monitoring: guides/monitoring.md
       - The web UI: guides/ui.md
       - A full store: guides/quota.md
@@ -71,6 +69,7 @@ nav:
       - Embedding and pytest: guides/embedding.md
   - Reference:
       - Configuration: reference/configuration.md
+      - Command-line tools: reference/tools.md
       - What it survives: reference/survival.md
       - Limits: reference/limits.md
       - Sizing: reference/sizing.md
@@ -83,7 +82,7 @@ nav:
       - Metrics: reference/metrics.md
       - Python classes: reference/python-classes.md
   - Benchmarks:
-      - Main results: benchmarks.md
+      - Main results: benchmarks/results.md
       - Locust: benchmarks/locust.md
       - All results: benchmarks/report.md
       - Method: benchmarks/method.md

@@ -8,7 +8,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#a-member-is-down
+          runbook: docs/guides/troubleshooting.md#a-member-is-down
           summary: "{{ $value }} of the cluster's members cannot be scraped."
 
       - alert: VardInsufficientMembers
@@ -18,7 +18,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#no-leader-or-no-quorum
+          runbook: docs/guides/troubleshooting.md#no-leader-or-no-quorum
           summary: "Too few members are up ({{ $value }}): no quorum, so no write succeeds."
 
       - alert: VardNoLeader
@@ -26,7 +26,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#no-leader-or-no-quorum
+          runbook: docs/guides/troubleshooting.md#no-leader-or-no-quorum
           summary: "{{ $labels.instance }} has no leader."
 
       - alert: VardManyLeaderChanges
@@ -36,7 +36,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#frequent-elections
+          runbook: docs/guides/troubleshooting.md#frequent-elections
           summary: "{{ $value }} leader changes within 15 minutes."
 
       - alert: VardSlowPeers
@@ -46,7 +46,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#members-cannot-reach-each-other
+          runbook: docs/guides/troubleshooting.md#members-cannot-reach-each-other
           summary: "The p99 round-trip time to {{ $labels.To }} is {{ $value | humanizeDuration }}."
 
       - alert: VardLostMessages
@@ -54,7 +54,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#members-cannot-reach-each-other
+          runbook: docs/guides/troubleshooting.md#members-cannot-reach-each-other
           summary: "{{ $labels.instance }} cannot send to {{ $labels.To }}."
 
       - alert: VardLagging
@@ -64,7 +64,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#a-member-lags
+          runbook: docs/guides/troubleshooting.md#a-member-lags
           summary: "{{ $labels.instance }} is {{ $value }} entries behind the commit index."
 
       - alert: VardFailedProposals
@@ -72,7 +72,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#frequent-elections
+          runbook: docs/guides/troubleshooting.md#frequent-elections
           summary: "Proposals fail on {{ $labels.instance }}: {{ $value }} per second."
 
       - alert: VardPendingProposals
@@ -82,7 +82,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#requests-are-slow-or-fail
+          runbook: docs/guides/troubleshooting.md#requests-are-slow-or-fail
           summary: "{{ $value }} writes are pending on {{ $labels.instance }}."
 
       - alert: VardSlowFsync
@@ -92,7 +92,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#a-slow-disk
+          runbook: docs/guides/troubleshooting.md#a-slow-disk
           summary: "The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardVerySlowFsync
@@ -102,7 +102,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#a-slow-disk
+          runbook: docs/guides/troubleshooting.md#a-slow-disk
           summary: "The p99 fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardDiskHangs
@@ -110,7 +110,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#a-slow-disk
+          runbook: docs/guides/troubleshooting.md#a-slow-disk
           summary: "The disk of {{ $labels.instance }} has not completed a write for {{ $value | humanizeDuration }}."
 
       - alert: VardSlowCheckpoints
@@ -120,7 +120,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#a-slow-disk
+          runbook: docs/guides/troubleshooting.md#a-slow-disk
           summary: "The p99 database checkpoint time on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardFailedRequests
@@ -130,7 +130,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#requests-are-slow-or-fail
+          runbook: docs/guides/troubleshooting.md#requests-are-slow-or-fail
           summary: "{{ $value | humanizePercentage }} of the {{ $labels.api }} requests to {{ $labels.instance }} fail."
 
       - alert: VardSlowRequests
@@ -140,7 +140,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#requests-are-slow-or-fail
+          runbook: docs/guides/troubleshooting.md#requests-are-slow-or-fail
           summary: "The p99 latency of {{ $labels.api }} on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
 
       - alert: VardNoSpace
@@ -149,14 +149,14 @@ groups:
             or ignoring (cause) vard_nospace_alarm{job="vard-http"} == 1
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#out-of-space
+          runbook: docs/guides/troubleshooting.md#out-of-space
           summary: "{{ $labels.instance }} rejects writes for lack of space{{ with $labels.cause }} ({{ . }}){{ end }}."
 
       - alert: VardCorrupt
         expr: max by (member) (vard_corrupt_alarm{job="vard-http"}) == 1
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#members-whose-data-differ
+          runbook: docs/guides/troubleshooting.md#members-whose-data-differ
           summary: "The v3 data of member {{ $labels.member }} differs from the others': v3 writes are rejected."
 
       - alert: VardQuotaLow
@@ -168,7 +168,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#out-of-space
+          runbook: docs/guides/troubleshooting.md#out-of-space
           summary: "{{ $labels.instance }} holds {{ $value | humanize1024 }}B in {{ $labels.api }}, over 90% of its quota."
 
       # It has no `for`, because the label `client` can change with every scrape.
@@ -176,14 +176,14 @@ groups:
         expr: vard_live_data_seconds_left{job="vard-http"} > 0
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#out-of-space
+          runbook: docs/guides/troubleshooting.md#out-of-space
           summary: "A client fills the {{ $labels.limit }} of {{ $labels.instance }}. Time left: {{ $value | humanizeDuration }}. Run `vardctl check` to see where."
 
       - alert: VardGrowthRejected
         expr: vard_live_data_seconds_left{job="vard-http"} == 0
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#out-of-space
+          runbook: docs/guides/troubleshooting.md#out-of-space
           summary: "{{ $labels.instance }} rejects growth in a prefix that has filled its {{ $labels.limit }}. Run `vardctl check` to see which."
 
       # It has no `for`, because one client can fill the rest within a minute.
@@ -191,7 +191,7 @@ groups:
         expr: vard_key_memory_ratio{job="vard-http"} >= 0.75
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#out-of-space
+          runbook: docs/guides/troubleshooting.md#out-of-space
           summary: "The keys of {{ $labels.instance }} take {{ $value | humanizePercentage }} of the memory for keys."
 
       - alert: VardDiskLow
@@ -201,7 +201,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#out-of-space
+          runbook: docs/guides/troubleshooting.md#out-of-space
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left."
 
       - alert: VardBackupOverdue
@@ -211,7 +211,7 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#backups-fail
+          runbook: docs/guides/troubleshooting.md#backups-fail
           summary: "{{ $labels.instance }} has no good backup from the last two backup intervals."
 
       - alert: VardBackupBehind
@@ -221,7 +221,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#backups-fail
+          runbook: docs/guides/troubleshooting.md#backups-fail
           summary: "The continuous backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind."
 
       - alert: VardBackupFailing
@@ -229,7 +229,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#backups-fail
+          runbook: docs/guides/troubleshooting.md#backups-fail
           summary: "The scheduled backups of {{ $labels.instance }} fail."
 
       - alert: VardBackupLimited
@@ -237,21 +237,21 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#backups-fail
+          runbook: docs/guides/troubleshooting.md#backups-fail
           summary: "The disk of {{ $labels.instance }} has room for only {{ $value }} of its backups."
 
       - alert: VardBackupForeign
         expr: vard_backup_foreign_files{job="vard-http"} > 0
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#backups-fail
+          runbook: docs/guides/troubleshooting.md#backups-fail
           summary: "A clone of {{ $labels.instance }} has written backups under its name."
 
       - alert: VardStandbyStopped
         expr: vard_standby_state{job="vard-http", state="stopped"} == 1
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#a-standby-does-not-follow
+          runbook: docs/guides/troubleshooting.md#a-standby-does-not-follow
           summary: "The standby {{ $labels.instance }} differs from its source, and has stopped following."
 
       - alert: VardStandbyFailing
@@ -259,7 +259,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#a-standby-does-not-follow
+          runbook: docs/guides/troubleshooting.md#a-standby-does-not-follow
           summary: "The standby {{ $labels.instance }} lags, is not verified, or cannot reach its source."
 
       - alert: VardTakeoverUnfinished
@@ -267,14 +267,14 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#a-standby-does-not-follow
+          runbook: docs/guides/troubleshooting.md#a-standby-does-not-follow
           summary: "The source of {{ $labels.instance }} is fenced, and rejects writes."
 
       - alert: VardOldSourceServes
         expr: vard_standby_old_source_serves{job="vard-http"} == 1
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#a-standby-does-not-follow
+          runbook: docs/guides/troubleshooting.md#a-standby-does-not-follow
           summary: "The cluster that {{ $labels.instance }} has replaced serves again."
 
       - alert: VardMemoryGrows
@@ -284,7 +284,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#memory-or-open-files-run-out
+          runbook: docs/guides/troubleshooting.md#memory-or-open-files-run-out
           summary: "The memory of {{ $labels.instance }} grew by half within an hour."
 
       - alert: VardFewFileDescriptors
@@ -292,7 +292,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#memory-or-open-files-run-out
+          runbook: docs/guides/troubleshooting.md#memory-or-open-files-run-out
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open file limit."
 
       - alert: VardClientAtShare
@@ -300,7 +300,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#a-client-has-reached-its-share
+          runbook: docs/guides/troubleshooting.md#a-client-has-reached-its-share
           summary: "A client has reached its share of {{ $labels.budget }} on {{ $labels.instance }}. Run `vardctl check` to see which."
 
       - alert: VardMixedVersions
@@ -308,7 +308,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#versions-differ
+          runbook: docs/guides/troubleshooting.md#versions-differ
           summary: "The members run {{ $value }} versions of vard_http."
 
       - alert: VardCertificateExpiresSoon
@@ -316,7 +316,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook: docs/troubleshooting.md#certificate-errors
+          runbook: docs/guides/troubleshooting.md#certificate-errors
           summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} has less than 30 days left."
 
       - alert: VardCertificateExpiresVerySoon
@@ -324,5 +324,5 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          runbook: docs/troubleshooting.md#certificate-errors
+          runbook: docs/guides/troubleshooting.md#certificate-errors
           summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} has less than 7 days left."

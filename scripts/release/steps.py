@@ -35,7 +35,7 @@ FAST_DISK_ROWS: Final = "kubernetes,rows,apps,v2-cluster"
 PYTHONS: Final = ("3.13", "3.14")
 
 MANUAL: Final = ("docs", "*.md")
-FOLLOWED_PAGES: Final = ("guides/hand-back.md", "helm.md")
+FOLLOWED_PAGES: Final = ("guides/hand-back.md", "guides/helm.md")
 """The Kubernetes scenarios run commands from these pages."""
 
 ROOT: Final = Path(__file__).parents[2]

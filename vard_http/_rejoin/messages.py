@@ -97,7 +97,7 @@ _TEXTS: Final = {
         "no member responds, and the peer URLs in the flags differ from the stored ones, {peers},"
         " which are the ones in use. If most members have new addresses, stop all, run `{back_up}`"
         " on each, and restore the backup with the highest term and index on all, with the new"
-        " --initial-cluster (docs/operations.md#new-addresses)"
+        " --initial-cluster (docs/guides/operations.md#new-addresses)"
     ),
     Cause.LEARNER_VOTES: (
         "the member at {peers} is listed as a learner, but an earlier version has made it a voter;"

@@ -57,7 +57,7 @@ def refusal(rollout: Rollout, keep: Sequence[str], ready: Set[str], replies: Rep
             return (
                 f"restarting {_pod(url)} would cost the quorum. Repair"
                 f" {' and '.join(map(_pod, down))} first. If this change is the repair, see"
-                f" docs/helm.md#change-one-pod-first. {_OVERRIDE}"
+                f" docs/guides/helm.md#change-one-pod-first. {_OVERRIDE}"
             )
     return None
 
@@ -68,7 +68,7 @@ def _without_leader(ready: Set[str], replies: Replies) -> str:
             return (
                 f"{_pod(url)} is ready, but a new pod could not reach it ({reply.cause!r}). The"
                 " Secret of auth.peer must exist, and old and new pods must trust each other's"
-                f" certificates: see docs/helm.md#change-the-peers-ca. {_OVERRIDE}"
+                f" certificates: see docs/guides/helm.md#change-the-peers-ca. {_OVERRIDE}"
             )
     return "the members are electing a leader; try again"
 

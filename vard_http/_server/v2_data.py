@@ -60,7 +60,7 @@ def _describe_own_keys(keys: Directory, setting: str) -> str:
     message = (
         f"--v2-data={setting} would hide the keys in the separate v2 store"
         f" ({summarize_paths(top_level)}): start all members with --v2-data={_OWN} and move them,"
-        " as docs/gateway.md says"
+        " as docs/guides/gateway.md says"
     )
     if hidden := sorted(_hidden_paths(keys)):
         message += (

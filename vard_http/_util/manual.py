@@ -1,4 +1,4 @@
-"""Reads the installed manual, which messages cite as in `docs/troubleshooting.md#a-slow-disk`."""
+"""Reads the installed manual, which messages cite as in `docs/guides/backups.md#restore`."""
 
 import re
 from pathlib import Path
@@ -6,7 +6,7 @@ from typing import Final
 
 _PACKAGE: Final = Path(__file__).parents[1]
 
-_FOLDERS: Final = ("", "start/", "guides/", "reference/")
+_FOLDERS: Final = ("", "start/", "guides/", "reference/", "benchmarks/")
 """A reference need not name these. The internals repeat some names of pages."""
 
 _HEADING_OR_CODE: Final = re.compile(r"^```.*?^```|^(#+) ([^\n]*)", re.MULTILINE | re.DOTALL)

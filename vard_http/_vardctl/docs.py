@@ -14,7 +14,7 @@ _NOT_FOUND_EXIT_CODE = 1
 def docs(page: str | None) -> None:
     """Print a page or a section of the manual, or list the pages.
 
-    PAGE is written as messages cite it, as in docs/troubleshooting.md#a-slow-disk. You may omit
+    PAGE is written as messages cite it, as in docs/guides/backups.md#restore. You may omit
     the folders and .md.
     """
     if page is None:

@@ -1,4 +1,4 @@
-# docs/helm.md has the procedures. A value that Bitnami's etcd chart has too has the same name here.
+# docs/guides/helm.md has the procedures. A value that Bitnami's etcd chart has too has the same name here.
 
 # 1, 3 or 5. Change it with `helm upgrade`, never with `kubectl scale`.
 replicaCount: 3

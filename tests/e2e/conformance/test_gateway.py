@@ -45,7 +45,7 @@ KNOWN_DIFFERENCES: Final[Mapping[str, Set[int]]] = {
     # The event history starts with the first key, while etcd's has three internal events first.
     "watch-index-cleared": {5, 8, 9, 10},
 }
-"""Lists the steps of each scenario that differ as docs/gateway.md describes."""
+"""Lists the steps of each scenario that differ as docs/guides/gateway.md describes."""
 
 
 def _changes_users(request: Request) -> bool:

@@ -58,7 +58,7 @@ def correct_installation(release):
 
 
 def upgrade_with_a_pod_down(release):
-    manual = (DOCS / "helm.md").read_text()
+    manual = (DOCS / "guides/helm.md").read_text()
     pause, resume = re.findall("kubectl patch statefulset vard-http -p '(.*)'", manual)
     release.refuses("Forbidden", image=IMAGE, persistence={"storageClass": "immutable"})
     with release.node.unmountable("store-0"):

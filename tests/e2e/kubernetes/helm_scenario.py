@@ -1,4 +1,4 @@
-"""Follows the procedures of docs/helm.md under writes, none of which may be lost."""
+"""Follows the procedures of docs/guides/helm.md under writes, none of which may be lost."""
 
 import contextlib
 

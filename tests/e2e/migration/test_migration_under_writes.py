@@ -1,4 +1,4 @@
-"""Migrates active clients to a gateway and back, with the commands in docs/gateway.md.
+"""Migrates active clients to a gateway and back, with the commands in docs/guides/gateway.md.
 
 Set MOVED_KEYS, for example to 100000, to change the number of keys.
 """
@@ -157,7 +157,7 @@ def running_move(command: str) -> Iterator[MoveProcess]:
 @pytest.mark.etcd
 @pytest.mark.timeout(600 + KEYS / 25)
 def test_active_clients_migrate_to_a_gateway_and_back_without_losing_a_write() -> None:
-    forth, mark, back = guide_commands("From v2 to an etcd that has only v3", "gateway.md")
+    forth, mark, back = guide_commands("From v2 to an etcd that has only v3", "guides/gateway.md")
     writers = [Writer(number) for number in range(CLIENTS)]
     with (
         start_server("etcd") as old,

@@ -27,10 +27,10 @@ def test_each_finding_is_followed_by_its_advice() -> None:
         "ok    health  all 3 members are healthy",
         "WARN  quorum  the next failure stops all writes",
         "              Add members.",
-        "              See docs/troubleshooting.md#no-leader-or-no-quorum",
+        "              See docs/guides/troubleshooting.md#no-leader-or-no-quorum",
         "FAIL  health  n3: no response",
         "              Start it.",
-        "              See docs/troubleshooting.md#a-member-is-down",
+        "              See docs/guides/troubleshooting.md#a-member-is-down",
         "`vardctl docs PAGE#SECTION` prints a section of the manual.",
         "1 failed, 1 warned, 1 ok",
     ]
@@ -45,7 +45,7 @@ def test_json_has_the_fields_of_each_finding() -> None:
         "member": "n3",
         "finding": "no response",
         "advice": "Start it.",
-        "runbook": "docs/troubleshooting.md#a-member-is-down",
+        "runbook": "docs/guides/troubleshooting.md#a-member-is-down",
     }
 
 

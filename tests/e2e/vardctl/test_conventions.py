@@ -1,4 +1,4 @@
-"""Walks all commands of both programs, and checks the conventions in docs/tools.md."""
+"""Walks all commands of both programs, and checks the conventions in docs/reference/tools.md."""
 
 import json
 import re
@@ -95,7 +95,9 @@ def test_invalid_arguments_leave_standard_output_empty(nowhere):
 
 def statuses_without_a_member():
     """Reads the table in the manual, and maps a command, or "" for the others, to its statuses."""
-    text = (ROOT / "docs/tools.md").read_text().partition("| If no member is reachable |")[2]
+    text = (
+        (ROOT / "docs/reference/tools.md").read_text().partition("| If no member is reachable |")[2]
+    )
     statuses = {}
     for commands, status in re.findall(
         r"^\| (.*) \| ([\d or]+) \|$", text.partition("\n\n")[0], re.M

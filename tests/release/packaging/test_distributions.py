@@ -51,7 +51,7 @@ def test_the_wheel_holds_the_package_with_its_data_and_nothing_else(
 
 
 def test_an_installation_has_the_sections_that_its_messages_cite(commands: Path) -> None:
-    section = output(commands, "vardctl", "docs", "docs/troubleshooting.md#a-slow-disk")
+    section = output(commands, "vardctl", "docs", "docs/guides/troubleshooting.md#a-slow-disk")
     assert section.startswith("## A slow disk")
 
 

@@ -136,7 +136,7 @@ def test_the_pages_that_the_product_names_exist() -> None:
         if file.suffix in (".py", ".toml", ".txt", ".js", ".yaml", ".yml", ".service")
     ]
     named = {page for file in files for page in re.findall(r"docs/[\w/-]+\.md", file.read_text())}
-    assert "docs/troubleshooting.md" in named
+    assert "docs/guides/troubleshooting.md" in named
     # `make docs` generates the reference.
     assert {page for page in named if not (ROOT / page).exists()} <= {
         "docs/reference/python-classes.md"

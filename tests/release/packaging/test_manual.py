@@ -48,7 +48,7 @@ def test_every_alert_links_to_the_section_that_explains_it():
     rules = [rule for group in groups for rule in group["rules"]]
     for rule in rules:
         assert f"**{rule['alert']}" in linked_section(rule["annotations"]["runbook"])
-    explained = re.findall(r"\*\*(Vard\w+)", (DOCS / "troubleshooting.md").read_text())
+    explained = re.findall(r"\*\*(Vard\w+)", (DOCS / "guides/troubleshooting.md").read_text())
     assert sorted(explained) == sorted(rule["alert"] for rule in rules)
 
 

@@ -51,14 +51,14 @@ def test_the_cluster_recovers_from_nospace(cluster):
     cluster.type(fill.format("first"))
     assert "database space exceeded" in cluster.type("! " + fill.format("second"))
     assert "NOSPACE" in cluster.type("vardctl alarm list")
-    cluster.type(*command_blocks("troubleshooting.md", "The NOSPACE alarm"))
+    cluster.type(*command_blocks("guides/troubleshooting.md", "The NOSPACE alarm"))
     cluster.type(fill.format("second"))
 
 
 def test_a_member_is_replaced(cluster):
     cluster.type("vardctl put --v3 /shop/before replacement")
     cluster.stop(3)
-    change, wipe, start = command_blocks("operations.md", "Replace a member")
+    change, wipe, start = command_blocks("guides/operations.md", "Replace a member")
     old_id = re.search(r"(\w+): name=node3", cluster.type("vardctl member list"))[1]
     cluster.type(change.replace(" ID", f" {old_id}"))
     cluster.type(wipe + start, 3)

@@ -53,7 +53,7 @@ def test_vardctl_prints_no_file_outside_the_manual(name):
 
 def test_vardctl_prints_each_page_that_it_lists():
     listed = run_with_environment(["docs"], {}).out.split()
-    assert "docs/troubleshooting.md" in listed
+    assert "docs/guides/troubleshooting.md" in listed
     for page in listed:
         assert run_with_environment(["docs", page], {}).out == manual.read(page)
 
@@ -61,7 +61,7 @@ def test_vardctl_prints_each_page_that_it_lists():
 async def test_the_web_ui_serves_a_section_as_text(aiohttp_client):
     async with Server(shared_loop=True) as server:
         client = await aiohttp_client(create_app(server.member))
-        response = await client.get("/ui/docs/troubleshooting.md?a-slow-disk")
+        response = await client.get("/ui/docs/guides/troubleshooting.md?a-slow-disk")
         assert response.content_type == "text/plain"
         assert await response.text() == manual.read("troubleshooting#a-slow-disk")
         assert (await client.get("/ui/docs/none.md")).status == 404

@@ -228,8 +228,8 @@ def test_a_release_is_measured_beside_the_etcd_of_each_api(fakes, run):
 
 
 def test_a_whole_run_puts_every_row_in_the_report_and_the_main_rows_on_the_page(tmp_path, run):
-    page = tmp_path / "benchmarks.md"
-    shutil.copy(DOCS / "benchmarks.md", page)
+    page = tmp_path / "results.md"
+    shutil.copy(DOCS / "benchmarks/results.md", page)
 
     assert run(f"--page={page}") == 0
 

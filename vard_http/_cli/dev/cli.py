@@ -14,7 +14,9 @@ from vard_http._cli.dev.session import DevSession, on_signals
 from vard_http._util.terminal import write
 
 
-@click.command(epilog="Ctrl-C, SIGTERM, SIGHUP and `quit` stop all nodes. See docs/tools.md.")
+@click.command(
+    epilog="Ctrl-C, SIGTERM, SIGHUP and `quit` stop all nodes. See docs/reference/tools.md."
+)
 @click.option(
     "--nodes", type=click.IntRange(1, MAX_NODES), metavar="N", help="Number of nodes (default: 3)."
 )

@@ -1,7 +1,7 @@
 """Runs an interactive `vard-http dev` session.
 
 A session starts the nodes, prints their logs and state changes, and executes the commands that it
-reads from stdin. Scripts wait for the printed lines (docs/tools.md), so their wording must stay
+reads from stdin. Scripts wait for the printed lines, which the manual has, so the wording must stay
 stable.
 """
 

@@ -28,4 +28,4 @@ _SECTIONS: Final = {
 
 def runbook(check: str) -> str:
     """Returns a path in the source tree, because the manual has no fixed URL."""
-    return f"docs/troubleshooting.md#{_SECTIONS[check]}"
+    return f"docs/guides/troubleshooting.md#{_SECTIONS[check]}"

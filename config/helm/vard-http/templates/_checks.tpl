@@ -73,7 +73,7 @@
 
 {{/* Rejects the changes that no rolling update can make. `helm template` sees no StatefulSets. */}}
 {{- define "vard.checkUpgrade" -}}
-{{- $steps := "1. Keep this release as it is. 2. Install a second one with standbyOf. 3. Run `vardctl standby takeover`. See docs/helm.md" }}
+{{- $steps := "1. Keep this release as it is. 2. Install a second one with standbyOf. 3. Run `vardctl standby takeover`. See docs/guides/helm.md" }}
 {{- $url := include "vard.peerUrl" (list . "POD") }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $annotations := .metadata.annotations | default dict }}
@@ -113,7 +113,7 @@
 {{- $claims = append $claims (printf "data-%s-%d" $set.metadata.name .) }}
 {{- end }}
 {{- $patch := dict "spec" (dict "resources" (dict "requests" (dict "storage" $new))) | toJson }}
-{{- fail (printf "Helm cannot enlarge the volumes. 1. If their class allows it, run `%s patch pvc %s -p '%s'`. 2. %s. See docs/helm.md#larger-volumes" $kubectl (join " " $claims) $patch $orphan) }}
+{{- fail (printf "Helm cannot enlarge the volumes. 1. If their class allows it, run `%s patch pvc %s -p '%s'`. 2. %s. See docs/guides/helm.md#larger-volumes" $kubectl (join " " $claims) $patch $orphan) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -13,7 +13,7 @@
 # so the Job reads the previous state from the ConfigMap.
 #
 # With `kubectl apply`, let this Job complete, and apply the rest within ten minutes:
-# docs/helm.md#without-helms-hooks.
+# docs/guides/helm.md#without-helms-hooks.
 apiVersion: batch/v1
 kind: Job
 metadata:

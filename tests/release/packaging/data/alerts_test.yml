@@ -16,7 +16,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: vard-http, severity: warning}
             exp_annotations:
-              runbook: docs/troubleshooting.md#a-member-is-down
+              runbook: docs/guides/troubleshooting.md#a-member-is-down
               summary: 1 of the cluster's members cannot be scraped.
       - {alertname: VardInsufficientMembers, eval_time: 8m, exp_alerts: []}
 
@@ -33,14 +33,14 @@ tests:
         exp_alerts:
           - exp_labels: {job: vard-http, severity: critical}
             exp_annotations:
-              runbook: docs/troubleshooting.md#no-leader-or-no-quorum
+              runbook: docs/guides/troubleshooting.md#no-leader-or-no-quorum
               summary: "Too few members are up (1): no quorum, so no write succeeds."
       - alertname: VardNoLeader
         eval_time: 5m
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n1, severity: critical}
             exp_annotations:
-              runbook: docs/troubleshooting.md#no-leader-or-no-quorum
+              runbook: docs/guides/troubleshooting.md#no-leader-or-no-quorum
               summary: n1 has no leader.
 
   - name: a leader a minute
@@ -55,7 +55,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: vard-http, severity: warning}
             exp_annotations:
-              runbook: docs/troubleshooting.md#frequent-elections
+              runbook: docs/guides/troubleshooting.md#frequent-elections
               summary: "15 leader changes within 15 minutes."
 
   - name: a disk whose syncs take between one and two seconds
@@ -74,7 +74,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n1, severity: critical}
             exp_annotations:
-              runbook: docs/troubleshooting.md#a-slow-disk
+              runbook: docs/guides/troubleshooting.md#a-slow-disk
               summary: "The p99 fsync latency on n1 is 2.038s."
 
   - name: one quota is nearly reached, the other one has no limit
@@ -89,7 +89,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n1, api: v3, severity: warning}
             exp_annotations:
-              runbook: docs/troubleshooting.md#out-of-space
+              runbook: docs/guides/troubleshooting.md#out-of-space
               summary: "n1 holds 950B in v3, over 90% of its quota."
 
   - name: a member is left behind
@@ -105,7 +105,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n2, severity: warning}
             exp_annotations:
-              runbook: docs/troubleshooting.md#a-member-lags
+              runbook: docs/guides/troubleshooting.md#a-member-lags
               summary: n2 is 30000 entries behind the commit index.
 
   - name: one v3 request in five fails, which a busy v2 does not hide
@@ -121,7 +121,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n1, api: v3, severity: critical}
             exp_annotations:
-              runbook: docs/troubleshooting.md#requests-are-slow-or-fail
+              runbook: docs/guides/troubleshooting.md#requests-are-slow-or-fail
               summary: 20% of the v3 requests to n1 fail.
 
   - name: the backups of one member stop, and another member never had one
@@ -139,7 +139,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: vard-http, instance: n2, severity: warning}
             exp_annotations:
-              runbook: docs/troubleshooting.md#backups-fail
+              runbook: docs/guides/troubleshooting.md#backups-fail
               summary: The scheduled backups of n2 fail.
     promql_expr_test:
       - expr: count(ALERTS{alertname="VardBackupOverdue", alertstate="firing"})

@@ -16,7 +16,7 @@ def settings(*flags):
 
 
 def test_the_manual_lists_exactly_these_flags():
-    manual = (ROOT / "docs/troubleshooting.md").read_text()
+    manual = (ROOT / "docs/guides/troubleshooting.md").read_text()
     section = manual.partition("## Settings differ")[2].partition("\n## ")[0]
     table = "".join(line for line in section.splitlines() if line.startswith("|"))
     assert set(re.findall("`--([a-z0-9-]+)`", table)) == set(settings(*CONTINUOUS))
