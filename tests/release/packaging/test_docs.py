@@ -125,19 +125,3 @@ def _is_defined(path: str, dotted_name: str) -> bool:
         if node is None:
             return False
     return True
-
-
-@pytest.mark.smoke
-def test_the_pages_that_the_product_names_exist() -> None:
-    files = [
-        file
-        for folder in ("vard_http", "config", "loadtest", "scripts")
-        for file in (ROOT / folder).rglob("*.*")
-        if file.suffix in (".py", ".toml", ".txt", ".js", ".yaml", ".yml", ".service")
-    ]
-    named = {page for file in files for page in re.findall(r"docs/[\w/-]+\.md", file.read_text())}
-    assert "docs/guides/troubleshooting.md" in named
-    # `make docs` generates the reference.
-    assert {page for page in named if not (ROOT / page).exists()} <= {
-        "docs/reference/python-classes.md"
-    }

@@ -1,5 +1,6 @@
-"""Checks the manual's links, and those that lead to it from checks and alerts."""
+"""Checks the manual's links, and those that lead to it from the product."""
 
+import ast
 import re
 import tomllib
 
@@ -8,10 +9,14 @@ import yaml
 
 from tests.harness.paths import DOCS, ROOT
 from vard_http._monitoring.diagnosis.runbooks import runbook
+from vard_http._util import manual
 
 pytestmark = pytest.mark.smoke
 
 PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
+FOLDERS = {"start", "guides", "reference", "benchmarks", "internals"}
+CITATION = re.compile(r"\bdocs/[\w/-]+\.md(?:#[\w-]+)?|(?<=vardctl docs )[a-z][\w/.#-]*\w")
+"""Matches a page's path, and the shorter names that `vardctl docs` takes."""
 
 
 def sections(path):
@@ -35,6 +40,52 @@ def test_links_lead_to_files_and_headings(page):
     for path, anchor in links(page):
         assert path.exists()
         assert not anchor or anchor in sections(path), path
+
+
+def citations(file):
+    """Returns what a file cites. In Python, a citation may be split over adjacent literals."""
+    text = file.read_text(errors="replace")
+    if file.suffix == ".py" and "docs" in text:
+        nodes = ast.walk(ast.parse(text))
+        strings = [str(node.value) for node in nodes if isinstance(node, ast.Constant)]
+        text = "\n".join([*strings, *re.findall(r"(?m)(?:^| )# .*", text)])
+    return set(CITATION.findall(text))
+
+
+def is_in_manual(citation):
+    try:
+        manual.read(citation)
+    except manual.NotInManual:
+        return False
+    return True
+
+
+def test_every_page_and_section_that_the_product_cites_exists():
+    """Covers messages, help texts, comments, alerts, the web UI, the chart and the manifests."""
+    files = [ROOT / "Dockerfile", ROOT / "Makefile"]
+    for folder in ("vard_http", "config", "loadtest", "scripts"):
+        files += (file for file in (ROOT / folder).rglob("*.*") if file.suffix != ".pyc")
+    cited = {(file, each) for file in files if file.is_file() for each in citations(file)}
+    assert {file.suffix for file, _ in cited} >= {".py", ".txt", ".yml", ".tpl", ".service"}
+    missing = {
+        f"{file.relative_to(ROOT)}: {citation}"
+        for file, citation in cited
+        if not is_in_manual(citation)
+        and citation != "docs/reference/python-classes.md"  # `make docs` generates it.
+    }
+    assert missing == set()
+
+
+def test_a_citation_is_found_although_it_is_split(tmp_path):
+    source = tmp_path / "message.py"
+    source.write_text('TEXT = ("see docs/guides/backups.md#re" "store")  # docs/index.md\n')
+    assert citations(source) == {"docs/guides/backups.md#restore", "docs/index.md"}
+
+
+def test_every_page_but_the_index_is_in_the_folder_of_a_section():
+    assert {page for page in manual.pages() if page.rpartition("/")[0] not in FOLDERS} == {
+        "index.md"
+    }
 
 
 def test_every_check_links_to_a_section():

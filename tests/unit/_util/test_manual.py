@@ -1,33 +1,16 @@
-"""Every reference to the manual in the product can be followed, and nothing else can be read."""
+"""`vardctl docs` and the web UI print the pages and sections of the manual, and no other file."""
 
-import re
 from pathlib import Path
 
 import pytest
 
 import vard_http
 from tests.harness.clients.vardctl import run_with_environment
-from vard_http._monitoring.diagnosis import runbooks
 from vard_http._util import manual
 from vard_http.embed import Server
 from vard_http.httpapi import create_app
 
 PACKAGE = Path(vard_http.__file__).parent
-
-
-def test_each_reference_in_the_product_leads_to_its_text():
-    sources = [*PACKAGE.rglob("*.py"), PACKAGE.parent / "config" / "prometheus" / "alerts.yml"]
-    references = {
-        *(runbooks.runbook(check) for check in runbooks._SECTIONS),
-        *(
-            reference
-            for source in sources
-            for reference in re.findall(r"docs/[a-z/-]+\.md(?:#[\w-]+)?", source.read_text())
-        ),
-    }
-    assert len(references) > 30
-    for reference in references:
-        assert manual.read(reference).startswith("#"), reference
 
 
 def test_a_page_is_found_without_its_folder():
