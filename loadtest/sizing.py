@@ -147,7 +147,7 @@ def _run(options: argparse.Namespace) -> None:
             steps.append(step)
             print(f"[{time.monotonic() - began:.0f} s]", " | ".join(_line(step)), file=sys.stderr)
             text = f"{table(steps)}\n\n{legend}\n"
-            (options.out / "reference/sizing.md").write_text(text, "utf-8")
+            (options.out / "sizing.md").write_text(text, "utf-8")
             if options.page:
                 page.insert(options.page, text)
     print(table(steps))
