@@ -68,6 +68,8 @@ nav:
       - Python client: guides/python-client.md
       - Embedding and pytest: guides/embedding.md
   - Reference:
+      - The v2 keys API: reference/v2-keys.md
+      - The APIs: reference/api.md
       - Configuration: reference/configuration.md
       - Command-line tools: reference/tools.md
       - What it survives: reference/survival.md
@@ -77,7 +79,6 @@ nav:
       - Slow disks: reference/slow-disks.md
       - Compatibility with etcd: reference/compatibility.md
       - What is stable: reference/stability.md
-      - The APIs: reference/api.md
       - The aiohttp application: reference/http-servers.md
       - Metrics: reference/metrics.md
       - Python classes: reference/python-classes.md

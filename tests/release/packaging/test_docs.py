@@ -16,7 +16,12 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.release.packaging.examples import find_examples, normalize, output_matches, run_example
 from vard_http._server.routes import PROCESS_ROUTES, REPLICA_ROUTES, V2_AUTH_ROUTES, V2_ROUTES
 
-PAGES = ("README.md", "docs/reference/api.md", "docs/start/quickstart.md")
+PAGES = (
+    "README.md",
+    "docs/reference/api.md",
+    "docs/reference/v2-keys.md",
+    "docs/start/quickstart.md",
+)
 INTERNALS = tuple(
     f"docs/internals/{name}.md"
     for name in (
