@@ -112,9 +112,11 @@ def test_no_command_waits_for_the_deletion_of_a_pod():
     assert not [command for command in commands if "--wait=false" not in command]
 
 
-def test_the_changelog_lists_data_loss_and_security_first():
-    text = (ROOT / "CHANGELOG.md").read_text()
-    for release in text.split("\n## ")[1:]:
-        before, _, section = release.partition("\n### Data loss and security\n")
-        assert not section or "\n### " not in before
-        assert release.count("**Security:**") == section.split("\n### ")[0].count("**Security:**")
+def test_the_changelog_lists_the_upgrade_steps_first_and_then_data_loss_and_security():
+    newest = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1]
+    parts = dict(part.split("\n", 1) for part in newest.split("\n### ")[1:])
+    first = [title for title in ("Upgrade steps", "Data loss and security") if title in parts]
+    assert list(parts)[: len(first)] == first
+    assert parts.get("Upgrade steps", "").count("\n| --- ") <= 1
+    for mark in ("**Security:**", "**Data loss:**"):
+        assert newest.count(mark) == parts.get("Data loss and security", "").count(mark)

@@ -40,9 +40,9 @@ def test_the_certificates_of_grpc_clients_name_their_users(cluster):
     assert "permission denied" in denied
 
 
-def test_the_backup_before_an_upgrade_has_the_flags_for_tls_and_auth(cluster):
+def test_the_backup_before_an_upgrade_works_with_tls_and_auth(cluster):
     backup, _install = command_blocks("guides/upgrade.md", "Upgrade")
-    cluster.type(backup.replace("--user root", "--user root:secret"))
+    cluster.type(backup)
     assert (cluster.directory / "before-upgrade.backup").stat().st_size > 0
 
 
