@@ -103,6 +103,10 @@ nav:
       - Verification: internals/verification.md
       - The cost of a request: internals/request-cost.md
       - Dependencies: internals/dependencies.md
+      - Details of security: internals/security.md
+      - Details of the commands: internals/commands.md
+      - Protocol limits: internals/protocol-limits.md
+      - Minor differences from etcd: internals/minor-differences.md
       - The v3 contract: internals/etcd-v3-contract.md
       - The 3.5–3.7 contract: internals/etcd-today-contract.md
       - The v2 contract: internals/etcd-v2-contract.md
