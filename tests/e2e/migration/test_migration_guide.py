@@ -186,7 +186,9 @@ def test_a_dump_carries_hidden_keys_back_to_etcd_without_listing_them(tmp_path: 
 
 
 def test_a_cluster_is_restored_from_a_snapshot_of_a_running_etcd(tmp_path: Path) -> None:
-    _, _, save, restore = guide_commands("The offline import")
+    save = "ETCDCTL_API=3 etcdctl --endpoints http://etcd:2379 snapshot save etcd.db"
+    convert, start = guide_commands("The offline import")
+    restore = re.sub("import .* --into", "restore etcd.db --data-dir", convert)
     with start_server("etcd") as etcd:
         fill(etcd)
         url = etcd.endpoint.client_url
@@ -196,7 +198,6 @@ def test_a_cluster_is_restored_from_a_snapshot_of_a_running_etcd(tmp_path: Path)
         new = [GuideServer("vard", member, members=3) for member in members]
         for server in new:
             stack.enter_context(server)
-        start = guide_commands("The offline import")[1]
         for number, server in enumerate(new, 1):
             command = for_member(number, restore, members, tmp_path)
             run_command(command, {"etcd.db": str(tmp_path / "etcd.db")})

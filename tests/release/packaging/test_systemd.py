@@ -73,7 +73,7 @@ def test_the_unit_may_write_to_the_documented_backup_directory() -> None:
     unit = ConfigParser(strict=False, interpolation=None)
     unit.read(UNIT)
     directory = unit["Service"]["ReadWritePaths"].removeprefix("-")
-    assert f"--backup-dir {directory} " in (DOCS / "guides/backups.md").read_text()
+    assert f"backup-dir: {directory}\n" in (DOCS / "guides/backups.md").read_text()
     assert f"d {directory} 0700 vard-http" in UNIT.with_suffix(".tmpfiles").read_text()
 
 

@@ -19,7 +19,7 @@ def test_the_manual_lists_exactly_these_flags():
     manual = (ROOT / "docs/guides/troubleshooting.md").read_text()
     section = manual.partition("## Settings differ")[2].partition("\n## ")[0]
     table = "".join(line for line in section.splitlines() if line.startswith("|"))
-    assert set(re.findall("`--([a-z0-9-]+)`", table)) == set(settings(*CONTINUOUS))
+    assert set(re.findall("`([a-z0-9-]+)`", table)) == set(settings(*CONTINUOUS))
 
 
 @pytest.mark.parametrize(
