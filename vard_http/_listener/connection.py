@@ -50,6 +50,7 @@ from vard_http._listener.handler import (
     LARGE_WRITE_BYTES,
     TOO_MANY_REQUESTS,
     RequestHandler,
+    Routed,
 )
 from vard_http._listener.http1 import MAX_DISCARDED_BYTES, BadRequest, Hangup, Head, find_head_end
 from vard_http._listener.http1_writer import Http1Writer, State
@@ -116,7 +117,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
     def __init__(self, handler: RequestHandler, limiter: ConnectionLimiter) -> None:
         Http1Writer.__init__(self, handler, limiter)
         self._secure = False
-        self._head_cache: dict[bytes, tuple[Head, Any]] = handler.head_cache[False]
+        self._head_cache: dict[bytes, Routed] = handler.head_cache[False]
         self._scanned = 0
         """Counts the buffered bytes that were already searched for the end of the head."""
         self._is_first_request = True
@@ -248,9 +249,10 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
     def data_received(self, data: bytes) -> None:
         state = self._state
         if state is _HEAD and not (self._buffer or self.write_paused):
-            # Fast path: `data` is exactly one request, and its head has been parsed before.
+            # Fast path: `data` is exactly one request, and such a head has been parsed before.
             lines, blank_line, body = data.partition(b"\r\n\r\n")
-            cached = self._head_cache.get(lines + blank_line)
+            raw = lines + blank_line
+            cached = self._head_cache.get(raw) or self._handler.route_like_cached(raw, self._secure)
             if cached is not None and cached[0].fields.length == len(body):
                 self._head, self._route = cached
                 try:

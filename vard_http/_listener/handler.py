@@ -43,6 +43,9 @@ TIMED_OUT: Final = Response(
     503, ((b"Content-Type", b"text/plain; charset=utf-8"),), b"request timed out\n"
 )
 
+Routed = tuple[Head, Any]
+"""A parsed head and its route."""
+
 Http2Factory = Callable[[ConnectionLimiter, "RequestHandler"], UpgradedProtocol]
 """Creates the protocol that takes over an HTTP/2 connection, which the limiter already counts."""
 
@@ -116,12 +119,12 @@ class RequestHandler(ABC):
         self.clock = clock or DateClock()
         self.client_cert_auth = client_cert_auth
         self.http2_factory = http2_factory
-        self.head_cache: dict[bool, dict[bytes, tuple[Head, Any]]] = {False: {}, True: {}}
+        self.head_cache: dict[bool, dict[bytes, Routed]] = {False: {}, True: {}}
         """Caches the results of `parse_and_route`, because clients repeat the same heads. The
         outer key says whether the connection uses TLS."""
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def parse_and_route(self, raw: bytes, secure: bool) -> tuple[Head, Any]:
+    def parse_and_route(self, raw: bytes, secure: bool) -> Routed:
         """Returns the parsed head and its route, and caches both. Raises BadRequest."""
         head = parse_head(raw)
         if head.fields.expectation not in (b"", b"100-continue"):
@@ -131,11 +134,22 @@ class RequestHandler(ABC):
         # Which pages and hosts are refused changes with the members.
         is_lasting = not (head.fields.origin or type(route) is Response)
         if is_lasting and head.is_simple and len(raw) <= MAX_CACHED_HEAD_BYTES:
-            cache = self.head_cache[secure]
-            if len(cache) >= HEAD_CACHE_ENTRIES:
-                cache.clear()
-            cache[raw] = routed
+            self.remember(raw, secure, routed)
         return routed
+
+    def remember(self, raw: bytes, secure: bool, routed: Routed) -> None:
+        """Adds a head to the cache, which starts again when it is full."""
+        cache = self.head_cache[secure]
+        if len(cache) >= HEAD_CACHE_ENTRIES:
+            cache.clear()
+        cache[raw] = routed
+
+    def route_like_cached(self, raw: bytes, secure: bool, /) -> Routed | None:
+        """Returns the result of `parse_and_route` if it follows from a cached head, or else None.
+
+        `raw` need not be a head. If there is a result, it is a valid one.
+        """
+        return None
 
     @abstractmethod
     def find_route(self, head: Head, *, secure: bool) -> Any:

@@ -120,7 +120,7 @@ def make_routes(service: Service) -> web.Application:
 def _patterns_of(route: Route) -> list[str]:
     # The flag `s` lets the dot match a line feed, which a key may contain.
     below = [f"{route.base}/{{tail:(?s:.*)}}"] if route.is_subtree else []
-    return [*below, route.base]
+    return [route.base, *below]
 
 
 def _handler_of(route: Route) -> Handler:

@@ -17,21 +17,16 @@ from yarl import URL
 
 from vard_http._api.http.handler import Body, ClientHandler
 from vard_http._api.http.routing import Match
-from vard_http._api.v2.keys import KeysRequest
-from vard_http._gocompat.urls import escape_path
+from vard_http._api.v2.keys import PREFIX, KeysRequest
 from vard_http._listener import Head, ResponseWriter
 
 Application = Callable[[web.Request], Coroutine[Any, Any, web.StreamResponse]]
 """Routes a request, and calls its handler."""
 
-MAX_ROUTED_BYTES: Final = 128
-"""The router sees this much of a path, which is more than any route has.
-
-Its time is quadratic in the number of segments, and a path can have half a million.
-"""
-
 ON_LISTENER: Final = web.StreamResponse()
 """A handler returns this after it has begun its work, which responds through the listener."""
+
+_KEYS_BASE: Final = PREFIX.decode()
 
 _CACHED_REQUESTS: Final = 1024
 
@@ -44,7 +39,8 @@ _NO_SERVER: Final[Any] = SimpleNamespace(ssl_context=None, peername=None, sockna
 class ListenerRequest(web.Request):
     """Represents a request that the listener has read, checked and admitted.
 
-    aiohttp gets the method and the path. The rest stays as Go's rules have parsed it.
+    aiohttp gets the method, and the part of the path that chooses the handler. The rest, such as a
+    key, stays as Go's rules have parsed it. The router's time is quadratic in a path's segments.
     """
 
     ATTRS = web.Request.ATTRS | {"listener", "exchange"}
@@ -66,7 +62,8 @@ class ApplicationHandler(ClientHandler):
     def serve(
         self, head: Head, match: KeysRequest | Match, body: Body, writer: ResponseWriter
     ) -> None:
-        request = self._request_for(head.method, match.path[:MAX_ROUTED_BYTES])
+        base = match.route.base if isinstance(match, Match) else _KEYS_BASE
+        request = self._request_for(head.method, base)
         request.exchange = (head, match, body, writer)
         try:
             # This runs the coroutine without a task, which would cost an iteration of the loop.
@@ -75,11 +72,10 @@ class ApplicationHandler(ClientHandler):
         finally:
             request.exchange = ()
 
-    def _make_request(self, method: bytes, path: bytes) -> ListenerRequest:
-        """Returns a request as aiohttp's parser would. `path` is decoded."""
-        target = escape_path(path).decode()
-        url = URL.build(path=target, encoded=True)
-        line = (method.decode(), target, HttpVersion11)
+    def _make_request(self, method: bytes, path: str) -> ListenerRequest:
+        """Returns a request as aiohttp's parser would."""
+        url = URL.build(path=path, encoded=True)
+        line = (method.decode(), path, HttpVersion11)
         message = RawRequestMessage(*line, _NO_HEADERS, (), False, None, False, False, url)
         none = _NO_SERVER
         request = ListenerRequest(message, EMPTY_PAYLOAD, none, none, none, none)

@@ -5,10 +5,11 @@ It applies the rules of routing.py, and tells the listener what a request costs.
 `shortcut` accepts.
 """
 
+import re
 from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from vard_http._api.common.request import Credentials, Request, Response, message_response
 from vard_http._api.common.route_table import Route
@@ -34,13 +35,21 @@ from vard_http._listener.body import ReadPart
 from vard_http._listener.departure import is_write
 from vard_http._listener.fairness import costs
 from vard_http._listener.fairness.lanes import QUORUM_READ, WRITE, Lane, http_lane
-from vard_http._listener.handler import TOO_MANY_REQUESTS, Http2Factory
+from vard_http._listener.handler import (
+    MAX_CACHED_HEAD_BYTES,
+    TOO_MANY_REQUESTS,
+    Http2Factory,
+    Routed,
+)
 from vard_http._listener.listeners import BoundSocket, serve
 from vard_http._listener.tls import TlsContexts
 from vard_http._listener.websocket import accept_headers, wants_websocket
 
 Body = bytes | BrokenBody | ReadPart
 """A duplex request has a function that reads its body."""
+
+_PLAIN_KEY: Final = re.compile(rb"([A-Z]+ /v2/keys)((?:/(?!\.)[^\0- \x7f%/?]+)+)(?=[ ?])")
+"""Matches the start of a request for a key that needs neither decoding nor cleaning."""
 
 
 def _no_watch(watch: Watch) -> None:
@@ -68,6 +77,28 @@ class ClientHandler(RequestHandler):
         self._service = service
         self._plain = plain
         self._resolve = routing.resolve_monitoring if monitoring else routing.resolve_client
+
+    def parse_and_route(self, raw: bytes, secure: bool) -> Routed:
+        """Also caches the same request for the root, from which that for any key follows."""
+        if routed := self.route_like_cached(raw, secure):
+            return routed
+        head, route = super().parse_and_route(raw, secure)
+        is_cached = type(route) is KeysRequest and raw in self.head_cache[secure]
+        if is_cached and (plain := _PLAIN_KEY.match(raw)):
+            self.remember(plain[1] + raw[plain.end() :], secure, (head, route.for_key(b"")))
+        return head, route
+
+    def route_like_cached(self, raw: bytes, secure: bool) -> Routed | None:
+        """Takes the cached request for the root. A client's heads often differ only in the key."""
+        plain = _PLAIN_KEY.match(raw) if len(raw) <= MAX_CACHED_HEAD_BYTES else None
+        if plain is None:
+            return None
+        root = self.head_cache[secure].get(plain[1] + raw[plain.end() :])
+        if root is None or type(root[1]) is not KeysRequest:
+            return None
+        routed = root[0], root[1].for_key(plain[2])
+        self.remember(raw, secure, routed)
+        return routed
 
     def find_route(self, head: Head, *, secure: bool) -> Response | KeysRequest | Match:
         reach = Reach.TLS if secure else self._plain

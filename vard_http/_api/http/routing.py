@@ -4,7 +4,6 @@ Each rule is a function that returns a response, or None to let the request pass
 applies them, for the built-in listener and for the aiohttp application alike.
 """
 
-import re
 from collections.abc import Mapping
 from html import escape
 from typing import Final
@@ -24,7 +23,6 @@ from vard_http._api.common.request import (
 from vard_http._api.common.route_table import Route
 from vard_http._api.http.service import Service, serve_keys
 from vard_http._api.http.sites import Reach
-from vard_http._api.v2.keys import METHODS as KEYS_METHODS
 from vard_http._api.v2.keys import wants_form
 from vard_http._gocompat.urls import (
     clean_path,
@@ -45,9 +43,6 @@ class Match(msgspec.Struct, frozen=True):
     path: bytes
     query: bytes
 
-
-_PLAIN_KEY = re.compile(rb"/v2/keys(?:/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)+")
-"""Matches key targets that have no query and need neither decoding nor cleaning."""
 
 GENERAL_OPTIONS: Final = Response(200, ((b"Content-Length", b"0"),), cors=False)
 BAD_ASTERISK: Final = Response(400, ((b"Connection", b"close"),), close=True)
@@ -85,10 +80,6 @@ def resolve(
     service: Service, method: bytes, target: bytes, prefix: bytes = b""
 ) -> Match | Response:
     """Returns the route of a request, or its response if no handler is needed. Raises UrlError."""
-    keys_route = None if prefix else service.keys_route
-    if keys_route and method in KEYS_METHODS and _PLAIN_KEY.fullmatch(target):
-        # Fast path for the most common requests.
-        return Match(keys_route, target, b"")
     if response := check_target(method, target):
         return response
     path, query = split_target(target)

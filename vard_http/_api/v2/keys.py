@@ -88,6 +88,14 @@ class KeysRequest(msgspec.Struct, frozen=True):
     is_plain_put: bool
     """True for a form PUT without a query, whose key is too short to be too deep."""
 
+    def for_key(self, name: bytes) -> "KeysRequest":
+        """Returns the same request for another key, whose clean path below /v2/keys is short."""
+        key = KEYS_PREFIX + name
+        read = self.read and msgspec.structs.replace(self.read, path=key)
+        return KeysRequest(
+            self.method, PREFIX + name, key, self.query, self.content_type, read, self.is_plain_put
+        )
+
 
 def parse_keys_head(method: bytes, path: bytes, query: bytes, content_type: bytes) -> KeysRequest:
     """Parses all that does not need the body. `path` is decoded, cleaned and below /v2/keys."""

@@ -10,7 +10,7 @@ from aiohttp import web
 from aiohttp.http import StreamWriter
 
 from tests.unit._api.http.serving import AIOHTTP, BUILTIN, serving
-from vard_http._api.aiohttp_app import app, listener
+from vard_http._api.aiohttp_app import app
 from vard_http._api.http.routing import Match
 from vard_http._listener.http1 import parse_head
 from vard_http.embed import Server
@@ -38,7 +38,6 @@ async def test_aiohttp_finds_the_route_that_the_listener_has_found():
         handler.serve_keys = lambda *_: served.append(service.keys_route)
         handler.serve_route = lambda route, *_: served.append(route)
         bases = {route.base.encode() for route in service.routes}
-        assert max(map(len, bases)) < listener.MAX_ROUTED_BYTES
         routed = set()
         for method, base, tail in itertools.product(METHODS, bases, TAILS):
             if route := service.routes.find(method, base + tail):
@@ -65,7 +64,7 @@ async def test_only_builtin_bypasses_the_application(kind, aiohttp_client, monke
         await api.post_v3("kv/range", {"key": "YQ=="})
         async with api.session.ws_connect(api.url("/v3/watch")):
             pass
-    assert paths == (["/v2/keys/k", "/v3/kv/range", "/v3/watch"] if kind == AIOHTTP else [])
+    assert paths == (["/v2/keys", "/v3/kv/range", "/v3/watch"] if kind == AIOHTTP else [])
 
 
 def test_no_private_attribute_of_aiohttp_is_used():
