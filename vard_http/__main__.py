@@ -19,6 +19,9 @@ from contextlib import contextmanager
 _CLEANUP_SECONDS = 5
 """A command that has got SIGTERM or SIGHUP is ended after this long, even if its cleanup hangs."""
 
+_OBJECTS_PER_COLLECTION = 50_000
+"""With Python's 700, a command that holds many keys would search them for cycles again and again."""
+
 
 class _Terminated(SystemExit):
     """Unwinds the stack after a signal. asyncio would swallow any other base class."""
@@ -69,6 +72,7 @@ def _run(module: str, *, without: str = "", is_server: bool = False) -> int:
     with _hidden(without):
         command = importlib.import_module(module)
     gc.freeze()
+    gc.set_threshold(_OBJECTS_PER_COLLECTION)
     gc.enable()
     # A server installs its own handlers as soon as it has anything to shut down.
     if interruptible and not (is_init and is_server):

@@ -189,9 +189,9 @@ def _load_command(name: str) -> click.Command:
 
 def _add_examples(command: click.Command, name: str) -> None:
     """Appends the matching lines of examples.txt to the help of a command and its subcommands."""
-    lines = Path(__file__).with_name("examples.txt").read_text().splitlines()
-    pattern = rf"vardctl (-\S+ \S+ )*{name}\b"  # global options may precede the command's name
-    examples = [f"  {line}" for line in lines if re.match(pattern, line)]
+    text = Path(__file__).with_name("examples.txt").read_text()
+    pattern = rf"(?m)^vardctl (?:-\S+ \S+ )*{name}\b.*"  # global options may precede the name
+    examples = [f"  {line}" for line in re.findall(pattern, text)]
     # click does not rewrap a paragraph that starts with \b.
     command.epilog = "\n".join(["\b", "Examples:", *examples])
     if isinstance(command, click.Group):

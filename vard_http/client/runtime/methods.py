@@ -30,6 +30,14 @@ class DualMethod(Generic[P, T, A]):
 
         `result` replaces the return type that `help()` shows.
         """
+        self._unnamed = method
+        self._wrapped = wrapped
+        self._result = result
+
+    @functools.cached_property
+    def _method(self) -> Callable[..., Any]:
+        """Waits for the first use, because describing all methods would slow down the import."""
+        method, wrapped, result = self._unnamed, self._wrapped, self._result
         functools.update_wrapper(method, wrapped, updated=())
         method.__doc__ = inspect.getdoc(wrapped)
         signature = inspect.signature(wrapped)
@@ -43,7 +51,7 @@ class DualMethod(Generic[P, T, A]):
         method.__signature__ = inspect.Signature(  # type: ignore[attr-defined]  # for help()
             parameters, return_annotation=result
         )
-        self._method = method
+        return method
 
     @overload
     def __get__(self, instance: None, owner: object) -> Callable[..., Any]: ...

@@ -8,7 +8,7 @@ from vard_http.client.errors import ClientError
 from vard_http.client.requests import Call, Data, raw
 from vard_http.client.transport.exchange import Operation
 from vard_http.client.v3 import keys
-from vard_http.client.v3.limits import PageSizer
+from vard_http.client.v3.limits import FIRST_PAGE_KEYS, PageSizer
 from vard_http.client.v3.messages import COMPACTED, Api, KeyValue, Refused
 
 _SMALLEST_KEY = b"\0"
@@ -22,8 +22,8 @@ class Pager:
             with pager.shrinking():
                 kvs += pager.accept(client.call(pager.next_call()))
 
-    Pages have `limit` keys until one is rejected as too large. From then on, or without `limit`,
-    their size follows that of the keys. `revision` 0 stands for that of the first page.
+    The first page has `limit` keys. The size of the others follows that of the keys, up to
+    `max_limit`. `revision` 0 stands for that of the first page.
     """
 
     def __init__(
@@ -32,7 +32,8 @@ class Pager:
         end: bytes,
         revision: int = 0,
         *,
-        limit: int | None = None,
+        limit: int = FIRST_PAGE_KEYS,
+        max_limit: int = keys.PAGE_KEYS,
         keys_only: bool = False,
     ) -> None:
         self.start: bytes | None = first
@@ -40,9 +41,7 @@ class Pager:
         self.revision = revision
         self._end = end
         self._keys_only = keys_only
-        self._is_fixed = limit is not None
-        self._sizer = PageSizer()
-        self._sizer.limit = limit or self._sizer.limit
+        self._sizer = PageSizer(limit, max_limit)
 
     def next_call(self, *, serializable: bool = False) -> Call[keys.Page]:
         assert self.start is not None
@@ -59,8 +58,7 @@ class Pager:
         """Moves on past a page, and returns its keys."""
         self.start = page.next
         self.revision = self.revision or page.revision
-        if not self._is_fixed:
-            self._sizer.record(page.keys)
+        self._sizer.record(page.keys)
         return page.keys
 
     @contextmanager
@@ -71,7 +69,6 @@ class Pager:
         except ClientError as error:
             if not self._sizer.shrink_after(error):
                 raise
-            self._is_fixed = False
 
 
 def read_range(

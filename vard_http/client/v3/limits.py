@@ -4,13 +4,12 @@ from collections.abc import Sequence
 
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.errors import ClientError
-from vard_http.client.v3.keys import PAGE_KEYS
 from vard_http.client.v3.messages import KeyValue
 
 PAGE_BYTES = 2 << 20
 """A page of a range should have about this size, which is half of gRPC's default limit."""
 
-_FIRST_PAGE_KEYS = 2
+FIRST_PAGE_KEYS = 2
 """Two values of etcd's default maximum size still fit into gRPC's default limit."""
 
 _MAX_PAGE_GROWTH = 4
@@ -29,13 +28,14 @@ def has_too_many_operations(error: ClientError) -> bool:
 class PageSizer:
     """Chooses how many keys to request next, as a Range cannot be limited in bytes."""
 
-    def __init__(self) -> None:
-        self.limit = _FIRST_PAGE_KEYS
+    def __init__(self, first: int, most: int) -> None:
+        self.limit = first
+        self._most = most
 
     def record(self, kvs: Sequence[KeyValue]) -> None:
         """Sets `limit` on the assumption that the next keys are as large as those of this page."""
         largest = max((len(kv.key) + len(kv.value) for kv in kvs), default=1)
-        self.limit = max(1, min(PAGE_BYTES // largest, _MAX_PAGE_GROWTH * self.limit, PAGE_KEYS))
+        self.limit = max(1, min(PAGE_BYTES // largest, _MAX_PAGE_GROWTH * self.limit, self._most))
 
     def shrink_after(self, error: ClientError) -> bool:
         """Returns whether a smaller page may avoid `error`, and in that case lowers `limit`."""

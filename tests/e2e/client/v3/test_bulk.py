@@ -40,7 +40,7 @@ def test_each_write_is_applied_once_and_in_order_or_is_reported(sizes, operation
     assert len(rejections) < 7, "a limit is remembered"
 
 
-@given(_sizes, st.sampled_from([None, 200, 2000]), st.integers(2_000_000, 8_000_000))
+@given(_sizes, st.sampled_from([2, 200, 2000]), st.integers(2_000_000, 8_000_000))
 def test_each_key_is_read_once_and_at_one_revision_whatever_a_response_may_hold(sizes, limit, room):
     names = [to_base64(b"%03d" % number) for number in range(len(sizes))]
     revisions = []

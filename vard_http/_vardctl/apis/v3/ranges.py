@@ -13,8 +13,8 @@ from vard_http.client.v3._paging import Pager
 from vard_http.client.v3.keys import PAGE_KEYS, prefix_range_end
 from vard_http.client.v3.messages import PERMISSION_DENIED, to_base64
 
-_NAMES_PER_PAGE: Final = 2000
-"""A page without values can have more keys. Servers count the whole range for every page."""
+_MAX_PAGE_KEYS: Final = 2000
+"""Pages of small keys grow to this size, because servers count the whole range for every page."""
 
 _SMALLEST_KEY: Final = b"\0"
 """v3 has no empty key, so the range of all keys starts here."""
@@ -114,8 +114,10 @@ class Snapshot:
                 pager.start = prefix_range_end(directory)
 
     def _pager(self, key_range: KeyRange, *, values: bool) -> Pager:
-        limit = PAGE_KEYS if values else _NAMES_PER_PAGE
-        return Pager(*key_range, self.revision, limit=limit, keys_only=not values)
+        limit = PAGE_KEYS if values else _MAX_PAGE_KEYS
+        return Pager(
+            *key_range, self.revision, limit=limit, max_limit=_MAX_PAGE_KEYS, keys_only=not values
+        )
 
     def _next_page(self, pager: Pager) -> list[v3.KeyValue]:
         """Returns the keys of the next page, or none if a smaller page has to be tried."""

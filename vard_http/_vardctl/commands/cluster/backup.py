@@ -55,7 +55,6 @@ def backup(
     # These import the server's code, which would slow down `vardctl --help`.
     from vard_http._backup import TransferError
     from vard_http._backup.locations.address import is_url, open_location
-    from vard_http._backup.new_cluster import copy_directory
 
     if backup_wal_dir:
         reason = "--backup-wal-dir is not supported: vard_http has no separate WAL directory"
@@ -66,6 +65,8 @@ def backup(
         except (TransferError, OSError) as error:
             raise command_error(ExitCode.SERVER_ERROR, error) from error
     elif data_dir and backup_dir and not arguments:
+        from vard_http._backup.new_cluster import copy_directory
+
         if recipient_keys or is_url(backup_dir):
             raise CommandError(
                 ExitCode.BAD_ARGUMENTS,
