@@ -131,7 +131,7 @@ def etcd() -> Iterator[Server]:
 
 @pytest.mark.etcd
 def test_etcd_passes(etcd: Server) -> None:
-    result = run(etcd, "--timeout", "60s", "--total-timeout", "60s", "check", "-o", "json")
+    result = run(etcd, "check", "-o", "json")
     assert problems(result) == set()
     assert "all run etcd 3.4.23, cluster version 3.4" in result.out
 

@@ -33,7 +33,7 @@ def member():
 
 
 def undo(member, argument):
-    return run(member, "--timeout=60s", "--total-timeout=60s", "undo", "--v2", "-y", argument)
+    return run(member, "undo", "--v2", "-y", argument)
 
 
 @pytest.mark.ci

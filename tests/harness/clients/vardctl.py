@@ -12,6 +12,7 @@ from unittest import mock
 
 from loadtest.releases import last_source
 from tests.harness.servers.processes import Server
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._vardctl.main import main
 
 
@@ -25,8 +26,12 @@ class RunResult:
 
 
 def run(server: Server, *arguments: str, stdin: bytes = b"") -> RunResult:
-    """Runs `vardctl ARGUMENTS` against a server, with `stdin` as its input."""
-    return _run(["--endpoints", server.endpoint.client_url, *arguments], _pipe(stdin))
+    """Runs `vardctl ARGUMENTS` against a server, with `stdin` as its input.
+
+    Unless they set timeouts, it outwaits a disk that other tests keep busy for seconds.
+    """
+    timeouts = [f"--{name}={TIMEOUT_SECONDS}s" for name in ("timeout", "total-timeout")]
+    return _run(["--endpoints", server.endpoint.client_url, *timeouts, *arguments], _pipe(stdin))
 
 
 def run_with_environment(
