@@ -20,7 +20,7 @@ _CLEANUP_SECONDS = 5
 """A command that has got SIGTERM or SIGHUP is ended after this long, even if its cleanup hangs."""
 
 _OBJECTS_PER_COLLECTION = 50_000
-"""With Python's 700, a command that holds many keys would search them for cycles again and again."""
+"""With Python's 700, a command that holds many keys would search them for cycles very often."""
 
 
 class _Terminated(SystemExit):

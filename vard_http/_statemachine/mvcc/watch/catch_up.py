@@ -266,9 +266,11 @@ class _Window:
             discount = len(up_to_date) - len(up_to_date) // _SEPARATE_COPIES_PER_COST
             self._copies[group] = max(1, len(ready[group]) - discount)
         start = min(self._starts.values())
+        stored = rows_since(self._revisions, start)
+        prev_kv = any(group.subscription.prev_kv for group in self._starts)
         rows: list[Row] = []
         copied_bytes = 0
-        for rows in buffered_revisions(self._revisions, rows_since(self._revisions, start)):
+        for rows in buffered_revisions(self._revisions, stored, prev_kv=prev_kv):
             for row in rows:
                 copied_bytes += self._match(row, index)
             self._last_revision = rows[0].revision

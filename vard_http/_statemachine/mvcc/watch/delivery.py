@@ -24,7 +24,9 @@ MAX_SEND_BYTES: Final = 64 << 10
 """One send to several watchers writes at most this much, or else a single response."""
 
 
-def buffered_revisions(revisions: Revisions, rows: Iterable[Row]) -> Iterator[list[Row]]:
+def buffered_revisions(
+    revisions: Revisions, rows: Iterable[Row], *, prev_kv: bool = True
+) -> Iterator[list[Row]]:
     """Yields the rows of each leading revision, while all their events may be held in memory."""
     taken: list[Row] = []
     size = 0
@@ -32,7 +34,9 @@ def buffered_revisions(revisions: Revisions, rows: Iterable[Row]) -> Iterator[li
         if taken and row.revision > taken[0].revision:
             yield taken
             taken = []
-        size += len(row.kv) + size_of(previous_stamp(revisions, row))
+        size += len(row.kv)
+        if prev_kv:
+            size += size_of(previous_stamp(revisions, row))
         if count > MAX_BUFFERED_ROWS or size > MAX_BUFFERED_BYTES:
             return
         taken.append(row)
