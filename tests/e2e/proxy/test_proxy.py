@@ -37,7 +37,7 @@ def running_proxy(kind: Kind, member: Server, *flags: str) -> Iterator[Proxy]:
 
 @pytest.fixture(scope="module")
 def member() -> Iterator[Server]:
-    with start_server("vard") as server:
+    with start_server("vard", ["--cors=*"]) as server:  # etcd's proxy passes `Origin` on.
         yield server
 
 
