@@ -19,8 +19,7 @@ def expire_step(category: str, choose: Chooser) -> Expire:
     now = (b"ttl", b"0")
     value = (b"value", choose.value())
     exist = (b"prevExist", b"true")
-    wrapped = (b"ttl", b"9223372036")
-    minus_one = (b"ttl", b"18446744073709551615")
+    endless = (b"ttl", b"9223372036")  # With a condition, etcd would expire the key at once.
 
     def put(*parameters: Parameter, below: bytes = b"", method: str = "PUT") -> SingleRequest:
         return RequestDraft(category, method, key + below, form=list(parameters)).to_step()
@@ -30,10 +29,7 @@ def expire_step(category: str, choose: Chooser) -> Expire:
         (b"1", [put(value, now)]),
         (b"1", [put(value, now, method="POST")]),
         (b"1", [put(value), put(value, now, exist)]),
-        (b"1", [put(value, wrapped)]),
-        (b"1", [put(value), put(value, wrapped, exist)]),
-        (b"1", [put(value, minus_one)]),
-        (b"1", [put(value), put(value, minus_one, exist)]),
+        (b"1", [put(value, endless)]),
         (b"2", [put(value, short), put(short, (b"refresh", b"true"))]),
         (b"2", [put(value, short, method="POST"), put(value, short, method="POST")]),
         (b"2", [put(value, short), put(value)]),

@@ -24,9 +24,11 @@ _STALE_ENTRY_ALLOWANCE: Final = 64
 def expiration(now: int, ttl: int) -> int:
     """Returns the time that is `ttl` seconds (a uint64) after `now`, both in nanoseconds.
 
-    The arithmetic wraps like Go's int64. The store treats a result of 0 as "no TTL".
+    An int64 ends in the year 2262. For a later time it returns 0, which the store treats as "no
+    TTL". etcd lets the sum wrap instead, so that such a key can expire at once.
     """
-    return (now + ttl * NANOSECONDS_PER_SECOND + 2**63) % 2**64 - 2**63
+    expires = now + ttl * NANOSECONDS_PER_SECOND
+    return expires if expires <= _INT64_MAX else 0
 
 
 def normalize_expiry(expires: int) -> int:

@@ -9,6 +9,8 @@ from vard_http._statemachine.v2 import Store, StoreError, expiration
 from vard_http._statemachine.v2.ttl import TTLIndex, remaining_seconds
 
 YEAR_2000 = 946_684_800 * SECOND
+WRAPPED = NOW + 9_223_372_036 * SECOND - 2**64
+"""The logs of etcd and of 0.13 can have such an expiry, which has overflowed an int64."""
 
 
 def _store_with_ttl(expires: int) -> Store:
@@ -17,17 +19,19 @@ def _store_with_ttl(expires: int) -> Store:
     return store
 
 
-@pytest.mark.parametrize(
-    ("ttl", "from_now"),
-    [
-        (0, 0),
-        (3, 3 * SECOND),
-        (9_223_372_036, 9_223_372_036 * SECOND - 2**64),
-        (2**64 - 1, -SECOND),
-    ],
-)
-def test_expiration_wraps_as_int64(ttl: int, from_now: int) -> None:
-    assert expiration(NOW, ttl) == NOW + from_now
+@pytest.mark.parametrize("ttl", [0, 3, (2**63 - 1 - NOW) // SECOND])
+def test_a_ttl_counts_from_now(ttl: int) -> None:
+    assert expiration(NOW, ttl) == NOW + ttl * SECOND
+
+
+@pytest.mark.parametrize("ttl", [9_223_372_036, 9_999_999_999, 18_446_744_074, 2**64 - 1])
+def test_a_ttl_beyond_the_last_representable_time_never_ends(ttl: int) -> None:
+    store = store_with(b"/1/u", b"/1/c")
+    expires = expiration(NOW, ttl)
+    store.set(b"/1/s", b"", expires=expires, now=NOW)
+    store.update(b"/1/u", b"", expires=expires, now=NOW)
+    store.compare_and_swap(b"/1/c", b"", prev_index=2, expires=expires, now=NOW)
+    assert not store.has_ttl
 
 
 @pytest.mark.parametrize(
@@ -61,7 +65,7 @@ def test_an_overdue_node_is_readable_with_a_negative_ttl() -> None:
     assert body_of(store.get(b"/1/t", now=NOW + 3 * SECOND))["node"]["ttl"] == -2
 
 
-@pytest.mark.parametrize("expires", [YEAR_2000 - 1, -1, expiration(NOW, 9_223_372_036)])
+@pytest.mark.parametrize("expires", [YEAR_2000 - 1, -1, WRAPPED])
 def test_set_and_create_treat_a_time_before_2000_as_no_ttl(expires: int) -> None:
     store = store_with(b"/1/f")
     events = [
@@ -79,10 +83,9 @@ def test_set_accepts_the_start_of_2000_as_an_expiry() -> None:
 
 def test_update_and_compare_and_swap_store_a_wrapped_time_unchanged() -> None:
     store = store_with(b"/1/u", b"/1/c")
-    wrapped = expiration(NOW, 9_223_372_036)
     events = [
-        store.update(b"/1/u", b"", expires=wrapped, now=NOW),
-        store.compare_and_swap(b"/1/c", b"", prev_index=2, expires=wrapped, now=NOW),
+        store.update(b"/1/u", b"", expires=WRAPPED, now=NOW),
+        store.compare_and_swap(b"/1/c", b"", prev_index=2, expires=WRAPPED, now=NOW),
     ]
     for event in events:
         assert body_of(event)["node"]["ttl"] == -9_223_372_036
