@@ -3,10 +3,20 @@
 from __future__ import annotations
 
 import random
+from urllib.parse import unquote_to_bytes
 
 from tests.e2e.conformance.draft import Parameter
 from tests.e2e.conformance.observed_state import ObservedState
 from tests.harness.samples import v2_vocabulary as words
+
+_NAMES = b"/".join((*words.COMMON_NAMES, *words.HIDDEN_NAMES, *words.ODD_NAMES))
+
+
+def extends_another_name(key: bytes) -> bool:
+    """Returns whether a name in a key begins with a shorter one that a request may also use."""
+    others = set(unquote_to_bytes(_NAMES).split(b"/"))
+    names = unquote_to_bytes(key).split(b"/")
+    return any(name[:end] in others for name in names for end in range(1, len(name)))
 
 
 class Chooser:

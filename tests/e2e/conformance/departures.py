@@ -10,6 +10,8 @@ SKIPPED_SCENARIOS = {"v2v3": "--v2-data replaces this mode, with another key lay
 
 V2_DEPARTURES: Mapping[str, Mapping[int, str]] = {
     "cors": dict.fromkeys((2, 6), "a site that --cors does not list is refused"),
+    "watch-history": dict.fromkeys((28, 29), "the deletion of /d is no event for /dd"),
+    "watch-stream": {10: "a stream ends after a past event, instead of falling silent"},
 }
 
 CORS_AS_IN_ETCD = "--cors=*"

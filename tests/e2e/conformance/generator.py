@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable
 
 from tests.e2e.conformance.administration import random_admin_request
-from tests.e2e.conformance.chooser import Chooser
+from tests.e2e.conformance.chooser import Chooser, extends_another_name
 from tests.e2e.conformance.draft import PREFIX, Parameter, RequestDraft, target
 from tests.e2e.conformance.expiry import expire_step
 from tests.e2e.conformance.observed_state import ObservedState
@@ -176,11 +176,17 @@ class Generator:
 
     def _watch(self, category: str) -> Step:
         parameters = [(b"wait", self.random.choice(words.TRUE_WORDS))]
-        parameters += self.choose.boolean(b"recursive", 0.5) + self.choose.boolean(b"stream", 0.5)
-        if self.random.random() < 0.5:
-            parameters.append((b"waitIndex", b"%d" % self.choose.wait_index()))
+        parameters += self.choose.boolean(b"recursive", 0.5)
+        key = self.choose.key()
+        # From the past, etcd's streams fall silent, and its watch of /ab gets the deletion of /a.
+        index = self.choose.wait_index() if self.random.random() < 0.5 else None
+        is_past = index is not None and 0 < index <= self.choose.observed.index
+        if not is_past:
+            parameters += self.choose.boolean(b"stream", 0.5)
+        if index is not None and not (is_past and extends_another_name(key)):
+            parameters.append((b"waitIndex", b"%d" % index))
         self.random.shuffle(parameters)
-        watched = target(self.choose.key(), parameters)
+        watched = target(key, parameters)
         if self.random.random() < 0.1:
             return OpenWatch(category, b"GET " + watched + b" HTTP/1.0\r\n\r\n")
         return OpenWatch(category, request_bytes("GET", watched))

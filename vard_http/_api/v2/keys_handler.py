@@ -106,7 +106,9 @@ def start_watch(
     except StoreError as error:
         writer.respond(service.watch_error_response(error))
         return
-    if watcher.hub is not None:  # Otherwise an event from the history has ended the watch.
+    if watcher.hub is None:  # An event from the history has ended the watch.
+        stream.continues = False
+    else:
         watcher.owner = stream
         if service.limits.watchers and not service.watch_shares.take(credentials.address):
             watcher.cancel()
@@ -145,12 +147,13 @@ def _forget(
 class EventStream:
     """Writes the events of a v2 watch: only the first, or all of them with `stream=true`.
 
-    The stream of a client that falls too far behind ends after the events that it has got so far.
-    etcd leaves it open in silence (v2 contract 10.6).
+    A stream ends when no more events will come: after one from the history, and when its client
+    falls too far behind. etcd leaves it open in silence (v2 contract 10.3, 10.6).
     """
 
     _writer: WatchWriter
-    _stream: bool
+    continues: bool
+    """Whether the response stays open after an event."""
     credentials: Credentials
     backlog: int = 0
     """Counts the events that were written since the client stopped keeping up."""
@@ -170,7 +173,7 @@ class EventStream:
             self._early.append(event)
             return True
         writer = self._writer
-        if not self._stream:
+        if not self.continues:
             # No limit is needed here: the connection reads no further request while it is paused.
             writer.end(event.to_json())
             return True

@@ -82,8 +82,8 @@ class EventHistory:
         """Returns the first event from index `since` on that matches a watch of `path`, or None.
 
         As in etcd, hidden names are not filtered here, and the removal of a directory matches every
-        path that has the directory's path as a string prefix. Raises StoreError 401, with the
-        store's `index`, if `since` is older than the history.
+        path below it, even one that did not exist. Raises StoreError 401, with the store's `index`,
+        if `since` is older than the history.
         """
         if since < self.start_index:
             cause = b"the requested history has been cleared [%d/%d]" % (self.start_index, since)
@@ -95,7 +95,7 @@ class EventHistory:
             if (
                 event.path == path
                 or (recursive and event.path.startswith(below))
-                or (event.removes_directory and path.startswith(event.path))
+                or (event.removes_directory and path.startswith(event.path + b"/"))
             ):
                 return event
         return None

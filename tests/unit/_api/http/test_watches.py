@@ -113,14 +113,14 @@ async def test_a_stream_has_one_chunk_for_each_event(client: Client, service: Se
 
 
 @pytest.mark.parametrize("query", ["", "&stream=true"])
-async def test_a_past_event_is_sent_immediately(
+async def test_a_past_event_is_sent_immediately_and_ends_the_response(
     client: Client, service: Service, query: str
 ) -> None:
     await write(service, b"1")
     client.send(watch(f"&waitIndex=4{query}"))
     _, _, body = client.transport.take().partition(b"\r\n\r\n")
     assert values(body) == [b"1"]
-    assert body.endswith(LAST_CHUNK) is (not query)
+    assert body.endswith(LAST_CHUNK)
 
 
 async def test_a_one_shot_watch_of_http_1_0_is_ended_by_closing(

@@ -57,19 +57,27 @@ def test_recursive_on_the_root_skips_cluster_metadata() -> None:
     assert collector.received == [("set", b"/1/a")]
 
 
-@pytest.mark.parametrize("path", [b"/1/p", b"/1/p/q", b"/1/p/none", b"/1/px", b"/1/px/y"])
-def test_the_removal_of_a_directory_matches_any_path_with_that_prefix(path: bytes) -> None:
+@pytest.mark.parametrize("path", [b"/1/p", b"/1/p/q", b"/1/p/none"])
+def test_the_removal_of_a_directory_matches_any_path_in_it(path: bytes) -> None:
     store = store_with(b"/1/p/q")
     store.delete(b"/1/p", recursive=True, now=NOW)
     collector, _ = watch(store, path, since=2)
     assert collector.received == [("delete", b"/1/p")]
 
 
+@pytest.mark.parametrize("path", [b"/1/px", b"/1/px/y"])
+def test_the_removal_of_a_directory_does_not_match_a_longer_name(path: bytes) -> None:
+    store = store_with(b"/1/p/q")
+    store.delete(b"/1/p", recursive=True, now=NOW)
+    collector, _ = watch(store, path, since=2)
+    assert collector.received == []
+
+
 def test_the_expiry_of_a_directory_matches_like_its_deletion() -> None:
     store = Store()
     store.set(b"/1/p", b"", directory=True, expires=NOW, now=NOW)
     store.delete_expired(NOW)
-    collector, _ = watch(store, b"/1/px", since=2)
+    collector, _ = watch(store, b"/1/p/x", since=2)
     assert collector.received == [("expire", b"/1/p")]
 
 
