@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
+import select
 import socket
 import threading
 import time
@@ -39,7 +40,8 @@ class FakeMember:
         self.socket = socket.socket()
         self.socket.bind(("127.0.0.1", 0))
         url = f"http://127.0.0.1:{self.socket.getsockname()[1]}"
-        description = {"id": 1, "peerURLs": [url], "name": "n", "clientURLs": [url]}
+        self.client_urls = [url]
+        description = {"id": 1, "peerURLs": [url], "name": "n", "clientURLs": self.client_urls}
 
         class Members(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
@@ -149,3 +151,27 @@ def test_a_long_response_that_the_member_breaks_off_does_not_look_complete(membe
                 connection.sendall(head + b"%x\r\n%b\r\n" % (1000, b"x" * 1000))
             with pytest.raises(http.client.IncompleteRead):
                 client.getresponse().read()
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("method", "path", "attempts"),
+    [
+        ("POST", "/v2/keys/queue", 1),
+        ("DELETE", "/v2/keys/a", 1),
+        ("POST", "/v3/kv/txn", 1),
+        ("GET", "/v2/keys/a", 2),
+        ("POST", "/v3/kv/range", 2),
+    ],
+)
+def test_only_a_read_is_repeated_after_a_member_has_received_it(member, method, path, attempts):
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        member.socket.listen()
+        member.client_urls.append(f"http://127.0.0.1:{other.getsockname()[1]}")
+        flags = ("--proxy=on", NO_REFRESH, "--proxy-read-timeout=200")
+        with Proxy("vard", [member.peer_url], *flags) as proxy:
+            proxy.serve(endpoints=2)
+            with proxy.connect() as connection:
+                assert connection.request(method, path, {}).status == 502
+        contacted, _, _ = select.select([member.socket, other], [], [], 0)
+    assert len(contacted) == attempts

@@ -22,7 +22,7 @@ from vard_http._api.http.routing import BAD_ASTERISK, GENERAL_OPTIONS, redirect
 from vard_http._api.http.sites import Reach, client_policy
 from vard_http._config import Config
 from vard_http._config.model import client_tls_settings
-from vard_http._dial.http import HttpClient, Request
+from vard_http._dial.http import HttpClient, Request, RequestFailed
 from vard_http._gocompat.urls import (
     UrlError,
     clean_path,
@@ -155,7 +155,10 @@ class ProxyHandler(RequestHandler):
     async def _forward(
         self, head: Head, path: bytes, body: bytes | BrokenBody, writer: ResponseWriter
     ) -> None:
-        """Tries the available endpoints in order, and relays the first response."""
+        """Tries the available endpoints in order, and relays the first response.
+
+        A write that a member may have received goes to no other, where etcd would apply it twice.
+        """
         start = clocks.monotonic()
         method = head.method.decode()
         metrics = self._metrics
@@ -165,14 +168,16 @@ class ProxyHandler(RequestHandler):
             return
         endpoints = self._endpoints.available()
         departure = DepartureRelay(writer.departure)
+        attempts = 0
         for url in endpoints:
+            attempts += 1
             request = _forwarded(url, head, body, writer.address)
             if depends_on_departure(head.method, path):
                 request = replace(request, on_sent=departure.start)
             try:
                 with closing(departure):
                     response = await self._client.send(request)
-            except OSError as error:
+            except RequestFailed as error:
                 if departure.has_relayed:
                     # The member is not at fault, and no other one may get this request late.
                     writer.respond(message_response(502, "httpproxy: the client has left"))
@@ -180,6 +185,8 @@ class ProxyHandler(RequestHandler):
                 metrics.dropped[method, "failed_sending_request"] += 1
                 log.warning(f"failed to direct request to {url}: {error}")
                 self._endpoints.mark_failed(url)
+                if error.sent and is_write(head.method, path):
+                    break
                 continue
             except ValueError as error:
                 writer.respond(message_response(400, f"httpproxy: {error}"))
@@ -192,7 +199,7 @@ class ProxyHandler(RequestHandler):
             return
         if endpoints:
             metrics.dropped[method, "failed_getting_response"] += 1
-            text = f"unable to get response from {len(endpoints)} endpoint(s)"
+            text = f"unable to get response from {attempts} endpoint(s)"
             writer.respond(_error_response(502, text))
         else:
             metrics.dropped[method, "zero_endpoints"] += 1
