@@ -51,6 +51,8 @@ def parse_peer_urls(texts: Sequence[str]) -> tuple[str, ...]:
         raise ValueError("peer URLs must be UTF-8") from None
     if size <= MAX_PEER_URLS_BYTES:
         urls = parse_urls(texts)
+        for url in urls:
+            _check_dialable(url)
         # Escaping can make a host longer.
         if len(",".join(urls).encode()) <= MAX_PEER_URLS_BYTES:
             return urls
@@ -145,6 +147,14 @@ def bind_error(url: str) -> str:
     if not port or int(port) > MAX_PORT:
         return f"expected a port between 0 and {MAX_PORT} in URL for binding ({url})"
     return ""
+
+
+def _check_dialable(url: str) -> None:
+    """Raises ValueError for a port that etcd accepts although no peer could connect to it."""
+    if scheme_of(url) not in UNIX_SCHEMES:
+        _, port = split_host_port(address_of(url))
+        if not 0 < int(port or 0) <= MAX_PORT:
+            raise ValueError(f"URL must have a port between 1 and {MAX_PORT}: {url}")
 
 
 def _parse_url(text: str, schemes: Sequence[str]) -> str:

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from vard_http._config.urls import address_of, bind_error, parse_urls, scheme_of
+from vard_http._config.urls import address_of, bind_error, parse_peer_urls, parse_urls, scheme_of
 from vard_http._gocompat.host_port import split_host_port
 
 
@@ -128,3 +128,13 @@ def test_ip_localhost_and_unix_urls_can_be_bound(url: str) -> None:
 )
 def test_host_name_or_invalid_port_cannot_be_bound(url: str, reason: str) -> None:
     assert bind_error(url).startswith(reason)
+
+
+@pytest.mark.parametrize("url", ["http://a:99999", "https://[::1]:65536", "http://a:0"])
+def test_a_peer_url_needs_a_port_that_can_be_dialled(url: str) -> None:
+    with pytest.raises(ValueError, match="port between 1 and 65535"):
+        parse_peer_urls(["http://b:65535", url])
+
+
+def test_the_name_of_a_peers_socket_may_end_in_any_number() -> None:
+    assert parse_peer_urls(["unix://a:99999"]) == ("unix://a:99999",)
