@@ -235,8 +235,8 @@ def restore(
     content = read_state(source, stored, target, cluster, data_dir, skip_hash_check=skip_hash_check)
     if content.lacks_v2 and not discard_v2:
         raise TransferError(
-            f"{file} lacks v2's keys and users, because it was saved without a login under"
-            " --unauthenticated-api=v3; restore a file of `vardctl backup`, or give --discard-v2"
+            f"{file} lacks v2's keys and users, because it was not saved by v2's root;"
+            " restore a file of `vardctl backup`, or give --discard-v2"
         )
     if bump:
         is_alone = "," not in initial_cluster

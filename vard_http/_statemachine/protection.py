@@ -81,11 +81,6 @@ class Protection:
         """Returns whether either API has authentication."""
         return self.v3_accounts.enabled or self.v2_accounts.enabled
 
-    @property
-    def protects_only_v2(self) -> bool:
-        """Returns whether v2 has authentication, but v3 admits anybody."""
-        return self._open_api == "v3" and self.v2_accounts.enabled and not self.v3_accounts.enabled
-
     def observe(self, observer: Callable[[], None]) -> None:
         """Calls `observer` after each change of accounts, and before any later event is sent."""
         self._v2.account_observers.append(observer)

@@ -123,3 +123,36 @@ def test_an_open_v3_api_does_not_give_away_protected_v2_data(tmp_path):
     restore = ("restore", file, "--data-dir", tmp_path / "data")
     assert "give --discard-v2" in run(*restore, status=1)
     run(*restore, "--discard-v2")
+
+
+@pytest.mark.etcd
+def test_a_snapshot_has_v2s_data_only_for_a_login_that_is_root_in_both_apis(tmp_path):
+    file = tmp_path / "saved.db"
+
+    def has_v2_data(login):
+        save_snapshot(server, file, f"--user={login}")
+        return b"confidential" in file.read_bytes()
+
+    def as_root(password, *command):
+        etcdctl("--endpoints", server.endpoint.client_url, f"--user=root:{password}", *command)
+
+    with start_server("vard", ["--bcrypt-cost=4"]) as server:
+        write(server, "key", "confidential")
+        v3.post_v3(server, "auth/user/add", name="root", password="secret")
+        v3.post_v3(server, "auth/user/grant", user="root", role="root")
+        v3.post_v3(server, "auth/enable")
+        assert has_v2_data("root:secret")  # v2 has no root of its own yet.
+        with server.connect() as connection:
+            headers = AS_ROOT | {"Content-Type": "application/json"}
+            user = b'{"user":"root","password":"secret"}'
+            assert connection.request("PUT", "/v2/auth/users/root", headers, user).status == 201
+            assert connection.request("PUT", "/v2/auth/enable", headers, b"").status == 200
+        assert has_v2_data("root:secret")
+        as_root("secret", "user", "add", "eve:secret")
+        as_root("secret", "user", "grant-role", "eve", "root")
+        assert not has_v2_data("eve:secret")
+        token = v3.post_v3(server, "auth/authenticate", name="eve", password="secret")["token"]
+        v3.post_v3(server, "auth/user/changepw", token=token, name="root", password="stolen")
+        assert not has_v2_data("root:stolen")
+        assert "leaves out v2's data" in server.log()
+    assert "give --discard-v2" in run("restore", file, "--data-dir", tmp_path / "data", status=1)

@@ -59,6 +59,11 @@ class Authorizer:
             return self.v2_root.identify(_token_of(call), call.certificate_names)
         return Identity(b"", call.trace.user, call.certificate_names)
 
+    def may_read_all_of_v2(self, call: Call) -> bool:
+        """Returns whether an allowed call of v3's root may also have v2's keys and accounts."""
+        has_v2_auth = self._backend.protection.v2_accounts.enabled
+        return not has_v2_auth or self.v2_root.is_proved_by(self.identity(call))
+
     def rejection(self, call: Call, request: Message) -> StatusError | None:
         """Returns why the local state forbids `request`, or None if it is allowed.
 

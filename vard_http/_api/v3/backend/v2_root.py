@@ -1,7 +1,8 @@
-"""Admits v2's root to the v3 API while only v2 has authentication.
+"""Recognizes v2's root among the clients of the v3 API.
 
-v3 has no users then, so no login enters the log. The token is the Authorization header that v2's
-clients send with every request, and each member verifies it by itself.
+While only v2 has authentication, v3 has no users, so no login enters the log. The token is the
+Authorization header that v2's clients send with every request, and each member verifies it by
+itself. Once v3 has users too, a login there can also prove the password of v2's root.
 """
 
 from base64 import b64encode
@@ -29,6 +30,31 @@ class V2Root:
     def __init__(self, protection: Protection, passwords: PasswordChecker) -> None:
         self._protection = protection
         self._passwords = passwords
+        self._equal_hashes: dict[str, tuple[bytes, bytes]] = {}
+        """Maps a root of both APIs to its hashes in v3 and v2, if they are of one password."""
+
+    async def note_v3_login(self, name: str, password: bytes, v3_hash: bytes, address: str) -> None:
+        """Tries a password that has matched `v3_hash` in v2 too. Raises StoreError when overloaded.
+
+        The name alone proves nothing, because v3's root can give any v3 user a new password.
+        """
+        namesake = Identity(name.encode("utf-8", "surrogateescape"), name)
+        protection = self._protection
+        if protection.is_v3_root(namesake) and protection.is_v2_root(namesake):
+            user = self._user(namesake.v2_user)
+            if await self._passwords.verify(user, password, address):
+                self._equal_hashes[name] = v3_hash, user.password
+
+    def is_proved_by(self, identity: Identity) -> bool:
+        """Returns whether a client has shown this member the credentials of a root of v2."""
+        if self._protection.is_v2_root(identity):
+            return True
+        v3_user = self._protection.v3_accounts.users.get(identity.v3_user)
+        namesake = Identity(identity.name)
+        if v3_user is None or not self._protection.is_v2_root(namesake):
+            return False
+        hashes = v3_user.password, self._user(namesake.v2_user).password
+        return self._equal_hashes.get(identity.v3_user) == hashes
 
     async def log_in(self, name: bytes, password: bytes, address: str) -> str:
         """Returns root's token. Raises StatusError, and StoreError when overloaded.

@@ -213,12 +213,13 @@ class AuthService(RpcService):
         stored_hash = NO_HASH if user is None else user.password
         account = as_v3_user(_to_bytes(request.name), stored_hash)
         password = _to_bytes(request.password)
+        host = host_of(call.peer)
         try:
-            is_correct = await self._passwords.verify(account, password, host_of(call.peer))
+            if not await self._passwords.verify(account, password, host):
+                raise AUTH_FAILED.error()
+            await self._authorizer.v2_root.note_v3_login(request.name, password, stored_hash, host)
         except StoreError:
             raise TOO_MANY_REQUESTS.error() from None
-        if not is_correct:
-            raise AUTH_FAILED.error()
         token = self._authorizer.tokens.make((request.name, store.auth.revision), _TOKEN_INDEX)
         session = pb.Session(name=request.name, token=token, hashedPassword=stored_hash)
         return await call_locally(call, self._executor.propose, session)

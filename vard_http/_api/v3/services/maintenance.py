@@ -43,6 +43,9 @@ from vard_http._statemachine.mvcc.errors import UNAVAILABLE, Status, StatusError
 from vard_http._statemachine.mvcc.keys.etcd_rows import hash_kv
 from vard_http._statemachine.mvcc.keys.readers import Pause
 from vard_http._storage import StorageError
+from vard_http._util.logger import Logger
+
+log = Logger("v3")
 
 _BLOB_BYTES: Final = 32 << 10
 """As in etcd, each Snapshot response carries this much of the file."""
@@ -55,6 +58,10 @@ MAX_CONCURRENT_SCANS: Final = 4
 
 _ALARM_NAMES: Final = {alarm.value: alarm.name for alarm in AlarmType}
 
+_V2_WITHHELD: Final = (
+    "a snapshot leaves out v2's data, because its client has not logged in here with the name and"
+    " password of v2's root; `vardctl backup` saves both APIs"
+)
 _TOO_SLOW: Final = Status(UNAVAILABLE, "the client read the snapshot too slowly")
 _FENCED_BY_HAND_BACK: Final = Status(
     errors.FAILED_PRECONDITION,
@@ -260,7 +267,9 @@ class MaintenanceService(RpcService):
         async with self._snapshot_slots.hold(host_of(stream.call.peer)):
             with pinned(self._backend.store) as store:
                 database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
-                is_withheld = self._backend.protection.protects_only_v2
+                is_withheld = not self._authorizer.may_read_all_of_v2(stream.call)
+                if is_withheld:
+                    log.warning(_V2_WITHHELD, client=host_of(stream.call.peer))
                 database.add_v2(self._replica.store.freeze(), is_withheld=is_withheld)
                 size = store.size + self._replica.store.size
                 try:

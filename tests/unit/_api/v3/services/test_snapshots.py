@@ -73,7 +73,9 @@ def service_of(replica: ServerReplica) -> MaintenanceService:
     member = FakeMember()
     member.applier = replica.v3
     member.compaction_hasher = CompactionHasher(replica, on_done=lambda: None)
-    authorizer = SimpleNamespace(authorize_locally=lambda *_: None)
+    authorizer = SimpleNamespace(
+        authorize_locally=lambda *_: None, may_read_all_of_v2=lambda _: True
+    )
     return MaintenanceService(replica, member, authorizer, executor=None, quota_bytes=0)
 
 
