@@ -214,11 +214,11 @@ class ServerMachine:
             store.author = ""
         outcome: object
         try:
-            if type(command) is not Set or command.directory or command.expires or command.refresh:
+            if type(command) is not Set or command.directory or command.refresh:
                 outcome = apply(store, command)
             else:
                 # This is the fast path for the most common write, a plain set of a file.
-                outcome = store.overwrite(command.path, command.value, command.now)
+                outcome = store.overwrite(command.path, command.value, command.expires, command.now)
         except StoreError as error:
             outcome = error.with_traceback(None)  # It would make a cycle with this frame.
         if type(command) is Set:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from itertools import pairwise
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from tests.harness.in_process.list_applier import KIND, Lists
 from tests.harness.in_process.v3_rows import MemoryRows
@@ -25,7 +27,7 @@ from vard_http._statemachine.mvcc.errors import TIMED_OUT
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.log.commands import KIND_V3 as V3_KIND
 from vard_http._statemachine.mvcc.log.commands import encode_command
-from vard_http._statemachine.v2 import Event, Set, StoreError, Sync, encode
+from vard_http._statemachine.v2 import Event, Set, StoreError, Sync, apply, encode
 from vard_http.raft import Change
 
 NOW = 1_700_000_000 * 10**9
@@ -48,6 +50,31 @@ def join(machine: ServerMachine, member: int, like: ServerMachine) -> None:
         1, Change("learn", member, encode_change_context(ChangeContext((f"http://{member}",))))
     )
     machine.apply(2, like.publish_command(NOW, member, f"n{member}", ("http://c",)))
+
+
+_TIMES = st.sampled_from([5, NOW, NOW + 1, NOW + 2])
+_SETS = st.builds(
+    Set,
+    now=st.just(NOW),
+    path=st.sampled_from([b"/1/a", b"/1/a/b", b"/1/c/d"]),
+    value=st.binary(max_size=2),
+    expires=st.none() | _TIMES,
+)
+
+
+@given(st.lists(_SETS | st.builds(Sync, _TIMES), max_size=12))
+def test_the_fast_path_for_a_set_changes_no_outcome(commands) -> None:
+    fast, plain = old(), old().store
+    for index, command in enumerate(commands, 1):
+        try:
+            expected = apply(plain, command)
+        except StoreError as error:
+            assert fast.apply(index, command).to_json() == error.to_json()
+        else:
+            assert fast.apply(index, command) == expected
+        assert fast.store.root == plain.root
+        assert (fast.store.size, fast.store.ttl_count) == (plain.size, plain.ttl_count)
+        assert fast.store.stats == plain.stats
 
 
 def test_a_v2_command_keeps_its_original_encoding() -> None:

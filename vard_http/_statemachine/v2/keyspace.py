@@ -115,20 +115,23 @@ class Keyspace:
         self.stats.sets_success += 1
         return self._put_node(SET, path, names, value, directory, expires, prev, now, refresh)
 
-    def overwrite(self, path: bytes, value: bytes, now: int) -> Event:
-        """Does the same as a plain `set`, with a fast path for an existing file without a TTL."""
+    def overwrite(self, path: bytes, value: bytes, expires: int | None, now: int) -> Event:
+        """Does the same as `set` does for a file, with a fast path if the file exists."""
         tree = self._tree
         parent_path, _, name = path.rpartition(b"/")
         parent = tree.find_unshared(parent_path)
         if parent is not None:
             prev = parent.children.get(name)
-            if type(prev) is Node and not prev.expires:
+            if type(prev) is Node:
+                expires = normalize_expiry(expires) if expires else 0
+                if expires != prev.expires:
+                    self._ttl.set(path, expires)
                 index = self.index = self.index + 1
-                node = parent.children[name] = Node(value, index, index, 0)
+                node = parent.children[name] = Node(value, index, index, expires)
                 tree.size += len(value) - len(prev.value or b"")
                 self.stats.sets_success += 1
                 return self._publish(Event(SET, path, index, node, prev, now))
-        return self.set(path, value, now=now)
+        return self.set(path, value, expires=expires, now=now)
 
     def create(
         self,
