@@ -83,6 +83,7 @@ struct change {
     size_t length, length_before;
     unsigned char *data, *before;
     char *path, *other;
+    char *kept; /* another link to the file that has lost its name, if any */
     struct change *next, *previous;
 };
 
@@ -121,10 +122,12 @@ static int path_of(int fd, char *path, size_t size) {
     return 1;
 }
 
-static int is_below(const char *path) {
-    return directory_length && !strncmp(path, directory, directory_length) &&
-           path[directory_length] == '/';
+static int is_inside(const char *path, const char *parent) {
+    size_t length = strlen(parent);
+    return !strncmp(path, parent, length) && path[length] == '/';
 }
+
+static int is_below(const char *path) { return directory_length && is_inside(path, directory); }
 
 static int is_ours(int fd) {
     struct stat about;
@@ -134,8 +137,10 @@ static int is_ours(int fd) {
 }
 
 static int is_directory(int fd) {
+    struct stat about;
     char path[4096];
-    return directory_length && path_of(fd, path, sizeof path) && !strcmp(path, directory);
+    if (!directory_length || fstat(fd, &about) || !S_ISDIR(about.st_mode)) return 0;
+    return path_of(fd, path, sizeof path) && (!strcmp(path, directory) || is_below(path));
 }
 
 static struct file *file_of(int fd) {
@@ -165,7 +170,8 @@ static struct change *append(enum kind kind) {
 static void forget(struct change *change) {
     if (change->previous) change->previous->next = change->next; else oldest = change->next;
     if (change->next) change->next->previous = change->previous; else newest = change->previous;
-    if (change->kind == UNLINK) REAL(unlink)(change->other);
+    if (change->kept) REAL(unlink)(change->kept);
+    free(change->kept);
     free(change->data);
     free(change->before);
     free(change->path);
@@ -180,10 +186,12 @@ static void forget_file(struct file *file) {
     }
 }
 
-static void forget_names(void) {
+static void forget_names(int fd) {
+    char parent[4096];
+    if (!path_of(fd, parent, sizeof parent)) return;
     for (struct change *each = oldest, *next; each; each = next) {
         next = each->next;
-        if (!each->file) forget(each);
+        if (!each->file && is_inside(each->other ? each->other : each->path, parent)) forget(each);
     }
 }
 
@@ -209,11 +217,19 @@ static void record_data(enum kind kind, int fd, off_t offset, size_t length, con
     }
 }
 
-static void record_name(enum kind kind, const char *path, const char *other) {
+/* Returns a new link to a file that is about to lose its name, or NULL. */
+static char *keep(const char *path) {
+    char kept[4200];
+    snprintf(kept, sizeof kept, "%s.unlinked.%d.%d", directory, (int)getpid(), trash++);
+    return control->journal && !link(path, kept) ? strdup(kept) : NULL;
+}
+
+static void record_name(enum kind kind, const char *path, const char *other, char *kept) {
     if (!control->journal) return;
     struct change *change = append(kind);
     change->path = strdup(path);
     change->other = other ? strdup(other) : NULL;
+    change->kept = kept;
 }
 
 /* Undoing unsynced changes */
@@ -235,8 +251,11 @@ static void undo(struct change *change) {
         if (REAL(ftruncate)(change->file->fd, change->size_before)) abort();
         break;
     case CREATE: REAL(unlink)(change->path); break;
-    case RENAME: REAL(rename)(change->other, change->path); break;
-    case UNLINK: REAL(rename)(change->other, change->path); break;
+    case RENAME:
+        REAL(rename)(change->other, change->path);
+        if (change->kept) REAL(rename)(change->kept, change->other);
+        break;
+    case UNLINK: REAL(rename)(change->kept, change->path); break;
     }
 }
 
@@ -278,7 +297,7 @@ static void cut(void) {
     for (struct change *each = newest; each; each = each->previous) {
         if (each->file) undo(each);
         else if (--names >= names_kept) undo(each);
-        else if (each->kind == UNLINK) REAL(unlink)(each->other);
+        else if (each->kept) REAL(unlink)(each->kept);
     }
     for (struct change *each = oldest; each; each = each->next) {
         if (!each->file) continue;
@@ -352,7 +371,7 @@ static int opened(int fd, int flags, int existed) {
     if (fd >= 0 && (flags & O_CREAT) && !existed && path_of(fd, path, sizeof path) && is_below(path)) {
         int saved = errno;
         pthread_mutex_lock(&lock);
-        record_name(CREATE, path, NULL);
+        record_name(CREATE, path, NULL, NULL);
         operation();
         pthread_mutex_unlock(&lock);
         errno = saved;
@@ -489,7 +508,7 @@ static int synced(int fd, int (*sync)(int)) {
         result = sync(fd);
         saved = errno;
         if (!result && file) forget_file(file);
-        if (!result && names) forget_names();
+        if (!result && names) forget_names(fd);
     }
     pthread_mutex_unlock(&lock);
     errno = saved;
@@ -505,9 +524,10 @@ int rename(const char *from, const char *to) {
     if (fails(METADATA)) return -1;
     pthread_mutex_lock(&lock);
     operation();
+    char *kept = keep(to);
     int result = REAL(rename)(from, to);
     int saved = errno;
-    if (!result) record_name(RENAME, from, to);
+    if (!result) record_name(RENAME, from, to, kept);
     pthread_mutex_unlock(&lock);
     errno = saved;
     return result;
@@ -516,14 +536,12 @@ int rename(const char *from, const char *to) {
 int unlink(const char *path) {
     if (is_below(path) && !access(path, F_OK) && fails(METADATA)) return -1;
     if (!is_below(path) || !control->journal) return REAL(unlink)(path);
-    char kept[4200];
     pthread_mutex_lock(&lock);
     operation();
-    snprintf(kept, sizeof kept, "%s.unlinked.%d.%d", directory, (int)getpid(), trash++);
-    int linked = !link(path, kept);
+    char *kept = keep(path);
     int result = REAL(unlink)(path);
     int saved = errno;
-    if (!result && linked) record_name(UNLINK, path, kept);
+    if (!result && kept) record_name(UNLINK, path, NULL, kept);
     pthread_mutex_unlock(&lock);
     errno = saved;
     return result;
