@@ -93,7 +93,10 @@ class Staging(Protocol):
     """Holds new persistent state beside the current one, which stays wherever it gets none."""
 
     def replace_rows(self) -> Rows:
-        """Returns empty rows that are to replace the v3 store's."""
+        """Returns empty rows that are to replace the v3 store's.
+
+        A full disk may fail it. The restoration must then accept the same chunk again.
+        """
 
     def add_history(self, changes: Sequence[KeyChange]) -> None:
         """Appends to the changes that are to replace v2's key history."""

@@ -12,13 +12,13 @@ import os
 import shutil
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from vard_http._storage import files, schema_script
-from vard_http._storage.drafts import PAGE_SIZE, draft_path, remove_draft
+from vard_http._storage.drafts import PAGE_SIZE, draft_path, remove_draft, try_remove_draft
 from vard_http._storage.errors import (
     StorageError,
     StorageFailed,
@@ -32,7 +32,12 @@ from vard_http._storage.errors import (
 from vard_http._storage.legacy import auto_vacuum
 from vard_http._storage.mark import Mark
 from vard_http._storage.read_pool import ReadPool
-from vard_http._storage.sql import BUSY_TIMEOUT_MS, connect, connect_for_reading
+from vard_http._storage.sql import (
+    BUSY_TIMEOUT_MS,
+    connect,
+    connect_for_reading,
+    connect_to_immutable,
+)
 from vard_http._util import clocks, system
 from vard_http._util.files import create_file, fsync_directory
 from vard_http._util.logger import Logger
@@ -153,10 +158,16 @@ class Database:
         migrations: "Migrations | None",
         *,
         quick: bool = False,
+        is_new: bool = False,
         check_content: files.ContentCheck | None = None,
     ) -> None:
-        """Opens the file. Raises StorageError if it is damaged, foreign, newer, or already open."""
+        """Opens the file. Raises StorageError if it is damaged, foreign, newer, or already open.
+
+        If it `is_new`, this process has just written it, and its pages are not checked.
+        """
         self.path = path
+        self.is_discarded = False
+        """True once nothing needs a file that is not the member's current one (other_files.py)."""
         self.is_gone = False
         """True while checkpoints raise StorageGone."""
         self.synced_at = 0.0
@@ -174,7 +185,7 @@ class Database:
         self._readers = ReadPool(partial(connect_for_reading, path))
         files.check_files(path, check_content)
         skips_bulk = quick and _file_size(path) > FULL_CHECK_BYTES
-        if not skips_bulk:
+        if not (skips_bulk or is_new):
             files.prefetch(path)
         try:
             self._connect()
@@ -182,13 +193,14 @@ class Database:
             raise translate(error, path) from error
         try:
             self._configure()
-            self._check_pages(skips_bulk)
+            if not is_new:
+                self._check_pages(skips_bulk)
             with suppress(StorageFull):
                 self._prepare_write()
             _update_tables(self._connection, path, migrations)
             self._drop_statistics()
             self._wait_for_locks()
-            # A crash during `rewrite` leaves a draft behind.
+            # A crash during `rewrite` or the transfer of a snapshot leaves a draft behind.
             remove_draft(path)
             if not self.setting("auto_vacuum"):
                 self._enable_auto_vacuum()
@@ -332,8 +344,7 @@ class Database:
 
     def _prepare_write(self) -> None:
         """Marks the main file if necessary. Raises StorageFull or StorageFailed."""
-        if self._failure is not None:
-            raise as_fatal(self._failure)
+        self._require_no_failure()
         if self._is_marked:
             return
         started = clocks.monotonic()
@@ -398,6 +409,10 @@ class Database:
         cause = translate(error, self.path)
         return cause if is_full(error) else self._fail(cause)
 
+    def _require_no_failure(self) -> None:
+        if self._failure is not None:
+            raise as_fatal(self._failure)
+
     def _fail(self, cause: StorageError) -> StorageFailed:
         """Makes all further writes fail, and returns the exception for this one."""
         self._failure = as_fatal(cause)
@@ -436,8 +451,7 @@ class Database:
 
     def _require_own_files(self) -> None:
         """Raises StorageGone or StorageFailed unless the next start would find what is written."""
-        if self._failure is not None:
-            raise as_fatal(self._failure)
+        self._require_no_failure()
         if self._is_overwritten():
             cause = "another program has overwritten it or its WAL while the member ran"
             raise self._fail(damaged(self.path, cause))
@@ -449,7 +463,8 @@ class Database:
         """Creates a new WAL, after the open one has been merged."""
         # `rm -r` may have reached the main file meanwhile, and closing it would end the last copy.
         self._require_own_files()
-        self._reopen()
+        with self._without_wal("opened again"):
+            self._reopen()
         log.warning(
             "the write-ahead log was deleted or replaced; its writes were saved from the open file",
             path=str(files.wal_path(self.path)),
@@ -481,8 +496,7 @@ class Database:
         return frames
 
     def _merge_wal(self, mode: str) -> int:
-        if self._failure is not None:
-            raise as_fatal(self._failure)
+        self._require_no_failure()
         self._is_marked = False
         # A read that began before the last commit would make the merge skip pages.
         self._readers.drain()
@@ -530,30 +544,65 @@ class Database:
         self.checkpoint()
         try:
             draft = self._copy()
-            self._merge_wal("TRUNCATE")
+            self._prepare_successor(draft)
         except BaseException:
-            with suppress(OSError):
-                remove_draft(self.path)
+            try_remove_draft(self.path)
             raise
-        self._reopen(draft)
+        with self._without_wal("replaced by its copy"):
+            self._rename(draft)
+            self._reopen()
 
-    def _reopen(self, replacement: Path | None = None) -> None:
-        """Opens the merged file, or `replacement` in its place, with a new WAL."""
+    def replace_by(self, draft: Path) -> "Database":
+        """Gives this file's name to the durable `draft`, and returns that as an open database.
+
+        This object can then only `read`, and still sees the former file. After StorageFull nothing
+        has changed. A crash leaves either the complete old file or the complete new one.
+        """
+        self._require_own_files()
+        self._prepare_successor(draft)
+        with self._without_wal("replaced by the leader's snapshot"):
+            # An ordinary connection would open the successor's WAL by its name, and delete it.
+            self._readers.connect = partial(connect_to_immutable, self.path)
+            self._readers.connect_all()
+            self._failure = StorageFailed(f"{self.path} was replaced")
+            self._rename(draft)
+        try:
+            return Database(self.path, None, is_new=True)
+        except OSError as error:
+            raise self._fail(translate(error, self.path)) from error
+        except StorageError as error:
+            raise self._fail(error) from error
+
+    def _prepare_successor(self, draft: Path) -> None:
+        """Does all writes that replacing the file needs. Raises StorageFull or StorageFailed."""
+        self._merge_wal("TRUNCATE")
+        try:
+            files.make_successor(draft, self._mark.descriptor)
+        except OSError as error:
+            # Unlike other syncs, this one may be repeated: all that it covers is written again.
+            cause = translate(error, draft)
+            raise (cause if is_full(error) else self._fail(cause)) from error
+
+    @contextmanager
+    def _without_wal(self, step: str) -> Iterator[None]:
+        """Closes the merged file and deletes its WAL. Reads wait, and every error is permanent."""
         try:
             with self._readers.disconnected():
                 self._disconnect()
-                # The old WAL must be durably gone, or SQLite could apply it to the new file.
+                # The old WAL must be durably gone, or SQLite could apply it to a new file.
                 files.wal_path(self.path).unlink(missing_ok=True)
                 fsync_directory(self.path.parent)
-                if replacement is not None:
-                    files.advance_change_counter(replacement, self.path)
-                    os.rename(replacement, self.path)
-                    fsync_directory(self.path.parent)
-                self._reconnect()
-                self._readers.connect_all()
+                yield
         except (OSError, sqlite3.Error, StorageError) as error:
-            step = "opened again" if replacement is None else "replaced by its copy"
             raise self._fail(StorageError(f"{self.path} was not {step}: {error}")) from error
+
+    def _rename(self, draft: Path) -> None:
+        os.rename(draft, self.path)
+        fsync_directory(self.path.parent)
+
+    def _reopen(self) -> None:
+        self._reconnect()
+        self._readers.connect_all()
 
     def require_space_for_copy(self) -> None:
         """Raises StorageFull if the disk has no space for the copy that `rewrite` makes."""
@@ -567,7 +616,7 @@ class Database:
         return f"no clean copy of {self.path} can be made: {cause}"
 
     def _copy(self) -> Path:
-        """Writes a durable copy of the database that can be opened without a further write."""
+        """Writes a durable copy of the database."""
         draft = draft_path(self.path)
         try:
             remove_draft(self.path)
@@ -576,8 +625,6 @@ class Database:
             create_file(draft)
             # A plain VACUUM would build its copy in a temporary directory, or in memory.
             self._connection.execute("VACUUM INTO ?", (draft.absolute().as_uri(),))
-            with closing(connect(draft)) as copy:
-                copy.execute("PRAGMA journal_mode=WAL").fetchall()
             with draft.open("rb") as file:
                 system.fsync(file.fileno())
         except (OSError, sqlite3.Error) as error:
@@ -610,7 +657,7 @@ class Database:
         try:
             # If a power cut brought the WAL back, earlier versions would reject it as too old.
             fsync_directory(self.path.parent)
-            files.advance_change_counter(self.path, self.path)
+            files.advance_change_counter(self.path)
         except OSError as error:
             if not is_full(error):
                 raise self._fail(translate(error, self.path)) from error

@@ -3,12 +3,12 @@
 import os
 import sqlite3
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from vard_http._storage import files, schema_script
-from vard_http._storage.errors import StorageFailed, explain
+from vard_http._storage.errors import StorageError, as_fatal, translate
 from vard_http._storage.sql import connect
 from vard_http._util.files import create_file, fsync_directory
 
@@ -16,6 +16,9 @@ if TYPE_CHECKING:
     from sqlite_utils import Migrations
 
 PAGE_SIZE = 4096
+
+Inserts = Sequence[tuple[str, tuple[object, ...]]]
+"""Pairs of an INSERT and its parameters."""
 
 
 def draft_path(path: Path) -> Path:
@@ -26,17 +29,31 @@ def draft_path(path: Path) -> Path:
 def remove_draft(path: Path) -> None:
     """Deletes the draft of the database at `path`, with its journal and its WAL."""
     draft = draft_path(path)
-    for suffix in ("-journal", "-wal", ""):
-        draft.with_name(draft.name + suffix).unlink(missing_ok=True)
+    for file in (files.journal_path(draft), files.wal_path(draft), draft):
+        file.unlink(missing_ok=True)
 
 
-def create(
-    path: Path, migrations: "Migrations | None", rows: Sequence[tuple[str, tuple[object, ...]]]
-) -> None:
-    """Creates the database atomically, with `rows`: pairs of an INSERT and its parameters.
+def try_remove_draft(path: Path) -> None:
+    """Works like `remove_draft`, but leaves what it cannot delete to the next draft or start."""
+    with suppress(OSError):
+        remove_draft(path)
 
-    It is built under another name, so a file at `path` is always complete. The leftovers of an
-    earlier attempt that crashed are removed.
+
+def create(path: Path, migrations: "Migrations | None", rows: Inserts) -> None:
+    """Creates the database atomically, with `rows`. Raises StorageFailed or OSError."""
+    try:
+        draft = begin(path, migrations, rows)
+    except StorageError as error:
+        raise as_fatal(error) from error
+    files.randomize_change_counter(draft)  # This also syncs the file.
+    os.rename(draft, path)
+    fsync_directory(path.parent)
+
+
+def begin(path: Path, migrations: "Migrations | None", rows: Inserts) -> Path:
+    """Creates a draft with the tables and `rows`, and returns its path. It syncs nothing.
+
+    The leftovers of an earlier attempt are removed. Raises StorageError or OSError.
     """
     draft = draft_path(path)
     remove_draft(path)
@@ -53,10 +70,8 @@ def create(
             for sql, parameters in rows:
                 connection.execute(sql, parameters)
     except sqlite3.Error as error:
-        raise StorageFailed(explain(error, draft)) from error
-    files.randomize_change_counter(draft)  # This also syncs the file.
-    os.rename(draft, path)
-    fsync_directory(path.parent)
+        raise translate(error, draft) from error
+    return draft
 
 
 def _create_tables(connection: sqlite3.Connection, migrations: "Migrations | None") -> None:

@@ -155,11 +155,6 @@ def _user_name(uid: int) -> str:
         return str(uid)
 
 
-def explain(error: sqlite3.Error | OSError, path: Path) -> str:
-    """Returns a message that says what `error` means for `path`, and what an operator can do."""
-    return str(translate(error, path))
-
-
 def translate(error: sqlite3.Error | OSError, path: Path) -> StorageError:
     """Returns the error of SQLite or the system as one of ours, with advice."""
     if is_full(error):

@@ -23,8 +23,10 @@ file merely by opening it in WAL mode.
 """
 
 import os
+import stat
 import struct
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -58,6 +60,9 @@ _PAGE_SIZE = slice(16, 18)
 _WRITE_VERSION = 18
 _WRITE_VERSIONS = (0, 1, 2)
 """With any other value, SQLite only reports that the database is read-only."""
+_FORMAT_VERSIONS = slice(18, 20)
+_WAL_FORMAT_VERSIONS = b"\2\2"
+"""`PRAGMA journal_mode=WAL` writes these, and nothing else, to a file."""
 _CHANGE_COUNTER = slice(24, 28)
 """In WAL mode SQLite raises this counter about once per connection, and never lowers it."""
 _PAGE_COUNT = slice(28, 32)
@@ -123,6 +128,10 @@ class WalScan(NamedTuple):
 
 def wal_path(path: Path) -> Path:
     return path.with_name(path.name + "-wal")
+
+
+def journal_path(path: Path) -> Path:
+    return path.with_name(path.name + "-journal")
 
 
 ContentCheck = Callable[[Path, bool], None]
@@ -253,21 +262,40 @@ def randomize_change_counter(path: Path) -> None:
     _set_change_counter(path, secure_rng.choice(_FIRST_CHANGE_COUNTERS))
 
 
-def advance_change_counter(path: Path, predecessor: Path) -> None:
-    """Makes the closed database at `path` newer than every WAL that `predecessor` has had.
-
-    The two may be the same file. Raises OSError.
-    """
-    with predecessor.open("rb") as file:
+def advance_change_counter(path: Path) -> None:
+    """Makes the closed database at `path` newer than every WAL that it has had. Raises OSError."""
+    with path.open("rb") as file:
         counter = _change_counter(file.read(_HEADER_BYTES))
     _set_change_counter(path, counter + 1)
 
 
-def _set_change_counter(path: Path, counter: int) -> None:
+def make_successor(path: Path, predecessor: int) -> None:
+    """Prepares the closed database at `path` to replace the one with the descriptor `predecessor`.
+
+    It gets that file's permissions, becomes newer than all of its WALs, and can be opened in WAL
+    mode without a write. Raises OSError.
+    """
+    status = os.fstat(predecessor)
+    # The directory's owner could point the name at a file of root's.
+    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
+    try:
+        # Some file systems have no owners or modes, and a user cannot choose every group.
+        with suppress(OSError):
+            os.fchown(descriptor, -1, status.st_gid)
+            os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
+    finally:
+        os.close(descriptor)
+    counter = _change_counter(os.pread(predecessor, _HEADER_BYTES, 0))
+    _set_change_counter(path, counter + 1, enables_wal=True)
+
+
+def _set_change_counter(path: Path, counter: int, *, enables_wal: bool = False) -> None:
     """Writes and syncs the header. That lies in one sector, so a power cut cannot tear it."""
     with path.open("r+b", buffering=0) as file:
         header = bytearray(file.read(_HEADER_BYTES))
         header[_CHANGE_COUNTER] = header[_VALID_FOR] = counter.to_bytes(_WORD_BYTES, "big")
+        if enables_wal:
+            header[_FORMAT_VERSIONS] = _WAL_FORMAT_VERSIONS
         os.pwrite(file.fileno(), header, 0)
         system.fsync(file.fileno())
 

@@ -1,12 +1,11 @@
-"""Lets several v3 stores share the tables, so that one can be built while another one serves.
+"""Finds the current v3 store in a file in which versions up to 0.13 have kept several.
 
-Each store is a generation, with its own range of IDs and of metadata names. The table `generation`
-lists them, and says which is current. Switching stores therefore changes two table rows. While the
-table is empty, there is only generation 0, whose IDs and names are those of earlier versions.
+Those versions built a leader's snapshot beside the running store, in the same tables. Each store is
+a generation, with its own range of IDs and of metadata names. The table `generation` lists them,
+and says which is current. While the table is empty, as in a new file, there is only generation 0.
 """
 
 import sqlite3
-from itertools import count
 from typing import Final, NamedTuple
 
 from vard_http._storage.codec import checksum
@@ -47,7 +46,7 @@ class Generation(NamedTuple):
 
 
 class Generations:
-    """Mirrors the table. After a restart, all generations but the current one are garbage."""
+    """Mirrors the table. All generations but the current one are garbage."""
 
     def __init__(self, database: Database) -> None:
         """Loads the generations, and finds the current one.
@@ -62,44 +61,17 @@ class Generations:
         if len(current) != 1 or any(checksum(*fields) != crc for *fields, crc in rows):
             raise damaged(database.path, "the record of its current v3 store is missing or altered")
         (self.current,) = current
-        self.others = {Generation(id) for id, is_current, _ in rows if not is_current}
-        self.garbage = sorted(self.others)
-        """Those of `others` that are neither being built nor still being read."""
+        self.garbage = sorted(Generation(id) for id, is_current, _ in rows if not is_current)
 
     def _has_later_generations(self) -> bool:
         sql = "SELECT 1 FROM fact WHERE name >= ? LIMIT 1"
         return bool(self._database.query(sql, (_NAME_MARK,)))
 
-    def create(self) -> Generation:
-        """Durably records an empty generation. 0 is not reused: it owns the table `change`."""
-        taken = {self.current, *self.others}
-        new = next(each for each in map(Generation, count(1)) if each not in taken)
-        with self._database.transaction() as connection:
-            record(connection, self.current, is_current=True)
-            record(connection, new, is_current=False)
-        self.others.add(new)
-        return new
-
-    def switch(self, connection: sqlite3.Connection, new: Generation) -> None:
-        """Makes `new` current in the caller's transaction. `switched` must follow its commit."""
-        record(connection, self.current, is_current=False)
-        record(connection, new, is_current=True)
-
-    def switched(self, new: Generation) -> None:
-        self.others.add(self.current)
-        self.others.remove(new)
-        self.current = new
-
-    def discard(self, generation: Generation) -> None:
-        assert generation in self.others
-        self.garbage.append(generation)
-
     def remove(self, generation: Generation) -> None:
-        """Forgets a discarded generation, all of whose data has been deleted."""
+        """Forgets a generation of `garbage`, all of whose data has been deleted."""
         with self._database.transaction() as connection:
             connection.execute("DELETE FROM generation WHERE id = ?", (generation.id,))
         self.garbage.remove(generation)
-        self.others.remove(generation)
 
 
 def record(connection: sqlite3.Connection, generation: Generation, *, is_current: bool) -> None:

@@ -38,6 +38,11 @@ class Mark:
         self._file = self._main.file
         self._wal: OpenFile | None = None
 
+    @property
+    def descriptor(self) -> int:
+        """Returns the main file's descriptor, which the caller must not close."""
+        return self._file.fileno()
+
     def set(self) -> None:
         """Durably marks the file. The mark is a hole, so it needs no free space."""
         self._wal = self._wal or OpenFile(files.wal_path(self._path))

@@ -1,7 +1,6 @@
 """Opens or creates a data directory, and checks that it belongs to this member."""
 
 import os
-from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -127,7 +126,7 @@ def _create(path: Path, identity: Identity, migrations: "Migrations | None") -> 
         path.with_name(name).unlink(missing_ok=True)  # It is about an earlier database.
     crc = checksum(identity.cluster_id, identity.node_id, identity.name)
     ids = (signed(identity.cluster_id), signed(identity.node_id))
-    rows: Sequence[tuple[str, tuple[object, ...]]] = (
+    rows: drafts.Inserts = (
         (_INSERT_IDENTITY, (*ids, identity.name, crc)),
         (INSERT_HARD_STATE, hard_state_row(HardState())),
     )

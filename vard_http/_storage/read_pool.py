@@ -19,7 +19,8 @@ class ReadPool:
     """Holds a fixed number of connections. Any further reader waits for one."""
 
     def __init__(self, connect: Callable[[], sqlite3.Connection]) -> None:
-        self._connect = connect
+        self.connect = connect
+        """Opens a connection. It may be replaced while the pool is `disconnected`."""
         self._changed = threads.Condition()
         self._idle: list[sqlite3.Connection] = []
         self._started = 0
@@ -34,7 +35,7 @@ class ReadPool:
         No statement may be in progress. Raises sqlite3.Error.
         """
         while len(self._idle) < _CONNECTIONS:
-            self._idle.append(self._connect())
+            self._idle.append(self.connect())
             # SQLite opens the WAL with the first read.
             self._idle[-1].execute("PRAGMA schema_version").fetchall()
 
@@ -50,7 +51,7 @@ class ReadPool:
             number = self._started
             self._running.add(number)
         try:
-            connection = connection or self._connect()
+            connection = connection or self.connect()
             return connection.execute(sql, parameters).fetchall()
         finally:
             with self._changed:

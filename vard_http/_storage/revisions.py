@@ -44,7 +44,7 @@ from vard_http._statemachine.mvcc.keys.rows import (
 from vard_http._statemachine.mvcc.keys.stamps import count_fitting
 from vard_http._storage.database import Database
 from vard_http._storage.errors import StorageFull, damaged
-from vard_http._storage.generations import ROW_NUMBERS, Generation, Generations
+from vard_http._storage.generations import ROW_NUMBERS, Generations
 from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http._storage.row_table import RowTable
 from vard_http._storage.sql import delete_rows, insert_rows
@@ -103,21 +103,13 @@ class SqliteRevisions:
         cache_bytes: int,
         values: LargeValues | None = None,
         history: SqliteKeyHistory | None = None,
-        generations: Generations | None = None,
-        generation: Generation | None = None,
     ) -> None:
-        """Opens a generation, by default the current one.
-
-        The log shares `values`, and `history` is written with the rows.
-        """
-        self._database = database
-        self._values = values or LargeValues(database)
-        self.generations = generations or Generations(database)
-        self.generation = generation or self.generations.current
-        self._table = RowTable(database, self._values, self.generation)
+        """Opens the current generation. The arguments are those of `attach`."""
+        self.attach(
+            database, values or LargeValues(database), history or SqliteKeyHistory(database)
+        )
         self._written_end = 0
         """The rows on disk end about here. It is only used to schedule the stored index."""
-        self._history = history or SqliteKeyHistory(database)
         self._cache_bytes = cache_bytes
         self._slice_factor = 1
         """Multiplies SLICE_BYTES on a slow disk. It must not fall between a flush and a `write`."""
@@ -129,17 +121,24 @@ class SqliteRevisions:
         """Keeps `add` from extending a list that `written` is replacing."""
         self._reset()
 
-    def create_sibling(self) -> "SqliteRevisions":
-        """Returns the empty rows of a new generation."""
-        generations = self.generations
-        return SqliteRevisions(
-            self._database,
-            self._cache_bytes,
-            self._values,
-            self._history,
-            generations,
-            generations.create(),
-        )
+    def attach(self, database: Database, values: LargeValues, history: SqliteKeyHistory) -> None:
+        """Continues in `database`, which must have all that these rows have written.
+
+        The log shares `values`, and `history` is written with the rows.
+        """
+        self._database = database
+        self._values = values
+        self._history = history
+        self.generations = Generations(database)
+        self.generation = self.generations.current
+        self._table = RowTable(database, values, self.generation)
+        self._caches_writes = True
+
+    def create_successor(self, draft: Database) -> "SqliteRevisions":
+        """Returns the empty rows of `draft`. Nobody reads them yet, so they fill no cache."""
+        successor = SqliteRevisions(draft, self._cache_bytes)
+        successor._caches_writes = False
+        return successor
 
     def limit_cache(self, max_bytes: int) -> None:
         """Empties the cache, and lowers its size to `max_bytes` if it is larger."""
@@ -147,7 +146,7 @@ class SqliteRevisions:
         self._cache = ValueCache(self._cache_bytes)
 
     def discard(self) -> None:
-        self.generations.discard(self.generation)
+        self._database.is_discarded = True
         self._reset()
 
     def _reset(self) -> None:
@@ -505,7 +504,7 @@ class SqliteRevisions:
         written = self._slice
         self._slice = []
         self._slice_factor = int(self._database.slow_disk_factor)
-        if self.generation == self.generations.current:
+        if self._caches_writes:
             self._cache.add([(row.number, row.kv) for row in written])
             self._table.committed()
         if self._copied_rows:
@@ -531,7 +530,7 @@ class SqliteRevisions:
         return bool(self._dropped or self.generations.garbage) or self._table.has_old_rows
 
     def clean_up(self, *, is_urgent: bool = False) -> None:
-        """Deletes a slice of discarded stores or dropped rows, or migrates one of old rows.
+        """Deletes a slice of garbage generations or dropped rows, or migrates one of old rows.
 
         An urgent slice is one large step, which delays writes more, but costs far less per row.
         """
@@ -551,7 +550,7 @@ class SqliteRevisions:
             self.dropped_bytes -= self._dropped.pop(number)
 
     def delete_garbage(self) -> None:
-        """Deletes a slice of the discarded generations, if there are any."""
+        """Deletes a slice of the generations that an earlier version has left, if there are any."""
         if not self.generations.garbage:
             return
         database = self._database

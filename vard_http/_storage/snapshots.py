@@ -37,6 +37,11 @@ class Snapshot:
     meta: SnapshotMeta
     chunks: int = 0
 
+    @property
+    def keys(self) -> range:
+        """Returns the IDs of its rows in the table `snapshot_chunk`."""
+        return range(_key(self.id, 0), _key(self.id, self.chunks))
+
 
 def _key(snapshot_id: int, number: int) -> int:
     return snapshot_id << _CHUNK_NUMBER_BITS | number

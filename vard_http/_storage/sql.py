@@ -16,6 +16,11 @@ MIN_SQLITE_VERSION = (3, 37, 0)
 BUSY_TIMEOUT_MS = 60_000
 """A connection waits this long for a lock. Only the pool's connections take one, for an instant."""
 
+_READER_SETTINGS = (
+    f"PRAGMA busy_timeout={BUSY_TIMEOUT_MS}; PRAGMA query_only=ON;"
+    " PRAGMA cell_size_check=ON; PRAGMA temp_store=MEMORY"
+)
+
 _ROWS_PER_STATEMENT = 64
 _MAX_COPIED_BYTES = 1 << 10
 
@@ -59,10 +64,15 @@ def connect_for_reading(path: Path) -> sqlite3.Connection:
     """Opens a connection that cannot write."""
     # unix-excl does not work with mode=ro, so a PRAGMA has to prevent writes.
     connection = connect(path)
-    connection.executescript(
-        f"PRAGMA busy_timeout={BUSY_TIMEOUT_MS}; PRAGMA query_only=ON;"
-        " PRAGMA cell_size_check=ON; PRAGMA temp_store=MEMORY"
-    )
+    connection.executescript(_READER_SETTINGS)
+    return connection
+
+
+def connect_to_immutable(path: Path) -> sqlite3.Connection:
+    """Opens a complete file that never changes again. The connection then ignores its name."""
+    uri = f"{path.absolute().as_uri()}?immutable=1"
+    connection = sqlite3.connect(uri, uri=True, check_same_thread=False)
+    connection.executescript(_READER_SETTINGS)
     return connection
 
 

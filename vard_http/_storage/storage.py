@@ -9,6 +9,7 @@ A row is the stored form of one change of one v3 key (_statemachine/mvcc/keys/ro
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
 from itertools import chain
 from queue import Empty
 from typing import TypeVar
@@ -21,6 +22,7 @@ from vard_http._storage.errors import StorageError, StorageFull, as_fatal, damag
 from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http._storage.lock import DirectoryLock
 from vard_http._storage.log import LogTable
+from vard_http._storage.other_files import OtherFiles
 from vard_http._storage.revisions import SqliteRevisions
 from vard_http._storage.snapshots import CHUNKS_PER_RELEASE, Snapshot, Snapshots
 from vard_http._storage.staging import StagedState
@@ -40,6 +42,9 @@ CLOSE_TIMEOUT_SECONDS = 5.0
 
 _MIN_WRITTEN_CHUNK_BYTES = 512 << 10
 """Smaller chunks share a transaction, so a snapshot with little v2 data takes a single sync."""
+
+_VACUUM_PAGES = 256
+"""One step of `_make_room` frees this many pages, so that the WAL does not have to grow."""
 
 T = TypeVar("T")
 
@@ -120,17 +125,23 @@ class Storage:
         """This thread does all the writing."""
         self.reader = Worker("storage reader")
         """This thread reads v3 rows for responses, so that a slow disk delays only those."""
-        self._database = database
+        self._other_files = OtherFiles(database.path)
         self._lock: DirectoryLock | None = lock
         self._recorder = CommitRecorder(database.path.parent, identity)
-        self._snapshots = Snapshots(database)
-        self._values = LargeValues(database)
-        self._verification: Iterator[bool] = iter(())
         self.history = SqliteKeyHistory(database)
-        self._revisions = SqliteRevisions(database, CACHE_BYTES, self._values, self.history)
+        values = LargeValues(database)
+        self._attach(database, values, SqliteRevisions(database, CACHE_BYTES, values, self.history))
         self.revisions: Rows = self._revisions
         """The v3 store keeps its rows here."""
-        self._log = LogTable(database, self._revisions, self._values, self._snapshot_index)
+
+    def _attach(self, database: Database, values: LargeValues, rows: SqliteRevisions) -> None:
+        """Sets all that belongs to one database file."""
+        self._database = database
+        self._values = values
+        self._revisions = rows
+        self._snapshots = Snapshots(database)
+        self._log = LogTable(database, rows, values, self._snapshot_index)
+        self._verification: Iterator[bool] = iter(())
         self._received: Snapshot | None = None
         """The snapshot that is being received from the leader, if any."""
 
@@ -253,7 +264,7 @@ class Storage:
     def install_snapshot(
         self, meta: SnapshotMeta, hard_state: HardState | None, staged: StagedState | None = None
     ) -> None:
-        """Makes the received snapshot current and deletes the log it replaces, in one transaction.
+        """Makes the received snapshot current and deletes the log it replaces, atomically.
 
         If the snapshot's persistent state is `staged` rather than among its chunks, that becomes
         current too, and `switch_readers` must follow.
@@ -264,15 +275,39 @@ class Storage:
         received = self._received
         if received is None or received.meta != meta:
             raise ValueError(f"no chunk of {meta} was received")
+        if staged is not None and staged.has_draft:
+            self._with_room(partial(self._install_draft, received, hard_state, staged))
+        else:
+            self._install_in_place(received, hard_state, staged)
         if staged is not None:
-            staged.prepare()
+            staged.installed()
+
+    def _install_draft(
+        self, received: Snapshot, hard_state: HardState | None, staged: StagedState
+    ) -> None:
+        meta = received.meta
+        hard_state = hard_state or read_hard_state(self._database)
+        if self._log.term_at(meta.index) == meta.term or hard_state.commit > meta.index:
+            raise ValueError(f"the snapshot at {meta.index} would drop entries that must stay")
+        rows = staged.complete_draft(received, hard_state)
+        database = self._other_files.switch(self._database)
+        values = LargeValues(database)
+        self.history.attach(database)
+        rows.attach(database, values, self.history)
+        self._attach(database, values, rows)
+
+    def _install_in_place(
+        self, received: Snapshot, hard_state: HardState | None, staged: StagedState | None
+    ) -> None:
+        if staged is not None:
+            self._revisions.flush_due()  # These rows stay, and their log is about to be deleted.
         with self._database.transaction() as connection:
             self._snapshots.mark_complete(connection, received)
-            last_index = self._log.replace_by(connection, meta, hard_state)
+            last_index = self._log.replace_by(connection, received.meta, hard_state)
             if staged is not None:
-                staged.write(connection)
+                staged.write(connection, self._revisions)
         if staged is not None:
-            self._revisions = self._log.revisions = staged.written()
+            self._revisions.written()
         self._snapshots.make_current(received)
         self._received = None
         self._log.last_index = last_index
@@ -308,8 +343,32 @@ class Storage:
         self._revisions.release()
 
     def stage_state(self) -> StagedState:
-        """Makes room for a second store beside the current one."""
-        return StagedState(self._revisions, self.history)
+        """Begins a second state beside the current one."""
+        return StagedState(
+            self._database, self._other_files, self._snapshots, self._revisions, self.history
+        )
+
+    def flush_staged(self, staged: StagedState) -> None:
+        """Writes a part of what `staged` has been given. Call it after each chunk."""
+        assert self._received is not None
+        self._with_room(partial(staged.flush, self._received))
+
+    def _with_room(self, step: Callable[[], None]) -> None:
+        """Runs a step that writes to the draft, which cannot use the database's free pages."""
+        try:
+            step()
+        except StorageFull:
+            self._make_room()
+            step()
+
+    def _make_room(self) -> None:
+        """Returns all unused space to the file system. No background job does so on a full disk."""
+        self._other_files.close_discarded()
+        while self._revisions.generations.garbage:
+            self._reclaim(self._revisions.delete_garbage)
+        while self.vacuum(_VACUUM_PAGES):
+            self._database.checkpoint()
+        self._database.checkpoint()
 
     def switch_readers(self) -> None:
         """Points `revisions` to the installed rows, when the state machine adopts their store."""
@@ -317,8 +376,8 @@ class Storage:
 
     @property
     def has_other_stores(self) -> bool:
-        """Returns whether the file has rows of a staged or a replaced store."""
-        return bool(self._revisions.generations.others)
+        """Returns whether the disk has rows of a staged or a replaced store."""
+        return self._other_files.exist or bool(self._revisions.generations.garbage)
 
     @property
     def index_due(self) -> bool:
@@ -358,11 +417,14 @@ class Storage:
     @property
     def has_cleanup(self) -> bool:
         """Returns whether `clean_up` has anything to do."""
-        return self._revisions.has_cleanup
+        return self._revisions.has_cleanup or self._other_files.has_discarded
 
     def clean_up(self, *, is_urgent: bool = False) -> None:
-        """Deletes a slice of the dropped v3 rows, after migrating those of an earlier version."""
-        self._reclaim(lambda: self._revisions.clean_up(is_urgent=is_urgent))
+        """Frees the files of discarded stores, or else a slice of the dropped v3 rows."""
+        if self._other_files.has_discarded:
+            self._other_files.close_discarded()
+        else:
+            self._reclaim(lambda: self._revisions.clean_up(is_urgent=is_urgent))
 
     def verify_slice(self) -> bool:
         """Checks a slice of the values and rows, and returns whether more may remain.
@@ -440,6 +502,8 @@ class Storage:
 
     def rewrite(self) -> None:
         """Replaces the database file with a copy that has no deleted data; see Database.rewrite."""
+        if self._other_files.draft is not None:
+            raise StorageError("this member is receiving a snapshot")
         self._database.rewrite()
 
     def close(self) -> bool:
@@ -467,6 +531,7 @@ class Storage:
         self._lock = None
         try:
             self._recorder.close()
+            self._other_files.close()
             self._database.close()
         finally:
             if lock is not None:

@@ -88,10 +88,15 @@ def may_manage_all_files() -> bool:
     return effective is None or int(effective[1], 16) & _FILE_CAPABILITIES == _FILE_CAPABILITIES
 
 
-def drop_from_page_cache(descriptor: int) -> None:
+def drop_from_page_cache(descriptor: int, offset: int = 0) -> None:
     """Evicts the synced pages of a file, where the system can."""
     if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
-        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+        os.posix_fadvise(descriptor, offset, 0, os.POSIX_FADV_DONTNEED)
+
+
+def start_writeback(descriptor: int, offset: int) -> None:
+    """Starts to write a file to the disk from `offset` on without waiting, where the system can."""
+    drop_from_page_cache(descriptor, offset)  # Linux keeps the pages that it has to write.
 
 
 def descriptor_path(descriptor: int) -> Path:

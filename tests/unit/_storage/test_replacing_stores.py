@@ -6,8 +6,12 @@ Whichever way a store was built, it must be the one that applying the log has bu
 import gc
 import os
 import random
+import subprocess
+import sys
+import threading
 import time
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from itertools import chain
 
@@ -31,12 +35,17 @@ from vard_http._storage import (
     StorageError,
     StorageFull,
     database,
+    files,
+    generations,
     open_storage,
     stored_index,
 )
 from vard_http._storage import revisions as stored_revisions
+from vard_http._storage.errors import StorageGone
+from vard_http._storage.generations import Generation
 from vard_http._storage.row_table import RowTable
 from vard_http._storage.salvage.remains import open_remains
+from vard_http._storage.staging import StagedState
 from vard_http.raft import Configuration, HardState, SnapshotMeta
 from vard_http.raft.messages import Chunk
 
@@ -264,14 +273,143 @@ def test_erasure_removes_deleted_keys_from_the_index(follower, leader):
     assert b"key-0123" not in (follower.directory / "vard.db").read_bytes()
 
 
+def add_generation(follower):
+    """Adds what a kill left in version 0.13: some rows of a snapshot, beside the current ones."""
+    storage = follower.storage
+    table = RowTable(storage._database, storage._values, Generation(1))
+    rows = list(storage.revisions.read(0))
+    with storage._database.transaction() as connection:
+        generations.record(connection, Generation(0), is_current=True)
+        generations.record(connection, Generation(1), is_current=False)
+        table.insert(connection, rows)
+        fact = (Generation(1).prefix + "lease/1", b"9")
+        crc = stored_revisions.metadata_checksum(*fact)
+        connection.execute("INSERT INTO fact VALUES (?, ?, ?)", (*fact, crc))
+
+
+def test_the_generation_that_an_earlier_version_has_left_is_deleted(follower, leader):
+    rows = follower.sql("SELECT * FROM row_batch")
+    add_generation(follower)
+    follower.restart()
+    assert follower.storage.has_other_stores
+    follower.settle()
+    assert follower.sql("SELECT * FROM row_batch") == rows
+    assert visible(follower.v3) == visible(leader.v3)
+    assert not follower.storage.has_other_stores
+
+
+def test_a_draft_gets_the_unused_space_of_the_database(follower, leader, monkeypatch):
+    add_generation(follower)
+    follower.restart()
+    path = follower.directory / "vard.db"
+    size = path.stat().st_size
+    flush = StagedState.flush
+
+    def flush_if_there_is_room(staged, received):
+        if staged.has_draft and path.stat().st_size > size - 20_000:
+            raise StorageFull
+        flush(staged, received)
+
+    monkeypatch.setattr(StagedState, "flush", flush_if_there_is_room)
+    leader.fill(5)
+    for chunk in leader.chunks():
+        follower.receiver.persist(chunk, HardState(1, 0, chunk.meta.index))
+    follower.receiver.adopt()
+    assert visible(follower.v3) == visible(leader.v3)
+
+
+def test_other_threads_read_the_old_rows_throughout_the_switch(follower, leader):
+    old = follower.storage.revisions
+    expected = list(old.read(0))
+    newer = Leader()  # The same row numbers have other values.
+    newer.fill(301, 50)
+    is_installed = threading.Event()
+
+    def read():
+        while not is_installed.is_set():
+            assert list(old.read(0)) == expected
+        assert list(old.read(0)) == expected
+
+    with ThreadPoolExecutor() as pool:
+        readers = [pool.submit(read) for _ in range(2)]
+        try:
+            follower.install(newer)
+        finally:
+            is_installed.set()
+    for reader in readers:
+        reader.result()
+
+
+def test_the_new_file_has_the_mode_the_lock_and_the_vote_of_the_old_one(follower, leader):
+    path = follower.directory / "vard.db"
+    path.chmod(0o640)
+    hard_state = HardState(7, 1, len(leader.log))
+    follower.storage.append((), hard_state)
+    leader.fill(5)
+    for chunk in leader.chunks():
+        follower.receiver.persist(chunk, None)
+    follower.receiver.adopt()
+    follower.settle()  # This closes the old file.
+    assert {each.stat().st_mode & 0o777 for each in (path, files.wal_path(path))} == {0o640}
+    read = "import sqlite3, sys; sqlite3.connect(sys.argv[1], 0).execute('SELECT * FROM log')"
+    other = subprocess.run([sys.executable, "-c", read, path], capture_output=True, text=True)
+    assert "database is locked" in other.stderr
+    follower.restart()
+    assert follower.storage.recover().hard_state == hard_state
+
+
+def test_a_wal_of_the_old_file_is_not_applied_to_the_new_one(follower, leader):
+    wal = follower.directory / "vard.db-wal"
+    old = wal.read_bytes()
+    leader.fill(5)
+    follower.install(leader)
+    follower.close()
+    wal.write_bytes(old)
+    follower.open()
+    assert visible(follower.v3) == visible(leader.v3)
+
+
+def test_a_snapshot_does_not_replace_a_database_that_was_moved_away(follower, leader):
+    leader.fill(5)
+    *chunks, last = leader.chunks()
+    follower.persist(chunks)
+    moved = (follower.directory / "vard.db").rename(follower.directory / "moved")
+    with pytest.raises(StorageGone):
+        follower.receiver.persist(last, None)
+    moved.rename(follower.directory / "vard.db")
+    follower.persist([last])
+    follower.receiver.adopt()
+    follower.restart()
+    assert visible(follower.v3) == visible(leader.v3)
+
+
+def test_an_erasure_leaves_the_draft_alone(follower, leader):
+    leader.fill(5)
+    *chunks, last = leader.chunks()
+    follower.persist(chunks)
+    with pytest.raises(StorageError, match="receiving a snapshot"):
+        follower.storage.rewrite()
+    follower.persist([last])
+    follower.receiver.adopt()
+    follower.storage.rewrite()
+    assert visible(follower.v3) == visible(leader.v3)
+
+
+def test_a_stop_deletes_the_draft(follower, leader):
+    leader.fill(5)
+    follower.persist(leader.chunks()[:-1])
+    assert list(follower.directory.glob("vard.db.new*"))
+    follower.close()
+    assert not list(follower.directory.glob("vard.db.new*"))
+
+
 @pytest.mark.parametrize(
     "damage",
     first_in_smoke(["DELETE FROM generation", "UPDATE generation SET is_current = 1 - is_current"]),
 )
 def test_a_store_is_never_guessed_except_by_salvage(follower, leader, tmp_path, damage):
     expected = visible(leader.v3)
-    leader.fill(600)
-    follower.persist(leader.chunks()[:-1])
+    add_generation(follower)
     follower.sql(damage)
     with pytest.raises(StorageError, match="current v3 store"):
         follower.restart()

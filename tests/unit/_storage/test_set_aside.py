@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 
 from vard_http._storage import StorageError, set_aside
-from vard_http._storage.errors import explain
+from vard_http._storage.errors import translate
 
 FILES = {"vard.db": "main", "vard.db-shm": "index", "vard.db-wal": "log"}
 
@@ -53,7 +53,7 @@ def test_an_interrupted_move_is_completed_and_loses_nothing(tmp_path):
 def test_the_advice_for_a_full_disk_names_the_old_files(tmp_path):
     (tmp_path / "vard.db").touch()
     place = set_aside.move_database(tmp_path)
-    assert f"delete {place}" in explain(OSError(errno.ENOSPC, "full"), tmp_path / "vard.db")
+    assert f"delete {place}" in str(translate(OSError(errno.ENOSPC, "full"), tmp_path / "vard.db"))
 
 
 @pytest.mark.parametrize("name", ["vard.db.bak", "vard.db-old", "vard.db-wal.1", "notes.txt"])

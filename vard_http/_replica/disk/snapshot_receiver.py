@@ -1,8 +1,8 @@
 """Builds a follower's new state from the leader's snapshot, as each chunk is persisted.
 
 The chunks of the state in memory are stored, and so become a snapshot like the member's own. The
-v3 rows and the key history go to a staging area (_storage/staging.py). The transaction of the last
-chunk switches to all of this, and the event loop then only exchanges a few references.
+v3 rows and the key history go to a staging area (_storage/staging.py). The last chunk switches to
+all of this atomically, and the event loop then only exchanges a few references.
 """
 
 from dataclasses import dataclass
@@ -60,7 +60,7 @@ class SnapshotReceiver:
             return
         if chunk is not incoming.added:
             self._add(incoming, chunk)
-        incoming.staged.flush()
+        self._storage.flush_staged(incoming.staged)
         if chunk.last:
             self._storage.install_snapshot(chunk.meta, hard_state, incoming.staged)
             incoming.is_installed = True

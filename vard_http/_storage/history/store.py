@@ -74,6 +74,11 @@ class SqliteKeyHistory:
         self.replacements = 0
         """Counts the calls of `overwritten`, after which a reader's spans mean other changes."""
 
+    def attach(self, database: Database) -> None:
+        """Continues in `database`. Unless that has the same changes, `overwritten` must follow."""
+        self._database = database
+        self.tables.attach(database)
+
     def set_limits(self, size: int, age: int) -> None:
         """Retains at most `size` bytes, and no change that is older than `age` nanoseconds.
 

@@ -76,6 +76,10 @@ class HistoryTables:
         """The batches of the open transaction, by their last number."""
         self.load_spans()
 
+    def attach(self, database: Database) -> None:
+        """Continues in `database`. Unless that has the same changes, `load_spans` must follow."""
+        self._database = database
+
     def load_spans(self) -> None:
         """Initializes the state that mirrors the tables."""
         unpacked = [

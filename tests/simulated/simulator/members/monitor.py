@@ -131,8 +131,7 @@ class _Probe:
         self._applied = replica.applied
         self._has_failed = False
         self._position = None
-        state_name = replica.storage._revisions.generation.prefix + "state"
-        self._given_rows = {state_name: replica.mvcc.applied}
+        self._given_rows = {replica.storage._database: replica.mvcc.applied}
 
     def install(self):
         replica = self._replica
@@ -259,9 +258,11 @@ class _Probe:
         row = connection.execute("SELECT value FROM fact WHERE name = ?", (name,)).fetchone()
         applied = int.from_bytes(row[0][:_INDEX_BYTES]) if row else 0
         (last,) = connection.execute("SELECT ifnull(max(last), 0) FROM log").fetchone()
-        if name not in self._given_rows:  # A later snapshot may get the name of an earlier one.
-            self._given_rows = {name: applied}
-        given = self._given_rows[name]
+        database = self._replica.storage._database
+        if database not in self._given_rows:  # A snapshot has brought a new file.
+            self._given_rows = {database: applied}
+            self._guard_the_writing_connection()
+        given = self._given_rows[database]
         require(
             applied <= max(last, given, self._replica.raft.snapshot_index),
             "rows_follow_the_log",
