@@ -16,6 +16,7 @@ from tests.harness.paths import ROOT
         ("checkpoint,shutdown", "--stride=5"),
         ("start,recovery,writes,shrinking,indexing", "--stride=17"),
         ("conversion,rewrite,installation,backup", "--stride=29 --sync-stride=2"),
+        ("installation-v2,installation-v3", "--stride=19 --sync-stride=5"),
         ("restore-volume", "--stride=41 --faults=EIO"),
         ("first-start,salvage,restore,import,server", "--stride=83 --sync-stride=11"),
     ],

@@ -10,6 +10,7 @@ from tests.harness.clients.load import writing
 from tests.harness.clients.v2 import read_events, wait_converged, wait_until, write
 from tests.harness.clients.wire import open_watch
 from tests.harness.servers.cluster import Cluster
+from tests.harness.servers.killed_transfers import assert_same_data, fall_behind, kill_in_transfer
 from tests.harness.servers.processes import Server
 from tests.harness.servers.stable_clusters import leader_first, stable_cluster
 from tests.harness.servers.truncation import SNAPSHOT_COUNT, truncate_log
@@ -46,6 +47,21 @@ def test_a_restarted_follower_catches_up_by_a_snapshot_under_load(
     load.assert_no_write_lost(cluster.servers)
     lagging.restart()
     wait_converged(cluster.servers)
+
+
+def test_a_follower_that_is_killed_in_a_transfer_and_after_it_has_all_data(
+    cluster: Cluster,
+) -> None:
+    leader, lagging, _ = leader_first(cluster)
+    fall_behind(lagging, leader)
+    for share in (0.1, 0.6):
+        kill_in_transfer(lagging, share)
+    database = lagging.directory / "data" / "vard.db"
+    former = database.stat().st_ino
+    lagging.spawn()
+    wait_until(lambda: database.stat().st_ino != former, "the file is replaced", interval=0.001)
+    lagging.restart()
+    assert_same_data(lagging, leader)
 
 
 def test_a_paused_follower_gets_a_chunked_snapshot_and_ends_watches_that_missed_events(

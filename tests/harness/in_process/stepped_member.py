@@ -63,11 +63,20 @@ class SteppedMember:
 
     def put(self, key):
         """Durably writes `key` through both APIs."""
+        self.commit(self._v3_put(key), self._v2_put(key))
+
+    def put_v2(self, key):
+        self.commit(self._v2_put(key))
+
+    def put_v3(self, key):
+        self.commit(self._v3_put(key))
+
+    def _v2_put(self, key):
+        return encode(Set(self.index, b"/1/" + key, key))
+
+    def _v3_put(self, key):
         write = encode_write(PutRequest(key=key, value=value_of(key)), "client", "")
-        self.commit(
-            appliers.encode(KIND_BATCH, encode_batch([write], self.index)),
-            encode(Set(self.index, b"/1/" + key, key)),
-        )
+        return appliers.encode(KIND_BATCH, encode_batch([write], self.index))
 
     def commit(self, *commands):
         entries = [

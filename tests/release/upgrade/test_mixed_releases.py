@@ -9,6 +9,7 @@ from loadtest.releases import last_source
 from tests.harness.clients import v3
 from tests.harness.clients.v2 import value_of, wait_converged, write
 from tests.harness.servers.cluster import Cluster
+from tests.harness.servers.killed_transfers import assert_same_data, fall_behind, kill_in_transfer
 from tests.harness.servers.membership import add_member, joining_server, members
 from tests.harness.servers.processes import Endpoint, Server, start_server
 from tests.harness.servers.repairs import (
@@ -25,6 +26,7 @@ from tests.harness.servers.repairs import (
 from tests.harness.servers.resizing import FLAGS, resize, start_alone
 from tests.harness.servers.stable_clusters import STABLE_LEADER, leader_first
 from tests.harness.servers.transfers import import_keys
+from tests.harness.servers.truncation import SNAPSHOT_COUNT
 from vard_http._backup.bump import DEFAULT_BUMP
 from vard_http._rejoin import detection
 
@@ -72,6 +74,21 @@ def test_joining(sources):
     with Server("vard", extra_flags=[STABLE_LEADER]) as first, add_second(first, sources) as second:
         second.start()
         assert_stays_healthy([first, second])
+
+
+def test_each_release_continues_on_what_the_other_has_received_of_a_snapshot(sources):
+    sending, receiving = sources
+    with closing(
+        Cluster("vard", 3, [STABLE_LEADER, f"--snapshot-count={SNAPSHOT_COUNT}"])
+    ) as cluster:
+        start(cluster, sending)
+        leader, lagging, _ = leader_first(cluster)
+        fall_behind(lagging, leader)
+        kill_in_transfer(lagging, 0.3)
+        for source in (receiving, sending):
+            lagging.source = source
+            lagging.restart()
+            assert_same_data(lagging, leader)
 
 
 def test_repair(sources):

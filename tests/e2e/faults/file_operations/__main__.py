@@ -59,7 +59,8 @@ def run_sweeps(arguments):
 
 def divide(fault, stride, sync_stride):
     """Returns faults with their strides. Syncs and changes of metadata are few and all differ."""
-    if stride == sync_stride or fault.is_lasting or fault.calls != Calls.CHANGES:
+    is_single_failure = fault.count == 1 and fault.power_cut is None
+    if stride == sync_stride or not is_single_failure or fault.calls != Calls.CHANGES:
         return [(fault, stride)]
     return [
         (fault._replace(calls=Calls.SYNCS | Calls.METADATA), sync_stride),

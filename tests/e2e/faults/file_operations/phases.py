@@ -4,6 +4,7 @@ A phase's `prepare` runs once, without faults, and its `run` in a new process fo
 """
 
 import contextlib
+import functools
 import os
 import pickle
 import shutil
@@ -26,7 +27,8 @@ from vard_http._backup.archive import read_backup
 from vard_http._backup.stopped_member import read_member
 from vard_http._cli import main as cli
 from vard_http._replica.disk.snapshot_receiver import SnapshotReceiver
-from vard_http._storage import StorageFull, files, revisions, schema, stored_index
+from vard_http._storage import StorageFull, files, revisions, schema, staging, stored_index
+from vard_http._storage.durable import read_hard_state
 from vard_http.raft import HardState
 from vard_http.raft.messages import Chunk
 
@@ -63,6 +65,7 @@ class Phase(NamedTuple):
     prepare: Callable
     run: Callable
     finish: Callable = lambda space, status: None
+    outlives_full_disk: bool = False
 
 
 # The directories that phases begin with.
@@ -91,10 +94,10 @@ def killed(space):
 def with_free_pages(space):
     stopped(space)
     with SteppedMember(space.data) as member:
-        abandoned = member.storage.begin_snapshot(member.position)
-        abandoned.write(bytes(40_000))  # A chunk below 32 KiB would stay in memory.
+        abandoned = member.position
+        member.storage.receive_chunk(abandoned, 0, bytes(40_000))
         space.put(member, b"large-c")
-        abandoned.abort()
+        member.storage.discard_received(abandoned.index)
         member.storage.release_snapshots()
 
 
@@ -118,12 +121,22 @@ def killed_in_version_0_5(space):
         shutil.copytree(old, space.data, ignore=shutil.ignore_patterns("*-shm"))
 
 
-def behind_a_leader(space):
+def state_of(member):
+    history = member.storage.history
+    member.storage.write_pending()
+    changes = [change for span in history.spans() for change in history.read(span)]
+    digest = "".join(member.replica.v3.digest())
+    return member.index, member.machine.store.index, digest, {each.key for each in changes}
+
+
+def behind_a_leader(write, space):
     stopped(space)
     with SteppedMember(shutil.copytree(space.data, space.root / "leader")) as leader:
-        leader.put(b"large-sent")
+        old = state_of(leader)
+        write(leader)
+        new = state_of(leader)
         chunks = [*leader.machine.freeze(), *leader.machine.freeze_persistent()]
-        (space.root / "snapshot").write_bytes(pickle.dumps((leader.position, chunks)))
+        (space.root / "snapshot").write_bytes(pickle.dumps((leader.position, chunks, old, new)))
 
 
 def backed_up(space):
@@ -192,23 +205,32 @@ def rewrite(space, member):
 
 
 def install_snapshot(space):
-    meta, chunks = pickle.loads((space.root / "snapshot").read_bytes())
+    meta, chunks, _, _ = pickle.loads((space.root / "snapshot").read_bytes())
     with SteppedMember(space.data) as member:
         space.start_faults()
         revisions.SLICE_ROWS = 2  # This process ends with the phase.
+        staging.COPIED_CHUNKS = 1
         receiver = SnapshotReceiver(member.storage, member.machine, time)
         # The first transfer is abandoned.
         for number, data in (*enumerate(chunks[:-1]), *enumerate(chunks)):
             chunk = Chunk(meta, number, data, last=number == len(chunks) - 1)
-            try:
-                receiver.persist(chunk, HardState(TERM, 0, meta.index))
-            except StorageFull:
-                receiver.persist(chunk, HardState(TERM, 0, meta.index))
-        space.acknowledge(b"large-sent")
+            persist = functools.partial(receiver.persist, chunk, HardState(TERM, 0, meta.index))
+            retry_on_full_disk(member, persist)
         receiver.adopt()
         member.replica.v3.sweep()
         while member.storage.has_other_stores:
             member.storage.clean_up()
+
+
+def retry_on_full_disk(member, write):
+    """Retries as the server does, until a passing fault must have ended."""
+    with contextlib.suppress(StorageFull):
+        return write()
+    for _ in range(10):
+        with contextlib.suppress(StorageFull):
+            member.storage.checkpoint()
+            return write()
+    raise StorageFull("the disk stays full")
 
 
 def store_index(space, member):
@@ -285,6 +307,15 @@ def import_(space):
     return cli.main(["import", f"--data-dir={space.disk / 'etcd'}", f"--into={space.data}"])
 
 
+def check_installation(space, status):
+    """The member has the whole old state or the whole new one, which is certain after status 0."""
+    _, _, old, new = pickle.loads((space.root / "snapshot").read_bytes())
+    with SteppedMember(shutil.copytree(space.data, space.root / "copy")) as member:
+        assert state_of(member) in ([new] if status == 0 else [old, new]), "the state is mixed"
+        assert read_hard_state(member.storage._database).commit >= member.storage._snapshot_index
+        assert not list((space.root / "copy").glob("vard.db.new*")), "the draft is left"
+
+
 def check_backup(space, status):
     if status == 0 or space.backup.exists():
         store = read_backup(space.backup).store
@@ -308,6 +339,12 @@ def repeat_import(space, status):
     assert imported.store.index == read_member(space.root / "imported").store.index
 
 
+def installation(write):
+    """The member keeps its v3 rows if `write` uses only v2, and its key history if only v3."""
+    prepare = functools.partial(behind_a_leader, write)
+    return Phase(prepare, install_snapshot, check_installation, outlives_full_disk=True)
+
+
 PHASES = {
     "first-start": Phase(nothing, start),
     "start": Phase(stopped, start),
@@ -317,7 +354,9 @@ PHASES = {
     "checkpoint": Phase(stopped, while_running(checkpoint)),
     "shrinking": Phase(with_free_pages, while_running(shrink)),
     "rewrite": Phase(stopped, while_running(rewrite)),
-    "installation": Phase(behind_a_leader, install_snapshot),
+    "installation": installation(lambda leader: leader.put(b"large-sent")),
+    "installation-v2": installation(lambda leader: leader.put_v2(b"sent")),
+    "installation-v3": installation(lambda leader: leader.put_v3(b"large-sent")),
     "indexing": Phase(stopped, while_running(store_index)),
     "shutdown": Phase(stopped, shut_down),
     "backup": Phase(killed, offline(back_up), check_backup),

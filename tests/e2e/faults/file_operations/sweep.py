@@ -16,29 +16,36 @@ import traceback
 from typing import NamedTuple
 
 from tests.e2e.faults.file_operations.phases import Workspace
-from tests.e2e.faults.shim import Calls
+from tests.e2e.faults.shim import Calls, Policy
 from tests.harness.in_process.stepped_member import SteppedMember
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._storage import StorageError
 
 
 class Fault(NamedTuple):
-    """A lasting fault also hits all later calls."""
+    """Hits `count` calls in a row. A `power_cut` says which unsynced writes survive."""
 
     calls: Calls
     error: int = 0
     signal: int = 0
-    is_lasting: bool = False
+    count: int = 1
+    power_cut: Policy | None = None
 
+
+LASTING = sys.maxsize // 2
 
 FAULTS = {
     "EIO": Fault(Calls.CHANGES, error=errno.EIO),
     "ENOSPC": Fault(Calls.CHANGES, error=errno.ENOSPC),
     "SIGINT": Fault(Calls.CHANGES, signal=signal.SIGINT),
     "SIGKILL": Fault(Calls.CHANGES, signal=signal.SIGKILL),
-    "lasting-EIO": Fault(Calls.CHANGES, error=errno.EIO, is_lasting=True),
-    "lasting-ENOSPC": Fault(Calls.WRITES, error=errno.ENOSPC, is_lasting=True),
+    "lasting-EIO": Fault(Calls.CHANGES, error=errno.EIO, count=LASTING),
+    "lasting-ENOSPC": Fault(Calls.WRITES, error=errno.ENOSPC, count=LASTING),
+    "passing-ENOSPC": Fault(Calls.WRITES, error=errno.ENOSPC, count=5),
     "read-EIO": Fault(Calls.READS, error=errno.EIO),
+    "power-cut": Fault(Calls.CHANGES, power_cut=Policy.DROP_ALL),
+    "power-cut-prefix": Fault(Calls.CHANGES, power_cut=Policy.KEEP_PREFIX),
+    "power-cut-scattered": Fault(Calls.CHANGES, power_cut=Policy.KEEP_SCATTERED),
 }
 
 
@@ -59,9 +66,12 @@ class Sweep:
         """Yields the number of each operation whose failure does harm, and a description."""
         for number in itertools.count(first, stride):
             status = self._run(fault, number)
-            was_hit = self._shim.get("calls") >= number
+            was_hit = self._shim.get("cuts") or self._shim.get("calls") >= number
+            is_full_disk = (fault.calls, fault.error) == (Calls.WRITES, errno.ENOSPC)
             try:
                 assert was_hit or status <= 0, "the phase fails without a fault"
+                if is_full_disk and fault.count < LASTING and self._phase.outlives_full_disk:
+                    assert not status, "a full disk stops the member"
                 with contextlib.redirect_stderr(io.StringIO()):
                     self._check(status)
             except (AssertionError, StorageError, sqlite3.Error) as error:
@@ -74,15 +84,23 @@ class Sweep:
         """Returns the exit status, or the negated signal."""
         shim = self._shim
         _replace(self._space.root, self._template)
-        shim.set(calls=0, fail_error=fault.error, fail_signal=fault.signal)
-        shim.set(fail_first=number, fail_last=sys.maxsize if fault.is_lasting else number)
-        # With the journal, a failed fsync also discards the writes that it should have synced.
-        self._space.start_faults = lambda: shim.set(fail_calls=fault.calls, journal=1)
+        shim.set(calls=0, cuts=0, fail_error=fault.error, fail_signal=fault.signal)
+        shim.set(fail_first=number, fail_last=number + fault.count - 1)
+
+        def start_faults():
+            # With the journal, a failed fsync also discards the writes that it should have synced.
+            shim.set(journal=1)
+            if fault.power_cut is None:
+                shim.set(fail_calls=fault.calls)
+            else:
+                shim.arm(number, fault.power_cut, seed=number)
+
+        self._space.start_faults = start_faults
         child = os.fork()
         if not child:
             self._run_in_child()
         _, status = os.waitpid(child, 0)
-        shim.set(fail_calls=0, journal=0)
+        shim.set(fail_calls=0, cut_after=0, journal=0)
         return os.waitstatus_to_exitcode(status)
 
     def _run_in_child(self):
