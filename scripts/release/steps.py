@@ -79,6 +79,10 @@ def _missing_for_bare_root() -> str | None:
     return None if shutil.which("debootstrap") else "`apt-get install debootstrap`"
 
 
+def _missing_for_memory_limit() -> str | None:
+    return None if os.access("/sys/fs/cgroup/memory", os.W_OK) else "root and cgroup v1"
+
+
 def _missing_for_kubernetes(scenario: str) -> str | None:
     if not programs.are_obtainable():
         return f"micromamba, or {', '.join(programs.PROGRAM_NAMES)}"
@@ -143,7 +147,10 @@ STEPS: Final = (
     # The steps that share the machine begin with the longest, so that they end together.
     Step(
         "endurance",
-        [Part("make endurance")],
+        [
+            Part(_make("endurance", "--site bare"), _missing_for_memory_limit),
+            Part(_make("endurance", "--site secure")),
+        ],
         (*MANUAL, CHART, *_tests_except("tests/e2e/endurance", "tests/e2e/faults"), "loadtest"),
         shares_machine=True,
     ),

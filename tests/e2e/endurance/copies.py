@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from tests.e2e.endurance.apis import V2, V3, Api, Standby
+from tests.e2e.endurance.secure_site import SecureSite
 from tests.e2e.endurance.site import PASSWORD, Site, eventually, run_command
 from tests.e2e.endurance.workload import DIRECTORY
 from tests.e2e.faults.checks import Verdict, expect_none
@@ -27,9 +28,10 @@ async def check_copies(site: Site) -> list[Verdict]:
             original = originals.setdefault(api.name, dump)
             if dump is not original:
                 verdicts.append(compare(f"{api.name}: {member.name} equals n1", original, dump))
-    copy = await _dump_when_complete(Standby(**site.access("v3", site.standby, user="root")))
-    verdicts.append(compare("v3: the standby is exact", originals["v3"], copy))
-    await eventually("the standby has verified itself", lambda: site.standby_command("verify"))
+    if isinstance(site, SecureSite):
+        copy = await _dump_when_complete(Standby(**site.access("v3", *site.standbys, user="root")))
+        verdicts.append(compare("v3: the standby is exact", originals["v3"], copy))
+        await eventually("the standby has verified itself", site.verify_standby)
 
     restored: dict[str, Dump] = {}
 
@@ -78,11 +80,13 @@ async def _restore(site: Site) -> dict[str, Dump]:
     with Server("vard") as server:
         data = server.directory / "data"
         cluster = f"--initial-cluster=default={server.endpoint.peer_url}"
-        await run_command("vard-http", "restore", site.backups, f"--data-dir={data}", cluster)
+        backup = await site.latest_backup()
+        await run_command("vard-http", "restore", backup, f"--data-dir={data}", cluster)
         server.spawn()
+        root = {"username": "root", "password": PASSWORD} if isinstance(site, SecureSite) else {}
         dumps = {}
         for kind in (V2, V3):
-            api = kind(endpoints=server.endpoint.client_url, username="root", password=PASSWORD)
+            api = kind(endpoints=server.endpoint.client_url, **root)
             async with api.client:
                 dumps[api.name] = await _dump(api)
         return dumps

@@ -24,7 +24,7 @@ class Nemesis:
     def __init__(self, site: Site, rng: random.Random, report: Callable[[str], None]) -> None:
         self.counts: Counter[str] = Counter()
         self.down: SiteMember | None = None
-        self.never_restarted = [site.members[0], site.standby]
+        self.never_restarted = [site.members[0], *site.standbys]
         self._site = site
         self._rng = rng
         self._report = report

@@ -12,7 +12,8 @@ from typing import Final
 
 import msgspec
 
-from tests.e2e.endurance.site import BACKUPS_KEPT, Site
+from tests.e2e.endurance.secure_site import BACKUPS_KEPT
+from tests.e2e.endurance.site import Site
 from tests.e2e.faults.checks import Verdict, expect_none
 from tests.harness.servers.growth import ALLOWED_BYTES, directory_bytes, file_statuses, find_growth
 from tests.harness.servers.process_stats import memory_bytes
@@ -43,7 +44,8 @@ class Sampler:
             with contextlib.suppress(OSError, StopIteration):  # The process has ended.
                 values[f"{name} memory"] = memory_bytes(server)
                 values[f"{name} files"] = _open_files(server.pid, server.client_port)
-        backups = [*file_statuses(site.backups), *file_statuses(site.standby.folder / "backups")]
+        folders = [site.backups, *(standby.folder / "backups" for standby in site.standbys)]
+        backups = [status for folder in folders for status in file_statuses(folder)]
         values["backups bytes"] = sum(status.st_size for status in backups)
         now = time.time()
         values["backups age"] = int(now - min((s.st_mtime for s in backups), default=now))

@@ -8,7 +8,7 @@ import itertools
 import random
 import time
 import traceback
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -19,6 +19,7 @@ from tests.e2e.endurance.apis import V2, V3, Api, Standby
 from tests.e2e.endurance.copies import LAST_WRITE, check_copies
 from tests.e2e.endurance.nemesis import Nemesis
 from tests.e2e.endurance.resources import Sampler, check_level
+from tests.e2e.endurance.secure_site import SecureSite
 from tests.e2e.endurance.site import Site, eventually
 from tests.e2e.endurance.workload import DIRECTORY, Workload
 from tests.e2e.faults.checks import Verdict, expect_none
@@ -35,6 +36,7 @@ class Plan(NamedTuple):
     fault_seconds: float
     """The time from one fault to the next."""
     seed: int
+    site: Callable[[Path, int], Site] = SecureSite
 
     @property
     def hour_seconds(self) -> int:
@@ -55,7 +57,7 @@ class Run:
         self._out = out
         self._started = time.monotonic()
         self._verdicts: dict[str, Verdict] = {}
-        self._site = Site(out, plan.hour_seconds)
+        self._site = plan.site(out, plan.hour_seconds)
         self._workloads = [Workload(api, self._site, rng) for api in (V2, V3)]
         self._nemesis = Nemesis(self._site, random.Random(plan.seed), self._report)
         self._sampler = Sampler(self._site, out / "samples.jsonl")
@@ -82,7 +84,7 @@ class Run:
         await self._site.start()
         for workload in self._workloads:
             await workload.mark("first")
-        self._report("the members and the standby serve")
+        self._report("the servers are ready")
         self._started = time.monotonic()
         no_more_faults = asyncio.Event()
         async with asyncio.TaskGroup() as tasks:
@@ -117,10 +119,11 @@ class Run:
                 api = kind(**site.access(workload.name, member))
                 with contextlib.suppress(ClientError):
                     await self._check_keys(workload, member.name, api, workload.acknowledged)
-            standby = Standby(**site.access("v3", site.standby, user="root"))
             in_v3 = self._workloads[1]
-            with contextlib.suppress(ClientError):
-                await self._check_keys(in_v3, "the standby", standby, in_v3.acknowledged_long_ago())
+            for standby in site.standbys:
+                api = Standby(**site.access("v3", standby, user="root"))
+                with contextlib.suppress(ClientError):
+                    await self._check_keys(in_v3, "the standby", api, in_v3.acknowledged_long_ago())
             if number % 4 == 0:
                 self._report_progress()
             if self._elapsed >= self._plan.seconds:
@@ -148,7 +151,12 @@ class Run:
         verdicts = [expect_none("no tracebacks in logs", tracebacks, "none")]
         if self._plan.seconds >= SECONDS_TO_JUDGE:
             restarted = [s.name for s in site.servers if s not in self._nemesis.never_restarted]
-            verdicts += check_level(self._sampler.series, restarted, site.hour_seconds)
+            series = {
+                name: values
+                for name, values in self._sampler.series.items()
+                if site.has_retention or not name.endswith(" disk")
+            }
+            verdicts += check_level(series, restarted, site.hour_seconds)
         else:
             self._report(f"growth is judged only in runs of {SECONDS_TO_JUDGE // 60} minutes")
         self._record(verdicts)

@@ -1,4 +1,4 @@
-"""Sets up three members and a standby with the commands that an operator would use."""
+"""Defines a site, which owns the servers of a run, and the site with default settings."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
-import msgspec
-
+from tests.harness.servers.cgroups import memory_cgroup
 from tests.harness.servers.ports import lease_consecutive_ports
 from tests.harness.servers.processes import Endpoint, Server
-from vard_http.client import ClientError, Tls
+from vard_http.client import ClientError
 from vard_http.client.base import ClientOptions
 
 PASSWORD: Final = "endurance"
@@ -24,8 +24,6 @@ USER: Final = "app"
 
 PATIENCE_SECONDS: Final = 180.0
 """Whatever must happen at some time has this long, so that a busy machine fails nothing."""
-
-BACKUPS_KEPT: Final = 3
 
 
 class Stuck(Exception):
@@ -68,25 +66,24 @@ async def run_command(program: str, *arguments: object, typed: str = "") -> str:
 
 
 class SiteMember(Server):
-    """Runs in the folder that `vard-http init` has written. Its data and log outlive the run."""
+    """Runs in a folder of its own. Its data and log outlive the run."""
 
-    def __init__(self, site: Path, name: str) -> None:
+    def __init__(self, site: Path, name: str, scheme: str) -> None:
         super().__init__("vard", Endpoint(name))
         self.name = name
         self.folder = site / name
+        self.flags: Sequence[str] = ()
+        self.wrapper: Sequence[str] = ()
+        """The words of a command that runs the member."""
         self._ports = lease_consecutive_ports(3)
         self.client_port = self._ports[0].port
         self.address = f"127.0.0.1:{self.client_port}"
-        self.url = f"https://{self.address}"
+        self.url = f"{scheme}://{self.address}"
         (self.directory / "log").symlink_to(site.parent / f"{name}.log")
 
-    def configure(self, settings: Mapping[str, object]) -> None:
-        path = self.folder / "vard-http.yaml"
-        path.write_bytes(msgspec.yaml.encode(msgspec.yaml.decode(path.read_bytes()) | settings))
-
     def command(self) -> list[str]:
-        program = [sys.executable, "-m", self.module, "--config-file=vard-http.yaml"]
-        return ["env", f"--chdir={self.folder}", *program]
+        program = [sys.executable, "-m", self.module, *self.flags]
+        return [*self.wrapper, "env", f"--chdir={self.folder}", *program]
 
     def close(self) -> None:
         super().close()
@@ -94,96 +91,76 @@ class SiteMember(Server):
             lease.release()
 
 
-class Site(contextlib.ExitStack):
-    """Owns the processes. It keeps what lasts an hour by default for `hour_seconds` instead."""
+class Site(contextlib.ExitStack, ABC):
+    """Owns the processes. `hour_seconds` stands for an hour in the settings of retention."""
 
-    def __init__(self, out: Path, hour_seconds: int) -> None:
+    has_retention = False
+    """If this is false, nothing limits the disk space before the quota does."""
+
+    def __init__(self, out: Path, hour_seconds: int, scheme: str) -> None:
         super().__init__()
-        self._main = out / "site"
-        self._second = out / "standby-site"
         self.hour_seconds = hour_seconds
         self.backups = out / "backups"
-        self.members = [SiteMember(self._main, f"n{number}") for number in (1, 2, 3)]
-        self.standby = SiteMember(self._second, "standby")
-        self.servers = [*self.members, self.standby]
+        self.members = [SiteMember(out / "site", f"n{number}", scheme) for number in (1, 2, 3)]
+        self.standbys: list[SiteMember] = []
+
+    @property
+    def servers(self) -> list[SiteMember]:
+        return [*self.members, *self.standbys]
+
+    def __exit__(self, *details: Any) -> bool | None:
         for server in self.servers:
-            self.enter_context(server)
+            server.close()
+        return super().__exit__(*details)
+
+    @abstractmethod
+    async def start(self) -> None:
+        """Starts all servers. Raises Stuck."""
+
+    @abstractmethod
+    def access(self, api: str, *servers: SiteMember, user: str = USER) -> ClientOptions:
+        """Returns the options of a client."""
+
+    @abstractmethod
+    async def vardctl(self, *arguments: str, typed: str = "") -> str:
+        """Runs a command against the members."""
+
+    @abstractmethod
+    async def latest_backup(self) -> Path:
+        """Returns a file or a location that has the latest writes, or will soon have them."""
+
+
+class BareSite(Site):
+    """Has members with no flag but their names and addresses, each under a memory limit."""
+
+    def __init__(self, out: Path, hour_seconds: int) -> None:
+        super().__init__(out, hour_seconds, "http")
 
     async def start(self) -> None:
-        """Starts the members, enables authentication and starts the standby. Raises Stuck."""
-        for site, members in ((self._main, self.members), (self._second, [self.standby])):
-            flags = [f"--member={member.name}={member.address}" for member in members]
-            await run_command("vard-http", "init", f"--out={site}", *flags)
-        await run_command("vard-http", "issue", f"--site={self._main}", USER)
-        self._configure()
+        peers = ",".join(f"{each.name}={each.endpoint.peer_url}" for each in self.members)
         for member in self.members:
+            member.wrapper = self.enter_context(memory_cgroup(member.client_port))
+            member.flags = [
+                f"--name={member.name}",
+                "--data-dir=data",
+                f"--listen-client-urls={member.url}",
+                f"--advertise-client-urls={member.url}",
+                f"--listen-peer-urls={member.endpoint.peer_url}",
+                f"--initial-advertise-peer-urls={member.endpoint.peer_url}",
+                f"--initial-cluster={peers}",
+            ]
+            member.folder.mkdir(parents=True)
             member.spawn()
         await eventually("the members serve", lambda: self.vardctl("cluster-health"))
-        await eventually("authentication is on", self._enable_authentication)
-        self.standby.spawn()
-        await eventually("the standby follows", lambda: self.standby_command("status"))
-
-    def _configure(self) -> None:
-        hour = f"{self.hour_seconds}s"
-        for server in self.servers:
-            server.configure(
-                {
-                    "auto-compaction-retention": hour,
-                    "backup-interval": hour,
-                    "backup-keep": BACKUPS_KEPT,
-                    # By default, deleted keys accumulate for a day.
-                    "history-deleted-bytes": 100_000,
-                }
-            )
-        for member in self.members:
-            member.configure({"backup-dir": str(self.backups), "backup-continuous": True})
-        tls = _certificates(self._main, "admin")
-        self.standby.configure(
-            {
-                "standby-of": ",".join(member.url for member in self.members),
-                "standby-cacert": tls.ca,
-                "standby-cert": tls.cert,
-                "standby-key": tls.key,
-                "standby-user": f"root:{PASSWORD}",
-            }
-        )
-
-    async def _enable_authentication(self) -> str:
-        twice = f"{PASSWORD}\n" * 2
-        await self.vardctl("auth", "setup", f"--grant={USER}=/{USER}/*", typed=twice)
-        return await self.vardctl("user", "passwd", USER, typed=twice)
-
-    async def vardctl(self, *arguments: str, typed: str = "") -> str:
-        return await _vardctl(self._main, self.members, arguments, typed)
-
-    async def standby_command(self, command: str) -> str:
-        return await _vardctl(self._second, [self.standby], ("standby", command), "")
 
     def access(self, api: str, *servers: SiteMember, user: str = USER) -> ClientOptions:
-        """Returns the options of a client. v3's JSON gateway needs a password too."""
-        site = servers[0].folder.parent
-        options = ClientOptions(
-            endpoints=[server.url for server in servers],
-            tls=_certificates(site, "admin" if user == "root" else user),
-        )
-        if api == "v3":
-            options.update({"username": user, "password": PASSWORD})
-        return options
+        return ClientOptions(endpoints=[server.url for server in servers])
 
+    async def vardctl(self, *arguments: str, typed: str = "") -> str:
+        endpoints = ",".join(member.url for member in self.members)
+        return await run_command("vardctl", f"--endpoints={endpoints}", *arguments, typed=typed)
 
-def _certificates(site: Path, name: str) -> Tls:
-    folder = site / name
-    return Tls(
-        ca=str(folder / "ca.pem"),
-        cert=str(folder / f"{name}.pem"),
-        key=str(folder / f"{name}-key.pem"),
-    )
-
-
-async def _vardctl(
-    site: Path, servers: list[SiteMember], arguments: tuple[str, ...], typed: str
-) -> str:
-    tls = _certificates(site, "admin")
-    endpoints = ",".join(server.url for server in servers)
-    flags = f"--endpoints={endpoints}", f"--cacert={tls.ca}", f"--cert={tls.cert}"
-    return await run_command("vardctl", *flags, f"--key={tls.key}", *arguments, typed=typed)
+    async def latest_backup(self) -> Path:
+        self.backups.mkdir(exist_ok=True)
+        await self.vardctl("backup", str(self.backups))
+        return self.backups

@@ -8,6 +8,8 @@ from tests.e2e.endurance import copies, workload
 from tests.e2e.endurance.apis import V2, V3, Standby
 from tests.e2e.endurance.resources import check_level
 from tests.e2e.endurance.run import Plan, Run
+from tests.e2e.endurance.secure_site import SecureSite
+from tests.e2e.endurance.site import BareSite
 from vard_http.client.recipes.locks import BaseLock
 
 
@@ -15,8 +17,9 @@ async def violated(plan, out):
     return [v.name for v in await Run(plan, out).verdicts() if v.outcome != "holds"]
 
 
-async def test_every_check_holds_through_a_kill_a_pause_and_a_restart(tmp_path):
-    assert await violated(Plan(seconds=30, fault_seconds=5, seed=1), tmp_path) == []
+@pytest.mark.parametrize("site", [BareSite, SecureSite])
+async def test_every_check_holds_through_a_kill_a_pause_and_a_restart(site, tmp_path):
+    assert await violated(Plan(seconds=30, fault_seconds=5, seed=1, site=site), tmp_path) == []
 
 
 def drop_an_event(monkeypatch):

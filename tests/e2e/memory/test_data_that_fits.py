@@ -9,10 +9,10 @@ from typing import NamedTuple
 import pytest
 
 from tests.e2e.faults import shim
-from tests.e2e.memory.cgroups import cluster_in_cgroups
 from tests.harness.clients import v2, v3
 from tests.harness.clients.http1 import MalformedResponse
 from tests.harness.clients.wire import ConnectionEnded, ReadTimeout
+from tests.harness.servers.cgroups import cluster_in_cgroups
 from tests.harness.servers.process_stats import memory_bytes
 from tests.harness.servers.processes import ServerDied
 from tests.harness.waiting import wait_until

@@ -8,10 +8,10 @@ from itertools import count
 
 import pytest
 
-from tests.e2e.memory.cgroups import cluster_in_cgroups
 from tests.harness.clients import v3
 from tests.harness.clients.v2 import get, put, value_of, write, write_with_retry
 from tests.harness.clients.vardctl import run
+from tests.harness.servers.cgroups import cluster_in_cgroups
 from tests.harness.servers.process_stats import memory_bytes
 from tests.harness.servers.processes import StartFailed, start_server
 from tests.harness.timeouts import TIMEOUT_SECONDS

@@ -10,10 +10,10 @@ from itertools import count
 
 import pytest
 
-from tests.e2e.memory.cgroups import cluster_in_cgroups
 from tests.harness.clients.http1 import MalformedResponse
 from tests.harness.clients.v3 import post_v3, to_base64
 from tests.harness.clients.wire import ConnectionEnded, ReadTimeout
+from tests.harness.servers.cgroups import cluster_in_cgroups
 from tests.harness.servers.processes import ServerDied
 from tests.harness.waiting import wait_until
 

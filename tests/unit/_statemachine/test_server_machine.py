@@ -69,9 +69,9 @@ def test_the_fast_path_for_a_set_changes_no_outcome(commands) -> None:
         try:
             expected = apply(plain, command)
         except StoreError as error:
-            assert fast.apply(index, command).to_json() == error.to_json()
-        else:
-            assert fast.apply(index, command) == expected
+            expected = error
+        outcome = fast.apply(index, command)
+        assert outcome is expected is None or outcome.to_json() == expected.to_json()
         assert fast.store.root == plain.root
         assert (fast.store.size, fast.store.ttl_count) == (plain.size, plain.ttl_count)
         assert fast.store.stats == plain.stats

@@ -24,21 +24,26 @@ def own_memory_cgroup():
 
 
 @contextmanager
+def memory_cgroup(name, limit_bytes=LIMIT_BYTES):
+    """Yields the words that run a command in a new cgroup, below this process's."""
+    group = own_memory_cgroup() / f"vard-http-test-{name}"
+    group.mkdir()
+    try:
+        (group / "memory.limit_in_bytes").write_text(str(limit_bytes))
+        yield ["sh", "-c", f'echo $$ > {group}/cgroup.procs && exec "$@"', "sh"]
+    finally:
+        wait_until(group.rmdir, stops_raising=(OSError,))
+
+
+@contextmanager
 def cluster_in_cgroups(size, flags, limit_bytes=LIMIT_BYTES, environment=lambda server: ()):
-    """Runs each member in a cgroup of its own, below this process's.
+    """Runs each member in a cgroup of its own.
 
     `environment` returns the further NAME=VALUE variables of a member.
     """
-    parent = own_memory_cgroup()
-    with ExitStack() as stack:
-        groups = stack.enter_context(ExitStack())
-        cluster = stack.enter_context(closing(Cluster("vard", size, flags)))
+    with ExitStack() as groups, closing(Cluster("vard", size, flags)) as cluster:
         for server in cluster.servers:
-            group = parent / f"vard-http-test-{server.port}"
-            group.mkdir()
-            groups.callback(wait_until, group.rmdir, stops_raising=(OSError,))
-            (group / "memory.limit_in_bytes").write_text(str(limit_bytes))
-            join = ["sh", "-c", f'echo $$ > {group}/cgroup.procs && exec "$@"', "sh"]
+            join = groups.enter_context(memory_cgroup(server.port, limit_bytes))
             join += ["env", *environment(server)]
             server.command = lambda join=join, command=server.command: [*join, *command()]
         cluster.start()
