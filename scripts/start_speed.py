@@ -61,7 +61,8 @@ def until_first_write(servers: Sequence[Server], kind: Kind) -> None:
 
 def import_offline(cluster: Cluster, server: Server) -> None:
     run(
-        *(*VARD_HTTP, "import", "--data-dir", cluster.servers[0].directory / "data"),
+        *(*VARD_HTTP, "import"),
+        *(f"--data-dir={each.directory / 'data'}" for each in cluster.servers),
         *("--into", server.directory / "new", "--name", server.endpoint.name),
         *("--initial-cluster", cluster.initial_cluster),
     )

@@ -247,7 +247,9 @@ def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence
             with open_directory(EtcdFiles(source, wal_dir)) as etcd:
                 plan = plan_cluster("default", "", token, etcd)
                 imported = convert_directory(etcd, target, plan)
-            notes = imported.notes
+                notes = imported.notes
+                if len(etcd.read_cluster().members) > 1:
+                    notes = [*notes, "as with etcdctl, the copy lacks writes if this member lagged"]
             position = describe_position(imported.revision, imported.v2_index)
         else:
             content = read_member(source, scratch=scratch_parent(target))

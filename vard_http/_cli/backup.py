@@ -3,7 +3,9 @@
 import json
 import sys
 from collections.abc import Sequence
+from contextlib import ExitStack
 from functools import partial
+from itertools import repeat
 from pathlib import Path
 from typing import Final
 
@@ -48,6 +50,7 @@ from vard_http._config.identity import format_id
 from vard_http._migration.online import import_online, move_v2, prepare_v2, require_no_v3_data
 from vard_http._migration.options import copy_options
 from vard_http._migration.sides import Choices, Side
+from vard_http._server.etcd_logs import choose_directory
 from vard_http._server.heap import tune_allocation
 from vard_http._util import terminal
 from vard_http._vardctl.main import session_for
@@ -320,12 +323,20 @@ def inspect(
 @copy_options
 @click.option(
     "--data-dir",
+    "data_dirs",
     type=options.parse_path,
+    multiple=True,
     metavar="DIR",
-    help="etcd's data directory, which is not modified.",
+    help="etcd's data directory, which is not modified. Repeat it for at least half of the members;"
+    " the one with the latest log is imported.",
 )
 @click.option(
-    "--wal-dir", type=options.parse_path, metavar="DIR", help="etcd's WAL directory, if it had one."
+    "--wal-dir",
+    "wal_dirs",
+    type=options.parse_path,
+    multiple=True,
+    metavar="DIR",
+    help="etcd's WAL directory, if it had one. Give one for each --data-dir.",
 )
 @click.option(
     "--etcd-version",
@@ -352,8 +363,8 @@ def import_(
     follow: bool,
     source_options: ConnectionOptions,
     target_options: ConnectionOptions,
-    data_dir: Path | None,
-    wal_dir: Path | None,
+    data_dirs: Sequence[Path],
+    wal_dirs: Sequence[Path],
     etcd_version: Release | None,
     allow_loss: bool,
     into: Path | None,
@@ -364,9 +375,9 @@ def import_(
     """Import the v2 and v3 data of an etcd.
 
     --from and --to copy from a running etcd into a running cluster. --data-dir and --into convert
-    the directory of a stopped etcd; the options from --data-dir on apply only to that.
+    the directories of a stopped etcd; the options from --data-dir on apply only to that.
     """
-    if source_url and target_url and not (data_dir or into):
+    if source_url and target_url and not (data_dirs or into):
         source = Side.of(source_url, source_options)
         target = Side.of(target_url, target_options)
         if follow:
@@ -375,13 +386,20 @@ def import_(
         else:
             import_online(source, target, choices)
         return {}
-    if data_dir and into and not (source_url or target_url):
+    if data_dirs and into and not (source_url or target_url):
+        if wal_dirs and len(wal_dirs) != len(data_dirs):
+            raise click.UsageError("give one --wal-dir for each --data-dir, or none")
         prepare_target(into)
         tune_allocation()
-        with open_directory(EtcdFiles(data_dir, wal_dir)) as etcd:
+        with ExitStack() as locks:
+            directories = [
+                locks.enter_context(open_directory(EtcdFiles(data_dir, wal_dir)))
+                for data_dir, wal_dir in zip(data_dirs, wal_dirs or repeat(None), strict=False)
+            ]
+            etcd, notes = choose_directory(directories, allow_loss=allow_loss)
             plan = plan_cluster(name, initial_cluster, initial_cluster_token, etcd)
             imported = convert_directory(etcd, into, plan, etcd_version, allow_loss=allow_loss)
-        for note in imported.notes:
+        for note in (*notes, *imported.notes):
             print_status(note)
         return _report_member(into, plan, imported.revision, imported.v2_index)
     raise click.UsageError("give --from and --to, or --data-dir and --into")

@@ -12,16 +12,15 @@ def explain(reason: Reason, local: EtcdData, reports: Reports) -> str:
     logs = [local.log, *etcd_logs(local, reports).values()]
     offline = (
         "stop all members, and follow docs/guides/migration.md#the-offline-import with the"
-        f" directory of {latest.name}, which has the latest of the logs"
+        f" directories of {', '.join(sorted(log.name for log in logs))}"
     )
     match reason.cause:
         case Cause.ETCD_MEMBERS_MISSING:
             missing = "; ".join(f"{url} ({_describe(reports[url])})" for url in reason.peers)
-            risk = "" if covers_all_quorums(latest, logs) else ", but may lack acknowledged writes"
+            risk = "" if covers_all_quorums(latest, logs) else ", but they may lack writes"
             return (
                 "all of etcd's members must compare their logs; stop etcd and start vard-http at"
-                f" {missing}. The way to go on without them is `vard-http import`: {offline} here"
-                f"{risk}"
+                f" {missing}. The way to go on without them is `vard-http import`: {offline}{risk}"
             )
         case Cause.ETCD_LOGS_IN_DOUBT:
             doubts = "; ".join(f"{log.name}: {_doubt(log)}" for log in logs if not log.is_usable)

@@ -16,12 +16,11 @@ from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._backup.new_cluster import ClusterPlan, import_directory
 from vard_http._backup.target_directory import remove_scratch, staged_database
 from vard_http._config import Config
-from vard_http._config.identity import format_id
 from vard_http._listener import BoundSocket
 from vard_http._listener.tls import TlsContexts
 from vard_http._rejoin.etcd_comparison import compare_logs
 from vard_http._rejoin.etcd_messages import explain_two_stores
-from vard_http._rejoin.reading import list_member, read_flags
+from vard_http._rejoin.reading import read_flags
 from vard_http._rejoin.report import EtcdLog, Report
 from vard_http._rejoin.start.facts import EtcdData
 from vard_http._rejoin.start.outcomes import AwaitCopy, ImportEtcd
@@ -29,6 +28,7 @@ from vard_http._rejoin.wait_log import WaitLog
 from vard_http._rejoin.waiting_port import WaitingPort
 from vard_http._replica import StartError
 from vard_http._replica.start import JOINING_STATE
+from vard_http._server.etcd_logs import describe_log
 from vard_http._storage import Identity, create_storage, exists, set_aside
 from vard_http._storage.etcd_origin import read_origin, write_origin
 from vard_http._storage.lock import DirectoryLock
@@ -123,19 +123,7 @@ class EtcdStart:
 
     def _read_log(self, locks: ExitStack) -> tuple[EtcdDirectory, EtcdLog]:
         etcd = locks.enter_context(open_directory(self._files))
-        cluster = etcd.read_cluster()
-        voters = [id for id, member in cluster.members.items() if not member.learner]
-        own = EtcdLog(
-            cluster_id=format_id(etcd.cluster_id),
-            member_id=format_id(etcd.member_id),
-            name=self._config.name,
-            last_entry=(etcd.last.term, etcd.last.index),
-            revision=etcd.revision,
-            members=tuple(list_member(member, voters) for member in cluster.members.values()),
-            removed=frozenset(map(format_id, cluster.removed)),
-            fingerprint=self._files.fingerprint(),
-            doubt=etcd.doubt,
-        )
+        own = describe_log(etcd, self._config.name)
         log.info(
             "found etcd's data",
             directory=str(self._files.data_dir),

@@ -19,7 +19,14 @@ from tests.harness.clients.v3 import add_users, get, post_v3, put, to_base64
 from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.processes import Endpoint, Server, start_server
 from tests.harness.servers.stable_clusters import STABLE_LEADER
-from tests.harness.servers.transfers import cluster_created_by, enable_auth, import_keys, only, run
+from tests.harness.servers.transfers import (
+    cluster_created_by,
+    data_dirs,
+    enable_auth,
+    import_keys,
+    only,
+    run,
+)
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 
@@ -85,7 +92,6 @@ def test_a_stopped_etcd_with_v2_and_v3_data_migrates_to_vard_and_back(tmp_path: 
     with ExitStack() as stack:
         old = stack.enter_context(running_cluster("etcd", 3, [STABLE_LEADER]))
         fill(old.servers[0])
-        leader = old.leader()
         for server in old.servers:
             server.terminate()
 
@@ -93,7 +99,10 @@ def test_a_stopped_etcd_with_v2_and_v3_data_migrates_to_vard_and_back(tmp_path: 
         new = [GuideServer("vard", member, members=3) for member in members]
         for server in new:
             stack.enter_context(server)
-        etcd_data_dir = {"/var/lib/etcd/default": str(leader.directory / "data")}
+        etcd_data_dir = {
+            f"old{number}.etcd": str(server.directory / "data")
+            for number, server in enumerate(old.servers, 1)
+        }
         for number, server in enumerate(new, 1):
             run_command(for_member(number, convert, members, tmp_path), etcd_data_dir)
             server.line = for_member(number, start, members, tmp_path)
@@ -135,7 +144,7 @@ def test_a_running_etcd_with_v2_and_v3_data_migrates_to_vard_and_back() -> None:
         assert_migrated(fresh)
 
 
-def test_the_directory_with_the_highest_term_and_index_has_every_write(tmp_path: Path) -> None:
+def test_an_import_needs_enough_directories_to_have_every_write(tmp_path: Path) -> None:
     with running_cluster("etcd", 3, [STABLE_LEADER]) as old:
         leader, lagging = old.leader(), old.followers()[0]
         put(leader, "early", "1")
@@ -144,18 +153,24 @@ def test_the_directory_with_the_highest_term_and_index_has_every_write(tmp_path:
         put(leader, "late", "2")
         for server in old.servers:
             server.kill()
+        into = ("--into", tmp_path / "new")
+        for servers in ([lagging], [lagging, lagging], [leader]):
+            refusal = run("import", *data_dirs(servers), *into, status=1)
+            assert "may lack acknowledged writes" in refusal
+        assert not (tmp_path / "new").exists()
+        assert "warning" in run("import", *data_dirs([lagging]), *into, "--allow-loss")
+        for servers in ([lagging, leader], [leader, lagging]):
+            with cluster_created_by(1, "import", *data_dirs(servers)) as new:
+                assert (get(only(new), "early"), get(only(new), "late")) == ("1", "2")
 
-        def position(server: Server) -> tuple[int, int]:
-            trial = tmp_path / server.endpoint.name
-            output = run("import", "--data-dir", server.directory / "data", "--into", trial)
-            index, term = re.search(r"ends at entry (\d+) of term (\d+)", output).groups()
-            return int(term), int(index)
 
-        positions = {server: position(server) for server in old.servers}
-        chosen = max(positions, key=positions.get)
-        assert positions[lagging] < positions[chosen]
-        with cluster_created_by(1, "import", "--data-dir", chosen.directory / "data") as new:
-            assert (get(only(new), "early"), get(only(new), "late")) == ("1", "2")
+def test_the_directories_of_different_clusters_are_not_compared(tmp_path: Path) -> None:
+    with start_server("etcd") as first, start_server("etcd") as second:
+        for server in (first, second):
+            server.terminate()
+        both = (*data_dirs([first, second]), "--into", tmp_path / "new")
+        assert "different clusters" in run("import", *both, status=1)
+        assert "one --wal-dir for each" in run("import", *both, "--wal-dir=wal", status=2)
 
 
 def test_v2_users_and_unused_leases_stay_in_a_running_etcd() -> None:

@@ -22,7 +22,7 @@ from tests.harness.servers.repairs import (
     wait_for_log,
 )
 from tests.harness.servers.stable_clusters import STABLE_LEADER, leader_first
-from tests.harness.servers.transfers import AS_ROOT, cluster_created_by, enable_auth, run
+from tests.harness.servers.transfers import AS_ROOT, cluster_created_by, data_dirs, enable_auth, run
 from tests.harness.waiting import wait_until
 from vard_http.embed import Server as EmbeddedServer
 
@@ -143,12 +143,13 @@ def test_a_missing_member_is_waited_for_or_left_out_by_an_import():
         for server in (latest, lagging):
             server.kind = "vard"
             server.spawn()
-        wait_for_log(lagging, f"with the directory of {latest.endpoint.name}")
+        names = sorted(server.endpoint.name for server in (latest, lagging))
+        wait_for_log(lagging, f"with the directories of {', '.join(names)}")
         assert f"start vard-http at {missing.endpoint.peer_url}" in lagging.log()
         for server in (latest, lagging):
             server.terminate()
             assert not (data_of(server) / "vard.db").exists()
-        with cluster_created_by(2, "import", "--data-dir", data_of(latest)) as cluster:
+        with cluster_created_by(2, "import", *data_dirs([lagging, latest])) as cluster:
             assert_serves(cluster.servers[1])
 
 

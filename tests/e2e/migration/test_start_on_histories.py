@@ -29,7 +29,7 @@ from tests.harness.servers.membership import add_member, id_of, joining_server, 
 from tests.harness.servers.processes import Endpoint
 from tests.harness.servers.repairs import assert_healthy, wait_for_log
 from tests.harness.servers.stable_clusters import STABLE_LEADER
-from tests.harness.servers.transfers import run
+from tests.harness.servers.transfers import data_dirs, run
 from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.etcd
@@ -162,14 +162,14 @@ def test_every_acknowledged_write_is_there(seed):
         assert [checksums(server) for server in servers] == before
 
 
-def import_offline(cluster, source):
+def import_offline(cluster):
     version = subprocess.check_output(["etcd", "--version"], text=True).split()[2]
     for server in cluster.alive():
         server.kill()
     for server in cluster.servers:
         target = server.directory / "imported"
         run(
-            *("import", "--data-dir", source, "--into", target, "--etcd-version", version),
+            *("import", *data_dirs(cluster.servers), "--into", target, "--etcd-version", version),
             *("--name", server.endpoint.name, "--initial-cluster", cluster.initial_cluster),
         )
         server.extra_flags = (*server.extra_flags, f"--data-dir={target}")
@@ -202,7 +202,7 @@ def test_each_member_has_etcds_revisions_leases_alarms_and_accounts(seed):
         if not importer.alive:
             # The log ends with a request that only some releases reject.
             assert "--etcd-version" in importer.log()
-            import_offline(cluster, importer.directory / "data")
+            import_offline(cluster)
         for server in cluster.servers:
             server.wait_ready()
             assert content_of(*download(server)) == states[importer]

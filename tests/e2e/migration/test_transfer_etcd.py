@@ -27,6 +27,7 @@ from tests.harness.servers.stable_clusters import STABLE_LEADER
 from tests.harness.servers.transfers import (
     AS_ROOT,
     cluster_created_by,
+    data_dirs,
     enable_auth,
     import_keys,
     only,
@@ -78,7 +79,7 @@ def test_a_member_of_three_becomes_a_cluster_of_three() -> None:
         expected = observe(follower)
         for server in old.servers:
             server.terminate()
-        with cluster_created_by(3, "import", "--data-dir", follower.directory / "data") as new:
+        with cluster_created_by(3, "import", *data_dirs(old.servers)) as new:
             wait_converged(new.servers)
             assert_same_content(new.servers[2], expected, added=4)
 

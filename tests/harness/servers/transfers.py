@@ -7,7 +7,7 @@ import io
 import json
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from tests.harness.clients.v2 import get
 from tests.harness.paths import ROOT
@@ -55,6 +55,11 @@ def cluster_created_by(size: int, command: str, *arguments: object) -> Iterator[
         yield cluster
     finally:
         cluster.close()
+
+
+def data_dirs(servers: Iterable[Server]) -> list[str]:
+    """Returns the options with which `import` reads the directories of these members of etcd."""
+    return [f"--data-dir={server.directory / 'data'}" for server in servers]
 
 
 def only(cluster: Cluster) -> Server:

@@ -179,20 +179,16 @@ class EtcdDirectory:
         return [f"warning: {text}"]
 
     def describe(self) -> list[str]:
-        """Returns the notes that help the operator to choose the member with the latest log."""
+        """Returns notes for the operator on where the log ends."""
         last = self.last
         notes = [
             f"member {format_id(self.member_id)} of etcd, whose log ends at entry {last.index} of"
             f" term {last.term}"
         ]
-        if (count := len(self.read_cluster().members)) > 1:
+        uncommitted = last.index - self._state.commit
+        if uncommitted and len(self.read_cluster().members) > 1:
+            entries = pluralize(uncommitted, "entry is", "entries are")
             notes.append(
-                f"of the {count} members, only the one with the highest term, then index, is sure"
-                " to have every acknowledged write"
+                f"at the end of the log, {entries} kept although not known to be committed"
             )
-            if uncommitted := last.index - self._state.commit:
-                entries = pluralize(uncommitted, "entry is", "entries are")
-                notes.append(
-                    f"at the end of the log, {entries} kept although not known to be committed"
-                )
         return notes

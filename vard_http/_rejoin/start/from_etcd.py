@@ -77,14 +77,16 @@ def etcd_logs(local: EtcdData, reports: Reports) -> dict[str, EtcdLog]:
 
 
 def latest_log(local: EtcdData, reports: Reports) -> EtcdLog:
+    """Returns the latest of this member's log and its peers'."""
+    return latest_of((local.log, *etcd_logs(local, reports).values()))
+
+
+def latest_of(logs: Iterable[EtcdLog]) -> EtcdLog:
     """Returns the latest usable log, or else the latest of all. Its membership counts.
 
     Restored directories have equal logs, even if their snapshots differ.
     """
-    return max(
-        (local.log, *etcd_logs(local, reports).values()),
-        key=lambda log: (log.is_usable, log.last_entry, log.revision, log.member_id),
-    )
+    return max(logs, key=lambda log: (log.is_usable, log.last_entry, log.revision, log.member_id))
 
 
 def covers_all_quorums(latest: EtcdLog, logs: Iterable[EtcdLog]) -> bool:
