@@ -24,6 +24,7 @@ from vard_http._migration.protection import require_v2_protection, require_v3_pr
 from vard_http._migration.sides import Choices, Side
 from vard_http._migration.v3_server import V3Server
 from vard_http._util.formatting import pluralize
+from vard_http.client import ClientError, Unauthorized
 from vard_http.client._tree import path_of
 from vard_http.client.v3.messages import PERMISSION_DENIED, Refused
 
@@ -41,7 +42,7 @@ def import_online(source: Side, target: Side, choices: Choices) -> None:
     v2_copier = None
     v2_problem = ""
     try:
-        v2_copier = prepare_v2(source, target, choices, follows=False)
+        v2_copier = prepare_v2(source, _admitted_to_v2(target, as_v3_user), choices, follows=False)
         _print_all(v2_copier.copy())
     except V2Incomplete as incomplete:
         if v2_copier is None:
@@ -75,6 +76,16 @@ def import_online(source: Side, target: Side, choices: Choices) -> None:
         )
     if v2_problem:
         raise TransferError(v2_problem)
+
+
+def _admitted_to_v2(target: Side, as_v3_user: Side) -> Side:
+    """Returns the login for v2, which admits only v3's root once an import has copied the users."""
+    with suppress(ClientError):  # The copy reports other errors.
+        try:
+            target.v2.get("/")
+        except Unauthorized:
+            return as_v3_user
+    return target
 
 
 def require_no_v3_data(source: Side, choices: Choices) -> None:
