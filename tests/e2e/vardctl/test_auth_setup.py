@@ -95,7 +95,8 @@ def test_a_user_reads_and_restores_its_own_directory(api):
             return run(server, f"{api} -u shop:own {command}")
 
         index = json.loads(as_shop("-o json put /shop/k v").out)["node"]["modifiedIndex"]
-        for command in ("ls", "ls -r", "tree", "dump", "history", "history -r", "find v --under"):
+        dump = "dump --source listing" if "v2" in api else "dump"
+        for command in ("ls", "ls -r", "tree", dump, "history", "history -r", "find v --under"):
             result = as_shop(f"{command} /shop/")
             assert (result.status, "k" in result.out) == (0, True), (command, result)
         for selection in ("/shop/", "-r /shop"):

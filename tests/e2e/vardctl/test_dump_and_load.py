@@ -265,17 +265,34 @@ def test_unwritable_output_file_is_reported(server: Server, client: Client) -> N
 def test_etcd_is_dumped_from_a_listing_and_loaded() -> None:
     with start_server("etcd") as server, Client(server.endpoint.client_url) as client:
         _fill(client)
-        dumped = run(server, "dump", "/app", "--hidden", "/app/_hidden/_deeper")
+        hidden = ("--hidden", "/app/_hidden/_deeper")
+        dumped = run(server, "dump", "/app", "--source", "listing", *hidden)
         loaded = run(server, "load", "--to", "/copy", stdin=dumped.out.encode())
         again = run(server, "load", "--to", "/copy", "--mode", "replace", stdin=dumped.out.encode())
 
-        assert dumped.err.startswith("The dump is not exact, because the server is not vard_http")
+        assert dumped.err.startswith("The dump is not exact")
         assert (loaded.status, loaded.err.splitlines()[-1]) == (0, "9 done")
         assert again.err == (
             "0 to create, 0 to change, 0 to remove, 11 unchanged\n"
             "Hidden nodes that are not in the file are not removed: the server is not vard_http\n"
         )
         assert client.get("/copy/_hidden/_deeper/key").node.value == "secret"
+
+
+@pytest.mark.etcd
+def test_a_dump_that_may_lack_data_fails_and_keeps_the_file(tmp_path: Path) -> None:
+    file = tmp_path / "dump.json"
+    with start_server("etcd") as server, Client(server.endpoint.client_url) as client:
+        client.set("/app/_hidden", "secret")
+        client.set("/altered", "\ufffd")
+        client.set("/plain", "text")
+        assert run(server, "dump", "/plain", "-o", str(file)).status == 0
+        earlier = file.read_bytes()
+        for key in ("/", "/app", "/altered"):
+            refused = run(server, "dump", "--v2", key, "-o", str(file))
+            assert refused.status == 1
+            assert "give --source listing" in refused.err
+        assert file.read_bytes() == earlier
 
 
 def test_a_subtree_is_sent_without_the_other_keys_and_is_no_backup(

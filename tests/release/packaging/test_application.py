@@ -71,7 +71,8 @@ def test_vardctl(shop, api):
     vardctl("set --swap-with-value one /shop/ctl two")
     assert vardctl("get /shop/ctl") == "two\n"
     assert vardctl(f"watch -r --after-index {index} /shop/").endswith("] /shop/ctl\ntwo\n")
-    for line in ("ls", "tree", "dump", "du", "find two --under"):
+    dump = "dump --source listing" if api == "--v2" else "dump"
+    for line in ("ls", "tree", dump, "du", "find two --under"):
         assert "ctl" in vardctl(f"{line} /shop/"), line
     assert "one" in vardctl("history /shop/ctl")
     vardctl(f"undo --yes /shop/ctl@{index}")

@@ -61,7 +61,7 @@ READS = {
 READS_WITHOUT_OUTPUT_OPTION = {
     "diff": ["--v3 @{revision}"],
     "undo": ["--v3 @{revision} --dry-run"],
-    "dump": ["/a", "--v3", "--v3 a -o dump.json"],
+    "dump": ["/a --source listing", "--v3", "--v3 a -o dump.json"],
     "load": ["dump.json --to b --dry-run", "dump.json --to taken --dry-run"],
     "kubernetes undelete": ["configmap gone -n shop --dry-run"],
     "lock": ["--who held"],

@@ -45,6 +45,13 @@ class V2Transfer(Transfer):
         with hinting_at_v3(self._session, key):
             subtree = read_subtree(self._session.client, root, source=source, hidden=hidden_paths)
         exact = not subtree.inexact_reason
+        if not exact and source != "listing" and _may_lack_data(root, subtree.tree):
+            reason = (
+                "the dump would lack hidden nodes, whose names start with _, and bytes that are not"
+                f" UTF-8, because {subtree.inexact_reason}. To accept that, give --source listing,"
+                " and name the hidden nodes that you need with --hidden"
+            )
+            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
         document = Document(root, subtree.tree, subtree.index, current_time(), exact)
         summary = f"{pluralize(len(subtree.tree), 'node', 'nodes')} of {printable_path(root)}"
         warnings = [] if exact else list(_describe_omissions(subtree))
@@ -70,6 +77,12 @@ class V2Transfer(Transfer):
             reason = current.inexact_reason or "the file was made from a listing, which omits them"
             warnings.append(f"Hidden nodes that are not in the file are not removed: {reason}")
         return Load(plan, warnings, lambda: execute_phases(client, plan.phases))
+
+
+def _may_lack_data(root: bytes, listing: Tree) -> bool:
+    """Returns False only for a single key in UTF-8, since any directory can hide nodes."""
+    entry = listing.get(root)
+    return entry is None or entry.is_directory or bool(possibly_mangled_paths(listing))
 
 
 def _describe_omissions(subtree: Subtree) -> Iterator[str]:

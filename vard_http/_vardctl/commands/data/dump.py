@@ -56,7 +56,8 @@ _DESCRIPTOR_DIRECTORIES: Final = (Path("/dev/fd"), Path("/proc/self/fd"))
     type=click.Choice(["auto", "backup", "listing"]),
     default="auto",
     help="How to read v2 nodes. `backup` is exact, but needs vard_http and, with auth enabled, the"
-    " root role. `listing` works with every server. `auto` uses `backup` if it can.",
+    " root role. `listing` works with every server, but omits hidden nodes and bytes that are not"
+    " UTF-8. `auto` uses `backup` if it can, and otherwise `listing` if that omits nothing.",
 )
 @click.option(
     "--hidden",
@@ -79,7 +80,7 @@ def dump(
     """Write KEY and everything below it as JSON or YAML, for `vardctl load`.
 
     A v2 dump includes directories, remaining TTLs, hidden nodes and binary data. If the server
-    cannot provide all of that, a warning says what may be missing. A v3 dump is exact, and includes
+    cannot provide all of that, the command needs --source listing. A v3 dump is exact, and includes
     the keys' leases. Without KEY, all keys are dumped. That needs --v2 or --v3 if v3 has keys.
     """
     is_to_stdout = output is None or _descriptor_of(output) == _STDOUT
