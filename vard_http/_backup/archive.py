@@ -218,6 +218,8 @@ class Content(msgspec.Struct, frozen=True):
     """When the state was current, if its source says so."""
     lacks_v2: bool = False
     """The cluster had v2 data, but withheld it from this snapshot."""
+    incarnation_tag: int = 0
+    """It is set if the incarnation is only in `applier_chunks`, and not loaded into `machine`."""
 
     @property
     def store(self) -> Store:
@@ -251,7 +253,8 @@ class Content(msgspec.Struct, frozen=True):
             self.term,
             self.store.index,
             self.revision,
-            incarnation_tag=tag_of(self.machine.incarnation_applier.incarnation),
+            incarnation_tag=self.incarnation_tag
+            or tag_of(self.machine.incarnation_applier.incarnation),
         )
 
 
@@ -288,6 +291,7 @@ def read_content(file: BinaryIO, name: str, applier_chunks: list[bytes] | Spool)
         seed,
         applier_chunks,
         time_ns=header.time_ns,
+        incarnation_tag=header.incarnation_tag,
     )
 
 

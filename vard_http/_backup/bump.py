@@ -5,17 +5,18 @@ Kubernetes' controllers, would miss changes. If the counters are instead higher 
 clients have seen, and no earlier event is kept, their watches fail and they read their keys again.
 
 Clients may have seen the revisions of a cluster that was itself restored with a bump. So the bump
-is repeated until the result is above those too, as far as the backup location shows them.
+is repeated until the result is above those too, as far as backups show them.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
 
-from vard_http._backup.archive import Chunks, Content, first_v3_chunk
-from vard_http._backup.errors import TransferError
+from vard_http._backup.archive import SUFFIX, Chunks, Content, first_v3_chunk
+from vard_http._backup.errors import NoBackups, TransferError
+from vard_http._backup.locations.address import open_location
 from vard_http._backup.locations.location import StoredFile
 from vard_http._backup.locations.times import STAMP_PATTERN
 from vard_http._backup.locations.transfer import Source
@@ -73,29 +74,66 @@ def sufficient_amount(revision: int, amount: int, highest: int) -> int:
     return amount
 
 
-def bump_above_location(
-    content: Content, amount: int, source: Source, file: StoredFile | None, *, is_alone: bool
-) -> Content:
-    """Works like `bump_revision`, but the result is above every state in the source's location.
+class Witness(NamedTuple):
+    """Names a location whose backups show how far clients may have seen the counters rise."""
 
-    `file` is the single file that the content is from, if any. Other members may read a copy of it
-    from another directory, so there the operator has to give all of them the larger amount, unless
-    this member `is_alone`.
+    source: Source
+    is_shared: bool
+    """All members of the new cluster see the same files there, and so find the same bump."""
+
+
+def find_witnesses(
+    source: Source, file: StoredFile | None, backup_dir: str, *, is_alone: bool
+) -> list[Witness]:
+    """Returns the location that is restored or has the `file`, and the member's own `backup_dir`.
+
+    Other members may have a copy of the file elsewhere, and directories of their own, unless this
+    member `is_alone`. Raises TransferError.
     """
-    if file is not None and not re.search(STAMP_PATTERN, file.name):
-        return bump_revision(content, amount)  # The operator has named it, so it is in no location.
-    (lead, position), notes = _furthest_state(source, content, is_optional=file is not None)
-    highest = content.revision + lead
-    total = total_bump(content.revision, amount, highest)
-    if total > amount:
-        found = f"{source.location.path()} has a backup of {position}"
-        if file is not None and not is_alone:
-            total = sufficient_amount(content.revision, amount, highest)
+    witnesses = {}
+    if backup_dir:
+        own = open_location(backup_dir)
+        witnesses[own.path()] = Witness(source._replace(location=own), is_alone)
+    # A file that the operator has named is in no location.
+    if file is None or re.search(STAMP_PATTERN, file.name):
+        witnesses[source.location.path()] = Witness(source, is_alone or file is None)
+    return list(witnesses.values())
+
+
+def bump_above(
+    content: Content, amount: int, witnesses: Sequence[Witness], *, is_explicit: bool
+) -> Content:
+    """Works like `bump_revision`, but the result is above every state that the witnesses have.
+
+    Raises TransferError if that needs an amount which the other members might not find. Also raises
+    it if a later cluster's backup may be unreadable, unless the operator's amount `is_explicit`.
+    """
+    found = [(witness, _survey(witness.source, content)) for witness in witnesses]
+    unknown = [text for _, survey in found for text in survey.unknown]
+    if unknown and not is_explicit:
+        raise TransferError(
+            "cannot tell whether clients have seen later revisions than this restore would begin"
+            f" with: {unknown[-1]}. Make that readable, as with --identity. Or give every member"
+            f" --bump-revision {amount}, plus that of the last restore if there was one since this"
+            " backup"
+        )
+    notes = [f"--bump-revision cannot take this into account: {text}" for text in unknown]
+    total = amount
+    for witness, survey in sorted(found, key=lambda pair: not pair[0].is_shared):
+        highest = content.revision + survey.lead.distance
+        needed = total_bump(content.revision, amount, highest)
+        if needed <= total:
+            continue
+        reason = f"{witness.source.location.path()} has a backup of {survey.lead.position}"
+        if not witness.is_shared:
+            furthest = content.revision + max(each.lead.distance for _, each in found)
+            enough = sufficient_amount(content.revision, amount, furthest)
             raise TransferError(
-                f"{found}, so clients may have seen later revisions than this restore would begin"
-                f" with; give --bump-revision {total} on every member"
+                f"{reason}, so clients may have seen later revisions than this restore would begin"
+                f" with; give --bump-revision {enough} on every member"
             )
-        notes.append(f"{found}, so --bump-revision is added {total // amount} times")
+        total = needed
+        notes.append(f"{reason}, so --bump-revision is added {total // amount} times")
     return bump_revision(msgspec.structs.replace(content, notes=[*content.notes, *notes]), total)
 
 
@@ -106,22 +144,24 @@ class _Lead(NamedTuple):
     position: str = ""
 
 
-def _furthest_state(
-    source: Source, content: Content, *, is_optional: bool
-) -> tuple[_Lead, list[str]]:
-    """Returns the greatest lead of any cluster in a location, and notes on what is unknown.
+class _Survey(NamedTuple):
+    lead: _Lead = _Lead()
+    unknown: Sequence[str] = ()
+    """Has the errors behind which there may be a greater lead."""
+
+
+def _survey(source: Source, content: Content) -> _Survey:
+    """Returns the greatest lead of any cluster in a location.
 
     The names of a continuous backup lack v2's index. It rises with the log's, and with the revision
     at a restore.
     """
-    unknown = "--bump-revision cannot take {} into account"
     try:
         catalog = read_catalog(source)
+    except NoBackups:
+        return _Survey()
     except (TransferError, OSError) as error:
-        if not is_optional:
-            raise
-        # The permission to read one file need not include its neighbours.
-        return _Lead(), [f"{unknown.format('the other backups beside this file')}: {error}"]
+        return _Survey(unknown=[f"cannot list {source.location.path()} ({error})"])
     pieces = [piece for timeline in catalog.timelines for piece in timeline.pieces]
     revisions = [*(piece.revision for piece in pieces), *(one.revision for one in catalog.singles)]
     counters = (
@@ -132,8 +172,14 @@ def _furthest_state(
     leads = [
         _Lead(max(found) - own, f"{name} {max(found)}") for name, own, found in counters if found
     ]
-    notes = [unknown.format(f"the unreadable {each.file.name}") for each in catalog.unreadable]
-    return max(leads, default=_Lead()), notes
+    # Only a cluster that was restored later can be ahead by more than the margin.
+    own_tag = f"-h{content.header.incarnation_tag:x}{SUFFIX}"
+    unknown = [
+        str(each.error)
+        for each in catalog.unreadable
+        if each.time_ns >= content.time_ns and own_tag not in each.file.name
+    ]
+    return _Survey(max(leads, default=_Lead()), unknown)
 
 
 def bump_revision(content: Content, amount: int) -> Content:

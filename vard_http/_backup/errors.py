@@ -26,3 +26,7 @@ class NoChecksum(TransferError):
 
 class EtcdRuns(TransferError):
     """A running etcd has locked its files."""
+
+
+class NoBackups(TransferError):
+    """A location has no backup."""

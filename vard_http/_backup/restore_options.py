@@ -57,8 +57,9 @@ _OPTIONS: Final = (
         default=str(DEFAULT_BUMP),
         metavar="N",
         help="Add N to v3's revision and to v2's index, so that they do not go back, and add it"
-        " again until they are well above those in the backup location. 0 restores the exact state"
-        " (default: a billion, but 0 for `snapshot restore`).",
+        " again until they are well above those in the backup location and in the backup-dir of"
+        " --config-file. 0 restores the exact state (default: a billion, but 0 for `snapshot"
+        " restore`).",
     ),
     click.option(
         "--mark-compacted",

@@ -15,7 +15,7 @@ from click.core import ParameterSource
 
 from vard_http._backup import archive, options
 from vard_http._backup.alarms import alarms_in, describe_alarm
-from vard_http._backup.bump import bump_above_location
+from vard_http._backup.bump import bump_above, find_witnesses
 from vard_http._backup.download import download_backup
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.apply_rules import Release, parse_release
@@ -226,8 +226,9 @@ def restore(
         raise click.UsageError("--to-revision is not allowed with --to-time")
     if wal_dir:
         print_status("--wal-dir has no effect: the log is in the data directory")
+    backup_dir = ""
     if config_file is not None:
-        data_dir, name, initial_cluster, initial_cluster_token, peer_urls = _member_in(config_file)
+        data_dir, name, initial_cluster, peer_urls, backup_dir = _member_in(config_file)
     data_dir = data_dir or Path(f"{name}.vard")
     prepare_target(data_dir)
     tune_allocation()
@@ -242,21 +243,19 @@ def restore(
             " restore a file of `vardctl backup`, or give --discard-v2"
         )
     if bump:
-        is_alone = "," not in initial_cluster
-        content = bump_above_location(content, bump, source, stored, is_alone=is_alone)
+        witnesses = find_witnesses(source, stored, backup_dir, is_alone="," not in initial_cluster)
+        content = bump_above(content, bump, witnesses, is_explicit=_is_given("bump"))
     plan = plan_cluster(name, initial_cluster, initial_cluster_token, content, peer_urls)
     return _create_member(data_dir, plan, content)
 
 
 def _member_in(config_file: Path) -> tuple[Path, str, str, str, str]:
-    """Returns the values of _MEMBER_OPTIONS in a member's settings. Raises TransferError.
+    """Returns a member's data directory, name, initial cluster, peer URLs and backup location.
 
-    The token stays empty. The file's own would give the new members the IDs of the old ones.
+    The file's token would give the new members the IDs of the old ones. Raises TransferError.
     """
-    context = click.get_current_context()
-    for option in context.command.params:
-        is_given = context.get_parameter_source(str(option.name)) is ParameterSource.COMMANDLINE
-        if is_given and option.name in _MEMBER_OPTIONS:
+    for option in click.get_current_context().command.params:
+        if option.name in _MEMBER_OPTIONS and _is_given(option.name):
             raise click.UsageError(f"{option.opts[0]} is not allowed with --config-file")
     try:
         config = load([f"--config-file={config_file}"], {})
@@ -274,7 +273,13 @@ def _member_in(config_file: Path) -> tuple[Path, str, str, str, str]:
         )
     members = (f"{name}={url}" for name, urls in config.initial_cluster.items() for url in urls)
     peer_urls = ",".join(config.initial_advertise_peer_urls)
-    return Path(config.data_dir).absolute(), config.name, ",".join(members), "", peer_urls
+    data_dir = Path(config.data_dir).absolute()
+    return data_dir, config.name, ",".join(members), peer_urls, config.backup_dir
+
+
+def _is_given(parameter: str) -> bool:
+    source = click.get_current_context().get_parameter_source(parameter)
+    return source is ParameterSource.COMMANDLINE
 
 
 @click.command("inspect")

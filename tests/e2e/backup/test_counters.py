@@ -10,8 +10,12 @@ from tests.harness.clients.v2 import get, value_of, write
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.transfers import AS_ROOT, cluster_created_by, enable_auth, only, run
+from tests.harness.waiting import wait_until
 from vard_http._backup.etcd.snapshot_file import read_snapshot_file
+from vard_http._backup.locations.times import format_stamp
 from vard_http._backup.stopped_member import read_member
+from vard_http.client.v3 import Client
+from vard_http.embed import Server as EmbeddedServer
 
 pytestmark = pytest.mark.ci
 
@@ -56,6 +60,71 @@ def test_one_command_on_each_machine_restores_with_higher_counters(tmp_path):
         assert v3.put(server, "key", "new") == revision + BILLION + 1
     finally:
         cluster.close()
+
+
+def run_until_backed_up(data_dir, location):
+    """Returns the revision of a write by a member that takes a scheduled backup."""
+    before = set(location.glob("*.backup"))
+    with EmbeddedServer(data_dir=data_dir, backup_dir=str(location)) as server:
+        wait_until(lambda: set(location.glob("*.backup")) - before, "the member has a backup")
+        with Client(server.endpoint) as client:
+            client.put("token", "used")
+            return client.get("token").revision
+
+
+@pytest.fixture
+def restored_once(tmp_path):
+    """Returns a file, the location of the cluster that was restored from it, and its revision."""
+    with start_server("vard") as old:
+        v3.put(old, "key", "kept")
+        run("backup", "--endpoints", old.endpoint.client_url, tmp_path / "file")
+    run("restore", tmp_path / "file", "--data-dir", tmp_path / "first")
+    location = tmp_path / "backups"
+    return tmp_path / "file", location, run_until_backed_up(tmp_path / "first", location)
+
+
+def member_options(directory, location, size):
+    members = ",".join(f"n{number}=http://localhost:{number}" for number in range(1, size + 1))
+    settings = {
+        "name": "n1",
+        "data-dir": str(directory / "second"),
+        "initial-advertise-peer-urls": "http://localhost:1",
+        "initial-cluster": members,
+        "backup-dir": str(location),
+    }
+    (directory / "member.yaml").write_text(json.dumps(settings))
+    return "--config-file", directory / "member.yaml"
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_file_that_is_restored_twice_reuses_no_counter(restored_once, size, tmp_path):
+    file, location, used = restored_once
+    restore = ("restore", file, *member_options(tmp_path, location, size))
+    if size > 1:
+        restore += tuple(run(*restore, status=1).partition("give ")[2].split()[:2])
+    run(*restore)
+    second = read_member(tmp_path / "second")
+    assert min(second.revision, second.store.index) > used + BILLION // 2
+
+
+def test_an_unreadable_backup_of_a_later_cluster_needs_an_explicit_bump(restored_once, tmp_path):
+    file, location, _ = restored_once
+    (later,) = location.glob("*.backup")
+    later.write_bytes(b"damaged")
+    file = file.rename(location / f"manual-{format_stamp(1)}.backup")
+    restore = ("restore", file, "--data-dir", tmp_path / "second")
+    assert later.name in run(*restore, status=1)
+    assert later.name in run(*restore, "--bump-revision", 2 * BILLION)
+
+
+def test_an_unreadable_backup_of_the_same_cluster_is_no_obstacle(tmp_path):
+    location = tmp_path / "backups"
+    with EmbeddedServer(data_dir=tmp_path / "first") as server:
+        run("backup", "--endpoints", server.endpoint, tmp_path / "file")
+    run_until_backed_up(tmp_path / "first", location)
+    (later,) = location.glob("*.backup")
+    later.write_bytes(b"damaged")
+    run("restore", tmp_path / "file", *member_options(tmp_path, location, 3))
 
 
 def test_a_relative_directory_is_not_restored_in_another_folder(tmp_path):

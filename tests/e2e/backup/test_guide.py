@@ -81,18 +81,6 @@ def test_inspect_finds_damage_in_an_older_backup(location):
     assert oldest.name in str(inspect(location, status=1))
 
 
-def test_a_bump_names_the_file_that_it_cannot_take_into_account(location, tmp_path):
-    location.mkdir()
-    with Server() as server:
-        for key in "ab":
-            put(server, key)
-            run("backup", "--endpoint", server.endpoint, location)
-    oldest = min(location.iterdir())
-    oldest.write_bytes(b"damaged")
-    output = run("restore", location, *BUMP, "--data-dir", tmp_path / "new")
-    assert f"cannot take the unreadable {oldest.name} into account" in output
-
-
 def test_a_v2_key_whose_ttl_has_passed_is_deleted_at_the_start(clock, tmp_path):
     with Server() as server, Client([server.endpoint]) as client:
         client.set("mortal", "x", ttl=3600)

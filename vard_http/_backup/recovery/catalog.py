@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from vard_http._backup.archive import SUFFIX, ArchiveReader, revision_in
 from vard_http._backup.continuous.pieces import Piece, parse_piece
-from vard_http._backup.errors import TransferError
+from vard_http._backup.errors import NoBackups, TransferError
 from vard_http._backup.incarnation_tag import tag_of_timeline
 from vard_http._backup.locations import encryption
 from vard_http._backup.locations.location import Archived, StoredFile
@@ -134,7 +134,7 @@ class Catalog(NamedTuple):
 
 
 def read_catalog(source: Source) -> Catalog:
-    """Lists a location. Raises TransferError if it has no backups, and OSError."""
+    """Lists a location. Raises NoBackups and OSError."""
     by_timeline: dict[tuple[int, int, int], list[Piece]] = defaultdict(list)
     singles = []
     unreadable = []
@@ -158,7 +158,7 @@ def read_catalog(source: Source) -> Catalog:
             with contextlib.suppress(TransferError, PermissionError, FileNotFoundError, Archived):
                 singles.append(read_single(source, file))
     if not (by_timeline or singles or unreadable):
-        raise TransferError(f"there is no backup in {source.location.path()}")
+        raise NoBackups(f"there is no backup in {source.location.path()}")
     timelines = [
         Timeline(*key, sorted(pieces, key=attrgetter("index", "time_ns")))
         for key, pieces in by_timeline.items()
