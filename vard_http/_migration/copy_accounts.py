@@ -5,7 +5,7 @@ may download, so the snapshot is read whenever users have to be created.
 """
 
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from vard_http._backup.errors import TransferError
@@ -28,13 +28,20 @@ AuthRequest = tuple[str, dict[str, Any]]
 _ADD_USER: Final = "auth/user/add"
 
 
-def copy_accounts(source: V3Server, target: V3Server, *, overwrite: bool = False) -> Iterator[str]:
+def copy_accounts(
+    source: V3Server,
+    target: V3Server,
+    *,
+    overwrite: bool = False,
+    on_surplus: Callable[[], None] = lambda: None,
+) -> Iterator[str]:
     """Copies users and roles until a comparison finds no difference. Yields notes for the operator.
 
     Unless `overwrite` is set, existing users keep their passwords, and a user or role with more
     rights in the target is left unchanged, which raises TransferError. If the source has
     authentication enabled, it is enabled in the target too. Users and roles that only the target
     has stay there, and are named: they may have been deleted in the source since an earlier import.
+    `on_surplus` is called for those other than root, which a target with authentication must have.
     """
     for _ in range(MAX_PASSES):
         wanted = _read_grants(source)
@@ -48,6 +55,8 @@ def copy_accounts(source: V3Server, target: V3Server, *, overwrite: bool = False
     if extra := [" ".join(name).encode() for name in found if name not in wanted]:
         count = pluralize(len(extra), "user or role is", "users and roles are")
         yield f"{count} only in {target.url}: {summarize_paths(extra)}"
+    if any(name != "root" for _, name in found.keys() - wanted.keys()):
+        on_surplus()
     conflicts = [" ".join(name) for name in found if name in wanted and found[name] - wanted[name]]
     if conflicts:
         raise TransferError(

@@ -112,6 +112,8 @@ class V2Copier:
     accepts_altered_bytes: bool = False
     has_one_history: Callable[[], bool] = lambda: True
     """Returns False once a side may have been restored from a backup."""
+    on_surplus: Callable[[], None] = lambda: None
+    """Is called if a report names nodes that only the target has."""
 
     def __post_init__(self) -> None:
         self.written = 0
@@ -256,6 +258,7 @@ class V2Copier:
             f" {pluralize(self.written, 'was', 'were')} written"
         )
         if extra := sorted(filter(self._ledger.is_taken, target.keys() - source.keys())):
+            self.on_surplus()
             count = pluralize(len(extra), "more node is", "more nodes are")
             yield f"{count} only in {url}: {summarize_paths(extra)}"
         if different:

@@ -4,7 +4,7 @@ Both sides are read page by page in key order, and compared as in a merge join. 
 held in memory as a whole. v3_writer.py writes the differences, and copy_leases.py their leases.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -48,16 +48,23 @@ class V3Copier:
 
     Keys that are already equal are skipped, so an interrupted import can be resumed. A key that
     differs in the target is changed only with `overwrite` or if this copier wrote it, and only if
-    no other client changes it concurrently.
+    no other client changes it concurrently. `on_surplus` is called if only the target has a key.
     """
 
     def __init__(
-        self, source: V3Server, target: V3Server, leases: LeaseCopier, *, overwrite: bool = False
+        self,
+        source: V3Server,
+        target: V3Server,
+        leases: LeaseCopier,
+        *,
+        overwrite: bool = False,
+        on_surplus: Callable[[], None] = lambda: None,
     ) -> None:
         self._source = source
         self._target = target
         self._leases = leases
         self._overwrite = overwrite
+        self._on_surplus = on_surplus
         self._writer = BatchWriter(target, leases)
 
     def copy(self) -> Sequence[str]:
@@ -132,6 +139,7 @@ class V3Copier:
         )
         report = [summary]
         if comparison.extra:
+            self._on_surplus()
             extra = pluralize(comparison.extra, "more key is", "more keys are")
             report.append(f"{extra} only in {target}: {summarize_paths(comparison.first_extra)}")
         if self._leases.orphans:

@@ -3,7 +3,7 @@
 It finds out which of the v2 and v3 APIs each server has, and runs copy_v2.py and copy_v3.py.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import partial
 
@@ -33,16 +33,24 @@ def import_online(source: Side, target: Side, choices: Choices) -> None:
     """Copies the data of both APIs.
 
     Either server may lack either API. Raises TransferError if the source has data for an API that
-    the target lacks, or if v2 nodes need a check, but only after it has copied everything else.
+    the target lacks, if v2 nodes need a check, or if the target has data that may have been deleted
+    in the source, but only after it has copied everything else.
     """
     # The import copies the source's v3 users, so their login also works when it is repeated.
     as_v3_user = target.logged_in_as(target.login or source.login)
     if source.v3 and as_v3_user.v3 and "auth" not in choices.leave_out:
         require_v3_protection(source.v3, as_v3_user.v3)
+    has_surplus = False
+
+    def note_surplus() -> None:
+        nonlocal has_surplus
+        has_surplus = True
+
     v2_copier = None
     v2_problem = ""
     try:
         v2_copier = prepare_v2(source, _admitted_to_v2(target, as_v3_user), choices, follows=False)
+        v2_copier.on_surplus = note_surplus
         _print_all(v2_copier.copy())
     except V2Incomplete as incomplete:
         if v2_copier is None:
@@ -59,14 +67,17 @@ def import_online(source: Side, target: Side, choices: Choices) -> None:
     if source.v3 and (target_v3 := as_v3_user.v3):
         raise_revision(source.v3, target_v3, as_v3_user, choices.bump)
         with LeaseCopier(source.v3, target_v3) as leases:
-            _print_all(V3Copier(source.v3, target_v3, leases, overwrite=choices.overwrite).copy())
+            v3_copier = V3Copier(
+                source.v3, target_v3, leases, overwrite=choices.overwrite, on_surplus=note_surplus
+            )
+            _print_all(v3_copier.copy())
             if v2_copier and v2_copier.paths_due_for_ttl_check():
                 # These v2 keys may have been refreshed in the source, and expired in the target.
                 try:
                     list(v2_copier.copy())
                 except V2Incomplete as incomplete:
                     v2_problem = str(incomplete)
-            _import_accounts(source.v3, target_v3, overwrite=choices.overwrite)
+            _import_accounts(source.v3, target_v3, note_surplus, overwrite=choices.overwrite)
         _report_alarms(source.v3)
         _report_open_rpcs(source.v3)
     elif source.v3 and "v3" not in choices.leave_out and _has_v3_data(source.v3):
@@ -76,6 +87,12 @@ def import_online(source: Side, target: Side, choices: Choices) -> None:
         )
     if v2_problem:
         raise TransferError(v2_problem)
+    if has_surplus and "deletions" not in choices.leave_out:
+        raise TransferError(
+            f"everything was copied, but what is only in {target.url} may have been deleted in the"
+            " source since an earlier run. Delete it there, and run this again; if it is the"
+            " target's own, give --leave-out deletions"
+        )
 
 
 def _admitted_to_v2(target: Side, as_v3_user: Side) -> Side:
@@ -177,10 +194,12 @@ def _report_open_rpcs(source: V3Server) -> None:
     print_status(f"warning: {OPEN_RPCS_WARNING}")
 
 
-def _import_accounts(source: V3Server, target: V3Server, *, overwrite: bool) -> None:
+def _import_accounts(
+    source: V3Server, target: V3Server, on_surplus: Callable[[], None], *, overwrite: bool
+) -> None:
     """Copies the v3 users and roles, if the login is permitted to."""
     try:
-        for line in copy_accounts(source, target, overwrite=overwrite):
+        for line in copy_accounts(source, target, overwrite=overwrite, on_surplus=on_surplus):
             print_status(line)
     except Refused as error:
         if error.code != PERMISSION_DENIED:

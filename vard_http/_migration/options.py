@@ -26,9 +26,10 @@ def copy_options(function: CommandFunction) -> CommandFunction:
     @click.option(
         "--leave-out",
         multiple=True,
-        type=click.Choice(["auth", "bytes", "hidden", "v3"]),
+        type=click.Choice(["auth", "bytes", "deletions", "hidden", "v3"]),
         help="Accept a copy without the source's authentication, its v2 bytes that are not UTF-8,"
-        " its unlisted hidden nodes, or its v3 keys. May be repeated.",
+        " its deletions (for `import`: the target may have more), its unlisted hidden nodes, or its"
+        " v3 keys. May be repeated.",
     )
     @click.option(
         "--bump-revision",

@@ -221,3 +221,24 @@ def test_a_cluster_is_restored_from_a_snapshot_of_a_running_etcd(tmp_path: Path)
         for server in new:
             server.wait_ready()
             assert get(server, "port") == "3"
+
+
+@pytest.mark.parametrize("kind", ["v2", "v3", "user"])
+def test_a_repeated_import_fails_while_the_target_has_what_etcd_has_deleted(kind: str) -> None:
+    def delete(server: Server) -> None:
+        if kind == "v2":
+            with server.connect() as connection:
+                connection.request("DELETE", "/v2/keys/app/port", {})
+        elif kind == "v3":
+            post_v3(server, "kv/deleterange", key=to_base64("port"))
+        else:
+            post_v3(server, "auth/user/delete", name="u")
+
+    with start_server("etcd") as etcd, start_server("vard") as vard:
+        fill(etcd)
+        import_keys(etcd, vard)
+        delete(etcd)
+        assert "--leave-out deletions" in import_keys(etcd, vard, "--overwrite", status=1)
+        import_keys(etcd, vard, "--leave-out=deletions")
+        delete(vard)
+        import_keys(etcd, vard)

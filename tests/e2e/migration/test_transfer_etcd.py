@@ -230,7 +230,7 @@ def test_v3_users_are_imported_with_their_passwords() -> None:
                 etcd, "auth/user/changepw", token=log_in(etcd, "root"), name=user, password="new"
             )
         users = ("--from-user", "root:new", "--to-user", "root:root")
-        import_keys(etcd, vard, *users)
+        import_keys(etcd, vard, *users, "--leave-out=deletions")
         assert log_in(vard, "u")
         import_keys(etcd, vard, *users, "--overwrite")
         assert "token" in post_v3(vard, "auth/authenticate", name="u", password="new")
@@ -304,7 +304,7 @@ def test_what_was_deleted_since_an_earlier_import_stays_and_is_named() -> None:
         post_v3(etcd, "kv/deleterange", key=to_base64("old"), range_end=to_base64("ole"))
         post_v3(etcd, "auth/user/delete", name="u")
         post_v3(etcd, "auth/role/delete", role="r")
-        output = import_keys(etcd, vard, "--overwrite")
+        output = import_keys(etcd, vard, "--overwrite", status=1)
         url = vard.endpoint.client_url
         assert f"12 more keys are only in {url}: old00, old01, " in output
         assert "old09, ...\n" in output
