@@ -297,7 +297,7 @@ def test_conflicting_keys_in_the_target_are_only_replaced_with_overwrite(
     assert "and left unchanged: /differs;" in output
     assert value_of(target, "differs") == "newer"
     assert value_of(target, "new") == "from the source"
-    output = import_keys(server, target, "--overwrite")
+    output = import_keys(server, target, "--overwrite", "--leave-out=deletions")
     assert value_of(target, "differs") == "from the source"
     assert value_of(target, "own") == "x"
     assert "1 more node is only in" in output
@@ -370,8 +370,8 @@ def test_import_takes_separate_credentials_for_source_and_target(
             assert connection.request("DELETE", "/v2/auth/roles/guest", AS_ROOT).status == 200
     output = import_keys(server, target, status=1)
     assert f"{server.endpoint.client_url}: etcdserver: user name is empty" in output
-    output = import_keys(server, target, "--from-user", "root:secret", status=1)
-    assert f"{target.endpoint.client_url} rejected the request to list its keys: 110: " in output
+    output = import_keys(server, target, "--from-user", "root:secret", "--to-user=a:b", status=1)
+    assert f"{target.endpoint.client_url}: etcdserver: authentication failed" in output
     import_keys(server, target, "--from-user", "root:secret", "--to-user", "root:secret")
     with target.connect() as connection:
         assert connection.request("GET", "/v2/keys/k", AS_ROOT).status == 200

@@ -232,7 +232,7 @@ def test_v3_users_are_imported_with_their_passwords() -> None:
         users = ("--from-user", "root:new", "--to-user", "root:root")
         import_keys(etcd, vard, *users, "--leave-out=deletions")
         assert log_in(vard, "u")
-        import_keys(etcd, vard, *users, "--overwrite")
+        import_keys(etcd, vard, *users, "--overwrite", "--leave-out=deletions")
         assert "token" in post_v3(vard, "auth/authenticate", name="u", password="new")
 
 
