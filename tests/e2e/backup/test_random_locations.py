@@ -213,7 +213,9 @@ class Scenario:
             tempfile.TemporaryDirectory() as data,
             contextlib.redirect_stderr(io.StringIO()) as err,
         ):
-            status = main(["restore", *self.source, *options, "--data-dir", data])
+            status = main(
+                ["restore", "--bump-revision=0", *self.source, *options, "--data-dir", data]
+            )
             return None if status else state_in(Path(data)), err.getvalue()
 
     def inspect(self):

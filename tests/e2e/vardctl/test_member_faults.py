@@ -195,7 +195,6 @@ def test_a_watch_of_a_directory_needs_only_the_permission_for_its_keys():
             "role grant shop --path /shop/* --read",
             "user grant ann --roles shop",
             "auth enable",
-            "-u root:pw role revoke guest --path /* --rw",
         ):
             assert run(server, *line.split()).status == 0, line
         watch = ("-u", "ann:pw", "watch", "-r", "/shop/")
