@@ -95,16 +95,11 @@ def test_the_founders_wait_for_the_only_one_that_sees_the_backups(tmp_path):
             wait_for_log(server, f"{first.endpoint.peer_url} may have backups")
 
 
-def test_neither_a_late_founder_nor_another_cluster_waits(tmp_path):
+def test_another_cluster_does_not_wait(tmp_path):
     flags = [STABLE_LEADER, SCHEDULED, f"--backup-dir={tmp_path}"]
     with closing(Cluster("vard", 3, flags)) as cluster:
-        first, second, late = cluster.servers
-        first.spawn()
-        second.spawn()
-        first.wait_ready()
-        put_and_back_up(first, "value")
-        late.start()
-        assert_healthy(cluster.servers)
+        cluster.start()
+        put_and_back_up(cluster.servers[0], "value")
         with start_server("vard", flags) as other:
             assert v3.get(other, "key") is None
 

@@ -40,5 +40,5 @@ def test_it_has_every_page_and_loads_nothing_from_elsewhere(site: Path) -> None:
 def test_the_reference_lists_the_methods_of_the_clients(site: Path) -> None:
     text = (site / "reference" / "python-classes.html").read_text()
     assert {
-        name for name in ("create_in_order", "fencing_index", "attempts") if name not in text
+        name for name in ("create_in_order", "fencing_index", "transact") if name not in text
     } == set()
