@@ -42,6 +42,7 @@ from vard_http._statemachine.mvcc.keys.rows import (
     StoredRows,
 )
 from vard_http._statemachine.mvcc.keys.stamps import count_fitting
+from vard_http._storage.bulk import BulkDatabase
 from vard_http._storage.database import Database
 from vard_http._storage.errors import StorageFull, damaged
 from vard_http._storage.generations import ROW_NUMBERS, Generations
@@ -132,13 +133,12 @@ class SqliteRevisions:
         self.generations = Generations(database)
         self.generation = self.generations.current
         self._table = RowTable(database, values, self.generation)
-        self._caches_writes = True
+        self._caches_writes = not isinstance(database, BulkDatabase)
+        """No client reads from a database that is still being filled."""
 
     def create_successor(self, draft: Database) -> "SqliteRevisions":
-        """Returns the empty rows of `draft`. Nobody reads them yet, so they fill no cache."""
-        successor = SqliteRevisions(draft, self._cache_bytes)
-        successor._caches_writes = False
-        return successor
+        """Returns the empty rows of `draft`, with the same limit on their cache."""
+        return SqliteRevisions(draft, self._cache_bytes)
 
     def limit_cache(self, max_bytes: int) -> None:
         """Empties the cache, and lowers its size to `max_bytes` if it is larger."""
