@@ -214,9 +214,9 @@ async def test_two_members_continue_without_the_third_which_catches_up_later(
     assert isolated.store.index == 17
 
 
-async def start_with_short_logs(tmp_path: Path, network: Network) -> list[ServerReplica]:
-    """Returns three running replicas that take a snapshot every 20 entries."""
-    replicas = [
+def with_short_logs(tmp_path: Path, network: Network) -> list[ServerReplica]:
+    """Returns three replicas that take a snapshot every 20 entries."""
+    return [
         make_replica(
             new_storage(tmp_path / f"{me}", me, 3),
             network,
@@ -226,6 +226,10 @@ async def start_with_short_logs(tmp_path: Path, network: Network) -> list[Server
         )
         for me in (1, 2, 3)
     ]
+
+
+async def start_with_short_logs(tmp_path: Path, network: Network) -> list[ServerReplica]:
+    replicas = with_short_logs(tmp_path, network)
     await start_with_first_as_leader(replicas)
     return replicas
 
@@ -249,6 +253,33 @@ async def test_a_follower_behind_the_compacted_log_gets_a_snapshot(tmp_path: Pat
     storage = open_storage(tmp_path / f"{isolated.me}", None)
     assert make_replica(storage).applied > 40  # It restarts from the received snapshot.
     storage.close()
+
+
+class EntryDroppingNetwork(Network):
+    """This network delivers no entries to member 3 while `drops_entries` is true."""
+
+    drops_entries = True
+
+    def _arrive(self, source: int, target: int, message: AnyMessage) -> None:
+        if not (self.drops_entries and target == 3 and getattr(message, "entries", None)):
+            super()._arrive(source, target, message)
+
+
+async def test_a_member_is_ready_at_once_if_a_snapshot_covers_its_publication(tmp_path):
+    network = EntryDroppingNetwork()
+    leader, _, late = replicas = with_short_logs(tmp_path, network)
+    late.start()
+    await start_with_first_as_leader(replicas[:2])
+    await until(lambda: leader.cluster.members[late.me].has_started)
+    network.cut.add(late.me)
+    while leader.raft.state.log.offset < 30:
+        await propose(leader)
+    network.drops_entries = False
+    network.cut.clear()
+    await until(lambda: late.applied >= 30)
+    assert isinstance(await propose(late), Event)
+    assert late.published.done()
+    await asyncio.gather(*(replica.stop() for replica in replicas))
 
 
 class ChunkLimitedNetwork(Network):

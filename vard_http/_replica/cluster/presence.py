@@ -6,6 +6,7 @@ membership changes, and shuts the member down after its removal.
 
 import asyncio
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final
 
 from vard_http._replica.cluster.reconfiguration import Reconfiguration
@@ -51,6 +52,7 @@ class Presence:
 
         It also completes if this member is the only voter and its disk is too full to record them.
         """
+        self._attempts = 0
         self.known_cluster = context.machine.cluster
         """The membership that `update_peers` saw last."""
         self._handle_removal: Callable[[], None] = self.leave
@@ -68,14 +70,27 @@ class Presence:
         command = self._machine.publish_command(
             self._clock.time_ns(), self._me, settings.name, self._client_urls
         )
-        self._proposals.propose(command, self._on_published)
+        self._attempts += 1
+        self._proposals.propose(command, partial(self._on_published, self._attempts))
+
+    def on_snapshot_installed(self) -> None:
+        """Updates the peers, and repeats a publication that the snapshot may have covered.
+
+        Its entry would never be applied here, so the member would serve only after a timeout.
+        """
+        self.update_peers()
+        member = self._machine.cluster.members.get(self._me)
+        if member is not None and member.has_started and not self.published.done():
+            self.publish()
 
     def advertise(self, urls: Iterable[str]) -> None:
         """Publishes further client URLs."""
         self._client_urls = tuple(sorted({*self._client_urls, *urls}))
         self.publish()
 
-    def _on_published(self, outcome: object) -> None:
+    def _on_published(self, attempt: int, outcome: object) -> None:
+        if isinstance(outcome, ReplicaError) and attempt < self._attempts:
+            return
         if isinstance(outcome, DiskFull):
             self._loop.call_later(FULL_DISK_RETRY_SECONDS, self.publish)
             # The only voter has the latest state without a write, so it can serve reads.

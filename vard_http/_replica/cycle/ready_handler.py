@@ -198,7 +198,7 @@ class ReplicaReadyHandler:
         self._receiver.adopt()
         self.applied = meta.index
         self._snapshotter.release_changes(meta.index)  # From here on, the new store holds them too.
-        self._presence.update_peers()
+        self._presence.on_snapshot_installed()
         self._reconfiguration.on_snapshot_installed()
 
     def apply(self, entries: Sequence[Entry]) -> None:
