@@ -1,7 +1,8 @@
 """Lets a starting member connect to members that its log does not name yet.
 
 It normally waits for the leader to connect. Behind NAT that never happens, and only its own
-connections can carry the log (_peer/reverse.py), or show the leader what is wrong.
+connections can carry the log (_peer/reverse.py), or show the leader what is wrong. They also end
+the leader's pause between two attempts to connect, so a new member makes them at once.
 """
 
 import asyncio
@@ -26,8 +27,9 @@ async def introduce_members(
 
     `initial_urls` are those of --initial-cluster. They count only while the log has no members.
     """
-    while not replica.presence.published.done():
+    if replica.cluster.members:
         await asyncio.sleep(INTERVAL_SECONDS)
+    while not replica.presence.published.done():
         connected = [
             url
             for member in replica.cluster.members.values()
@@ -45,3 +47,4 @@ async def introduce_members(
                 replica.transport.introduce(
                     {each.id: each.peer_urls for each in remote.members if each.id not in removed}
                 )
+        await asyncio.sleep(INTERVAL_SECONDS)
