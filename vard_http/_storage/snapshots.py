@@ -8,7 +8,7 @@ snapshot form a range of rows.
 """
 
 import sqlite3
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -118,13 +118,13 @@ class Snapshots:
         self._staged.append(snapshot)
         return snapshot
 
-    def write(self, snapshot: Snapshot, data: bytes) -> None:
-        """Durably appends a chunk to a staged snapshot."""
+    def write(self, snapshot: Snapshot, *chunks: bytes) -> None:
+        """Durably appends chunks to a staged snapshot."""
         with self._database.transaction() as connection:
-            self.add_chunks(connection, snapshot, [data])
+            self.add_chunks(connection, snapshot, chunks)
 
     def add_chunks(
-        self, connection: sqlite3.Connection, snapshot: Snapshot, chunks: list[bytes]
+        self, connection: sqlite3.Connection, snapshot: Snapshot, chunks: Sequence[bytes]
     ) -> None:
         """Appends chunks to a staged snapshot in the caller's transaction."""
         self.require_staged(snapshot)

@@ -40,7 +40,7 @@ STARTUP_VERIFY_SLICES = 16
 CLOSE_TIMEOUT_SECONDS = 5.0
 """`close` waits this long for the disk to finish the remaining work."""
 
-_MIN_WRITTEN_CHUNK_BYTES = 512 << 10
+MIN_WRITTEN_CHUNK_BYTES = 512 << 10
 """Smaller chunks share a transaction, so a snapshot with little v2 data takes a single sync."""
 
 _VACUUM_PAGES = 256
@@ -74,7 +74,7 @@ class SnapshotWriter:
         """
         self._snapshots.require_staged(self._snapshot)
         chunks = [*self._chunks, chunk]
-        if sum(map(len, chunks)) >= max(min_bytes, _MIN_WRITTEN_CHUNK_BYTES):
+        if sum(map(len, chunks)) >= max(min_bytes, MIN_WRITTEN_CHUNK_BYTES):
             with self._database.transaction() as connection:
                 self._snapshots.add_chunks(connection, self._snapshot, chunks)
             chunks = []
@@ -240,8 +240,8 @@ class Storage:
             )
         return SnapshotWriter(self._database, self._snapshots, self._revisions, self._values, meta)
 
-    def receive_chunk(self, meta: SnapshotMeta, number: int, data: bytes) -> None:
-        """Durably stores a chunk of the leader's snapshot. Chunk 0 restarts the transfer.
+    def receive_chunk(self, meta: SnapshotMeta, number: int, *data: bytes) -> None:
+        """Durably stores the leader's chunk `number`, and any next ones. 0 restarts the transfer.
 
         Raises ValueError for a chunk that is out of order.
         """
@@ -253,7 +253,7 @@ class Storage:
         received = self._received
         if received is None or received.meta != meta or received.chunks != number:
             raise ValueError(f"chunk {number} of {meta} does not follow what was received")
-        self._snapshots.write(received, data)
+        self._snapshots.write(received, *data)
 
     def discard_received(self, up_to_index: int) -> None:
         """Abandons a partly received snapshot if it ends at or before `up_to_index`."""

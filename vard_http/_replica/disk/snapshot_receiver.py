@@ -5,13 +5,14 @@ v3 rows and the key history go to a staging area (_storage/staging.py). The last
 all of this atomically, and the event loop then only exchanges a few references.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from vard_http._replica.clock import Clock
 from vard_http._statemachine.protocol import Machine, Restoration
 from vard_http._storage import Storage
 from vard_http._storage.staging import StagedState
+from vard_http._storage.storage import MIN_WRITTEN_CHUNK_BYTES
 from vard_http._util.logger import Logger
 from vard_http.raft import HardState, Raft, SnapshotMeta
 from vard_http.raft.messages import Chunk
@@ -30,6 +31,8 @@ class _Incoming:
     reported_at: float
     received_bytes: int = 0
     stored_chunks: int = 0
+    unstored: list[bytes] = field(default_factory=list)
+    """Small chunks wait here to share a sync. A transfer starts over after a crash anyway."""
     added: Chunk | None = None
     """The last chunk that the restoration has got, which a retry must not add again."""
     is_installed: bool = False
@@ -60,30 +63,38 @@ class SnapshotReceiver:
             return
         if chunk is not incoming.added:
             self._add(incoming, chunk)
+        self._store(incoming, chunk)
         self._storage.flush_staged(incoming.staged)
         if chunk.last:
             self._storage.install_snapshot(chunk.meta, hard_state, incoming.staged)
             incoming.is_installed = True
 
     def _begin(self, meta: SnapshotMeta) -> _Incoming:
-        # After a full disk, the attempt that has not got its first chunk yet can continue.
-        if self._incoming is None or self._incoming.added is not None:
-            self._abandon()
-            staged = self._storage.stage_state()
-            now = self._clock.monotonic()
-            self._incoming = _Incoming(meta, staged, self._machine.begin_restore(staged), now, now)
-            log.info("receiving a snapshot", index=meta.index)
+        self._abandon()
+        staged = self._storage.stage_state()
+        now = self._clock.monotonic()
+        self._incoming = _Incoming(meta, staged, self._machine.begin_restore(staged), now, now)
+        log.info("receiving a snapshot", index=meta.index)
         return self._incoming
 
     def _add(self, incoming: _Incoming, chunk: Chunk) -> None:
-        if not self._machine.is_persistent_chunk(chunk.data):
-            self._storage.receive_chunk(chunk.meta, incoming.stored_chunks, chunk.data)
-            incoming.stored_chunks += 1
         incoming.restoration.add(chunk.data)
+        if not self._machine.is_persistent_chunk(chunk.data):
+            incoming.unstored.append(chunk.data)
         if chunk.last:
             incoming.restoration.finish()
         incoming.received_bytes += len(chunk.data)
         incoming.added = chunk
+
+    def _store(self, incoming: _Incoming, chunk: Chunk) -> None:
+        unstored = incoming.unstored
+        is_due = (
+            not chunk.number or chunk.last or sum(map(len, unstored)) >= MIN_WRITTEN_CHUNK_BYTES
+        )
+        if unstored and is_due:
+            self._storage.receive_chunk(chunk.meta, incoming.stored_chunks, *unstored)
+            incoming.stored_chunks += len(unstored)
+            unstored.clear()
 
     def adopt(self) -> None:
         """Switches the state machine to the snapshot whose last chunk has been persisted."""

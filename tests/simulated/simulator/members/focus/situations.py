@@ -45,7 +45,7 @@ _SLICED_READS = {
 _SMALL_CHUNKS = {
     "SNAPSHOT_CHUNK_BYTES": (500,),
     "_CHUNK_BYTES": (500,),
-    "_MIN_WRITTEN_CHUNK_BYTES": (250,),
+    "MIN_WRITTEN_CHUNK_BYTES": (250,),
 }
 
 _LAGGING_MEMBERS = _script("lagging_members", append_bytes=(100, 1000))

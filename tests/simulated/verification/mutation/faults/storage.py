@@ -154,8 +154,8 @@ def count_an_unfinished_snapshot(patch: pytest.MonkeyPatch) -> None:
     """A snapshot is marked complete after its first chunk."""
     original = Snapshots.write
 
-    def write(snapshots: Snapshots, snapshot: Snapshot, data: bytes) -> None:
-        original(snapshots, snapshot, data)
+    def write(snapshots: Snapshots, snapshot: Snapshot, *data: bytes) -> None:
+        original(snapshots, snapshot, *data)
         with snapshots._database.transaction() as connection:
             row = storage_snapshots._row(snapshot, complete=True)
             connection.execute(storage_snapshots._INSERT, row)
@@ -166,10 +166,10 @@ def count_an_unfinished_snapshot(patch: pytest.MonkeyPatch) -> None:
 def take_received_chunks_in_any_order(patch: pytest.MonkeyPatch) -> None:
     """A received chunk is appended regardless of its number."""
 
-    def receive_chunk(storage: Storage, meta: SnapshotMeta, number: int, data: bytes) -> None:
+    def receive_chunk(storage: Storage, meta: SnapshotMeta, number: int, *data: bytes) -> None:
         if storage._received is None:
             storage._received = storage._snapshots.stage(meta)
-        storage._snapshots.write(storage._received, data)
+        storage._snapshots.write(storage._received, *data)
 
     patch.setattr(Storage, "receive_chunk", receive_chunk)
 
