@@ -68,7 +68,8 @@ def test_a_replay_brings_no_token_back():
 
 @both
 def test_a_snapshot_carries_no_token_but_later_logins_are_valid(kind):
-    with running_cluster(kind, 3, [FAST, "--snapshot-count=100"]) as cluster:
+    open_v2 = ["--unauthenticated-api=v2"] if kind == "vard" else []
+    with running_cluster(kind, 3, [FAST, "--snapshot-count=100", *open_v2]) as cluster:
         leader, follower, _ = leader_first(cluster)
         enable_auth(leader)
         follower.terminate()

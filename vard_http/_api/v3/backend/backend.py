@@ -71,6 +71,7 @@ class V3Backend:
         self._read_group = _ReadGroup()
         self.claim = replica.settings.claim
         self.slices = replica.slices
+        self.memory = memory
         self.shares = memory.shares
 
         request_limit = max_request_bytes - ETCD_PROPOSAL_OVERHEAD_BYTES

@@ -81,6 +81,12 @@ class EtcdDatabase:
         self.size = 0
         """The file's size in bytes. It is set once `file` yields a non-empty part."""
 
+    @property
+    def copied_bytes(self) -> int:
+        """Returns the size of what was copied at the start, which is mostly users and roles."""
+        pairs = chain.from_iterable(bucket.items() for bucket in self._small_buckets.values())
+        return sum(len(key) + len(value) for key, value in pairs)
+
     def add_v2(self, v2: StoreSnapshot, *, is_withheld: bool) -> None:
         """Adds a bucket with v2's data, which etcd ignores, unless no client has used v2."""
         has_nodes = any(

@@ -8,6 +8,7 @@ import asyncio
 import hashlib
 import re
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final, NoReturn
 
 from vard_http._api.common.scans import download_timeout_seconds, pinned, scan
@@ -25,6 +26,7 @@ from vard_http._api.v3.services.declaration import Allow, OnStandby, Rpc, RpcSer
 from vard_http._api.v3.services.etcd_database import EtcdDatabase
 from vard_http._listener.addresses import host_of
 from vard_http._listener.fairness.shares import Budget, Slots
+from vard_http._listener.memory import Reservation
 from vard_http._protobuf import administration as pb
 from vard_http._protobuf.fences import OWNER_METADATA, is_hand_back_fence
 from vard_http._protobuf.messages import (
@@ -205,11 +207,22 @@ class MaintenanceService(RpcService):
     async def hash(self, call: Call, request: pb.HashRequest) -> pb.HashResponse:
         """Hashes all buckets. etcd has this only for tests: members with equal keys may differ."""
         async with self._hash_slots.hold(host_of(call.peer)):
-            with pinned(self._backend.store) as store:
+            with self._database() as database:
                 header = self._backend.header()
-                database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
                 checksum = await self._final_checksum(database.checksums())
         return pb.HashResponse(header=header, hash=checksum)
+
+    @contextmanager
+    def _database(self) -> Iterator[EtcdDatabase]:
+        """Yields the current state in etcd's format, and counts its copies in the memory budget."""
+        with pinned(self._backend.store) as store:
+            database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
+            reservation, size = Reservation(), database.copied_bytes
+            self._backend.memory.reserve(reservation, size, None, server_bytes=size)
+            try:
+                yield database
+            finally:
+                self._backend.memory.release(reservation)
 
     @Rpc(
         "HashKV",
@@ -265,13 +278,12 @@ class MaintenanceService(RpcService):
         rows cannot be deleted meanwhile, so a client that stalls or is very slow gets an error.
         """
         async with self._snapshot_slots.hold(host_of(stream.call.peer)):
-            with pinned(self._backend.store) as store:
-                database = EtcdDatabase(store, self._replica.cluster, self._replica.applied)
+            with self._database() as database:
                 is_withheld = not self._authorizer.may_read_all_of_v2(stream.call)
                 if is_withheld:
                     log.warning(_V2_WITHHELD, client=host_of(stream.call.peer))
                 database.add_v2(self._replica.store.freeze(), is_withheld=is_withheld)
-                size = store.size + self._replica.store.size
+                size = self._backend.store.size + self._replica.store.size
                 try:
                     async with asyncio.timeout(download_timeout_seconds(self._replica, size)):
                         await self._send_database(stream, database)
