@@ -23,7 +23,7 @@ from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http._storage.other_files import OtherFiles
 from vard_http._storage.revisions import SqliteRevisions
 from vard_http._storage.snapshots import Snapshot, Snapshots
-from vard_http._storage.sql import insert_rows
+from vard_http._storage.sql import delete_rows, insert_rows
 from vard_http.raft.messages import HardState
 
 COPIED_CHUNKS = 16
@@ -57,6 +57,8 @@ class StagedState:
         self._history = history
         self._draft: _Draft | None = None
         self._copied_chunks = 0
+        self._duplicates: deque[range] = deque()
+        """The IDs of the chunks that are both in the draft and in the current database."""
         self._batches: deque[Batch] | None = None
         """The new history waits in memory, because --history-bytes bounds it."""
 
@@ -65,6 +67,8 @@ class StagedState:
         return self._draft is not None
 
     def replace_rows(self) -> Rows:
+        # Nothing can free space while a merge lacks it, so the draft must not take that space.
+        self._database.checkpoint()
         database = self._other_files.create_draft()
         self._draft = _Draft(database, self._rows.create_successor(database))
         return self._draft.rows
@@ -79,6 +83,16 @@ class StagedState:
         if self._draft is not None:
             self._draft.rows.flush_bulk()
             self._copy_chunks(self._draft.database, received)
+
+    @property
+    def has_duplicates(self) -> bool:
+        return bool(self._duplicates)
+
+    def delete_duplicates(self) -> None:
+        """Deletes some of the chunks that the draft has from the current database."""
+        with self._database.transaction() as connection:
+            delete_rows(connection, "snapshot_chunk", "id", self._duplicates[0])
+        self._duplicates.popleft()
 
     def discard(self) -> None:
         if self._draft is not None:
@@ -130,6 +144,7 @@ class StagedState:
             for key in keys:
                 self._copy(connection, "snapshot_chunk", "id", (key, key))
         self._copied_chunks += len(keys)
+        self._duplicates.append(keys)
         draft.checkpoint()
 
     def _copy(

@@ -44,7 +44,7 @@ MIN_WRITTEN_CHUNK_BYTES = 512 << 10
 """Smaller chunks share a transaction, so a snapshot with little v2 data takes a single sync."""
 
 _VACUUM_PAGES = 256
-"""One step of `_make_room` frees this many pages, so that the WAL does not have to grow."""
+"""One step of `_shrink` frees at most this many pages, which have to fit into the WAL."""
 
 T = TypeVar("T")
 
@@ -276,7 +276,7 @@ class Storage:
         if received is None or received.meta != meta:
             raise ValueError(f"no chunk of {meta} was received")
         if staged is not None and staged.has_draft:
-            self._with_room(partial(self._install_draft, received, hard_state, staged))
+            self._with_room(staged, partial(self._install_draft, received, hard_state, staged))
         else:
             self._install_in_place(received, hard_state, staged)
         if staged is not None:
@@ -351,24 +351,43 @@ class Storage:
     def flush_staged(self, staged: StagedState) -> None:
         """Writes a part of what `staged` has been given. Call it after each chunk."""
         assert self._received is not None
-        self._with_room(partial(staged.flush, self._received))
+        self._with_room(staged, partial(staged.flush, self._received))
 
-    def _with_room(self, step: Callable[[], None]) -> None:
+    def _with_room(self, staged: StagedState, step: Callable[[], None]) -> None:
         """Runs a step that writes to the draft, which cannot use the database's free pages."""
-        try:
-            step()
-        except StorageFull:
-            self._make_room()
-            step()
+        has_made_room = False
+        while True:
+            try:
+                return step()
+            except StorageFull:
+                if has_made_room and not staged.has_duplicates:
+                    raise
+            self._make_room(staged)
+            has_made_room = True
 
-    def _make_room(self) -> None:
+    def _make_room(self, staged: StagedState) -> None:
         """Returns all unused space to the file system. No background job does so on a full disk."""
         self._other_files.close_discarded()
         while self._revisions.generations.garbage:
             self._reclaim(self._revisions.delete_garbage)
-        while self.vacuum(_VACUUM_PAGES):
-            self._database.checkpoint()
-        self._database.checkpoint()
+        while staged.has_duplicates:
+            self._reclaim(staged.delete_duplicates)
+        self._shrink()
+
+    def _shrink(self) -> None:
+        """Removes all free pages from the file, in steps for which the WAL has room."""
+        pages = _VACUUM_PAGES
+        has_more = True
+        while has_more:
+            try:
+                has_more = self.vacuum(pages)
+            except StorageFull:
+                if pages == 1:
+                    raise
+                pages //= 2
+            else:
+                self._database.checkpoint()
+                pages = min(2 * pages, _VACUUM_PAGES)
 
     def switch_readers(self) -> None:
         """Points `revisions` to the installed rows, when the state machine adopts their store."""

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from tests.harness.in_process.database import use_tiny_slices
 from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.servers.disks import fill_disk, small_disk
 from tests.harness.tiers import first_in_smoke
 from tests.unit._storage.full_disk import FillableDisk
 from vard_http._protobuf import messages as pb
@@ -30,6 +31,7 @@ from vard_http._statemachine.mvcc.keys.stamps import ABSENT
 from vard_http._statemachine.mvcc.log import apply
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.log.commands import KIND_V3, encode_command
+from vard_http._statemachine.v2 import Set
 from vard_http._storage import (
     Identity,
     StorageError,
@@ -50,6 +52,7 @@ from vard_http.raft import Configuration, HardState, SnapshotMeta
 from vard_http.raft.messages import Chunk
 
 SEEDS = int(os.environ.get("SEEDS", "6"))
+MIB = 1 << 20
 
 
 class Leader:
@@ -316,6 +319,49 @@ def test_a_draft_gets_the_unused_space_of_the_database(follower, leader, monkeyp
         follower.receiver.persist(chunk, HardState(1, 0, chunk.meta.index))
     follower.receiver.adopt()
     assert visible(follower.v3) == visible(leader.v3)
+
+
+@pytest.fixture
+def cramped(tmp_path):
+    """The follower is on a disk that really fills."""
+    with small_disk(tmp_path, 100 * MIB), closing(Follower(tmp_path / "data")) as member:
+        yield member
+
+
+def install_with_room(follower, leader, free_bytes):
+    """Raises StorageFull where the member would wait for space."""
+    fill_disk(follower.directory.parent, free_bytes)
+    for chunk in leader.chunks():
+        follower.receiver.persist(chunk, HardState(1, 0, chunk.meta.index))
+        if follower.storage.checkpoint_due:
+            follower.storage.checkpoint()
+    follower.receiver.adopt()
+    follower.restart()
+    assert visible(follower.v3) == visible(leader.v3)
+
+
+@pytest.mark.ci
+def test_v2_data_needs_its_space_only_once(cramped):
+    leader = Leader()
+    leader.fill(100)
+    for number in range(50):  # The snapshot also has each value in an event.
+        leader.machine.apply(number + 1, Set(0, b"/1/%d" % number, b"v" * 400_000))
+    install_with_room(cramped, leader, 60 * MIB)
+    meta = cramped.storage.recover().snapshot
+    assert list(cramped.storage.read_snapshot(meta)) == list(leader.machine.freeze())
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("free_bytes", [MIB // 4, MIB, 5 * MIB])
+def test_free_pages_are_returned_even_if_the_wal_cannot_grow(cramped, free_bytes):
+    for value_id, size in enumerate((30 * MIB, 10 * MIB), 1):
+        cramped.sql(f"INSERT INTO value VALUES ({value_id}, 0, zeroblob({size}))")
+    # The pages in use are at the end of the file, so shrinking it has to move them.
+    cramped.sql("DELETE FROM value WHERE id = 1")
+    cramped.storage.checkpoint(truncate=True)
+    leader = Leader()
+    leader.fill(100, 100_000)
+    install_with_room(cramped, leader, free_bytes)
 
 
 def test_other_threads_read_the_old_rows_throughout_the_switch(follower, leader):
