@@ -24,6 +24,8 @@ V3_DEPARTURES: Mapping[str, Mapping[int, str]] = {
     "gw-headers": dict.fromkeys((0, 1), "a site that --cors does not list is refused"),
     "gw-paths": dict.fromkeys((11, 12, 13), LATER_RPC),
     "grpc-layer": dict.fromkeys((2, 3, 4), LATER_RPC),
+    "lock": dict.fromkeys((5, 6), "a repeated Lock writes its key again"),
+    "election": {24: "a repeated Campaign writes its key again, even with the same value"},
     "cluster-learner": {10: "as in 3.5.31, a learner stays a learner when its URLs change"},
     "auth-kv": dict.fromkeys((56, 57), "as in 3.4.42, only root may compact"),
     "auth-txn": {

@@ -5,14 +5,16 @@ or leads, once no key under NAME/ is older than its own. While it waits, it watc
 predecessor's key and its own. If its own key is deleted, for example because its lease expired, the
 call fails. It never succeeds for a client that has lost its place.
 
-However a call ends without the lock, `LockQueue._leave` deletes its key. A client that repeats its
-request with the same lease finds the same key, so a deletion that comes late could take a lock from
-its holder. A call therefore reports a failure only after the deletion, and a member that stops
-closes its connections only after that.
+However a call ends without the lock, `LockQueue._leave` deletes its key. A call reports a failure
+only after that, and a member that stops closes its connections only after that.
+
+The deletion can still come late, when the client has repeated its request with the same lease at
+another member, and holds the lock by the same key. A call that finds its key therefore writes it
+again, and the oldest key is deleted only if it has not been written since its creation.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from math import inf
@@ -64,10 +66,9 @@ class _Place:
     created: int = 0
     """The create revision of the key to delete, or 0 if there is none or it has got the lock."""
     gives_up_lock: bool = False
-    """The key is deleted even if it has become the oldest. As in etcd, a waiter's key is.
+    """The key is deleted even if it has become the oldest, unless it has been written again.
 
-    A call that was cancelled before it could wait may have been repeated at another member by the
-    time its key exists, and that repetition may hold the lock.
+    As in etcd, that holds for a waiter's key, but not for that of a call that ends before it waits.
     """
 
 
@@ -104,16 +105,11 @@ class LockQueue:
             raise StatusError(UNKNOWN, error.text) from None
 
     async def acquire(
-        self,
-        call: Call,
-        request: pb.LockRequest,
-        if_deleted: Status,
-        value: bytes = b"",
-        update_value: Callable[[pb.LeaderKey], Awaitable[object]] | None = None,
+        self, call: Call, request: pb.LockRequest, if_deleted: Status, value: bytes | None = None
     ) -> Acquired:
         """Waits until the caller's key is the oldest. Raises `if_deleted` if it is deleted first.
 
-        It awaits `update_value` if the key was in the queue already, with a different value.
+        A key that is in the queue already keeps its place, and also its value if `value` is None.
         """
         place = await self._take_place(call, request)
         caller = asyncio.current_task()
@@ -126,14 +122,10 @@ class LockQueue:
             created = _create_revision(enqueued)
             owner = pb.LeaderKey(name=request.name, key=place.key, rev=created, lease=place.lease)
             must_wait = _key_read_by(enqueued, _OLDEST_KEY).created != created
+            header = enqueued.header
             if must_wait:
                 place.created = created
                 place.gives_up_lock = True
-            is_outdated = not enqueued.succeeded and _key_read_by(enqueued, _OWN_KEY).value != value
-            if is_outdated and update_value is not None:
-                await update_value(owner)
-            header = enqueued.header
-            if must_wait:
                 header = await self._wait_until_first(call, place, created, if_deleted)
         except (Exception, asyncio.CancelledError) as error:
             if not self._is_closed:
@@ -204,17 +196,26 @@ class LockQueue:
         if not place.calls:
             del self._places[place.key]
 
-    async def _enqueue(self, call: Call, place: _Place, value: bytes) -> TxnResponse:
-        """Creates the caller's key unless it exists, and reads the oldest key."""
-        put = messages.PutRequest(key=place.key, value=value, lease=place.lease)
-        read_own = RequestOp(request_range=RangeRequest(key=place.key))
+    async def _enqueue(self, call: Call, place: _Place, value: bytes | None) -> TxnResponse:
+        """Creates the caller's key or writes it again, and reads the oldest key."""
+        put = messages.PutRequest(key=place.key, value=value or b"", lease=place.lease)
+        put_again = messages.PutRequest(
+            key=place.key, value=put.value, lease=place.lease, ignore_value=value is None
+        )
+        read_own = RequestOp(request_range=RangeRequest(key=place.key, keys_only=True))
         read_oldest = RequestOp(request_range=oldest_key_request(place.prefix, keys_only=True))
         txn = if_created_at(place.key, 0, RequestOp(request_put=put), read_oldest)
         txn.failure = [read_own, read_oldest]
-        enqueued: TxnResponse = await self._execute_unless_left(call, txn)
-        if enqueued.succeeded:
-            place.created = _create_revision(enqueued)
-        return enqueued
+        while True:
+            enqueued: TxnResponse = await self._execute_unless_left(call, txn)
+            created = _create_revision(enqueued)
+            if enqueued.succeeded:
+                place.created = created
+                return enqueued
+            # This is a request of its own, so that a call whose client has left writes nothing.
+            rewrite = if_created_at(place.key, created, RequestOp(request_put=put_again))
+            if (await self._execute_unless_left(call, rewrite)).succeeded:
+                return enqueued
 
     # Waiting.
 
@@ -241,7 +242,8 @@ class LockQueue:
     async def _wait_for_predecessors(
         self, call: Call, place: _Place, created: int, if_deleted: Status
     ) -> messages.ResponseHeader:
-        read_own = RangeRequest(key=place.key, min_create_revision=created, keys_only=True)
+        # A key that was deleted and created again has a later place in the queue.
+        read_own = RangeRequest(key=place.key, max_create_revision=created, keys_only=True)
         read_predecessor = oldest_key_request(place.prefix, keys_only=True)
         read_predecessor.sort_order = messages.SortOrder.DESCEND
         read_predecessor.max_create_revision = created - 1
@@ -285,7 +287,7 @@ class LockQueue:
             cleanup = _as_same_user(call)
             cleanup.trace.departure = departure
             with suppress(StatusError):
-                await self.execute(cleanup, deletion)
+                await self.execute(cleanup, _if_unchanged(place, delete, otherwise=unless_first))
                 return
         with suppress(StatusError):
             await self.execute(_as_same_user(call), unless_first)
@@ -358,3 +360,12 @@ def _if_any_is_older(prefix: bytes, revision: int, txn: TxnRequest) -> TxnReques
         create_revision=revision - 1,
     )
     return TxnRequest(compare=[none_is_older], failure=[RequestOp(request_txn=txn)])
+
+
+def _if_unchanged(place: _Place, operation: RequestOp, otherwise: TxnRequest) -> TxnRequest:
+    """Returns a Txn that runs `operation` if the key has not been written since its creation."""
+    target = messages.CompareTarget.MOD
+    compare = messages.Compare(key=place.key, target=target, mod_revision=place.created)
+    return TxnRequest(
+        compare=[compare], success=[operation], failure=[RequestOp(request_txn=otherwise)]
+    )

@@ -62,10 +62,7 @@ class LockService(RpcService):
         may_wait_forever=True,
     )
     async def campaign(self, call: Call, request: pb.CampaignRequest) -> pb.CampaignResponse:
-        async def update_value(leader: pb.LeaderKey) -> None:
-            await self.proclaim(call, pb.ProclaimRequest(leader=leader, value=request.value))
-
-        won = await self.queue.acquire(call, request, _NOT_LEADER, request.value, update_value)
+        won = await self.queue.acquire(call, request, _NOT_LEADER, request.value)
         return pb.CampaignResponse(header=won.enqueued_header, leader=won.owner)
 
     @Rpc(
