@@ -15,9 +15,10 @@ from functools import cache
 import msgspec
 
 from tests.e2e.conformance.comparison import Placeholders, describe_difference
-from tests.e2e.conformance.departures import V2_DEPARTURES
+from tests.e2e.conformance.departures import V2_DEPARTURES, V2_REPLACED_FORMS
 from tests.harness.clients.http1 import Head, MalformedResponse, Response
 from tests.harness.clients.wire import (
+    FORM,
     Connection,
     ConnectionEnded,
     Incoming,
@@ -120,12 +121,24 @@ def load() -> dict[str, Scenario]:
     """Returns all scenarios by name, in the order of the file, without the departures."""
     lines = GOLDEN_FILE.read_bytes().splitlines()
     steps = [msgspec.json.decode(line, type=Step) for line in lines]
-    steps = [step for step in steps if step.step not in V2_DEPARTURES.get(step.scenario, ())]
+    steps = [
+        _with_replaced_form(step)
+        for step in steps
+        if step.step not in V2_DEPARTURES.get(step.scenario, ())
+    ]
     names = dict.fromkeys(step.scenario for step in steps)
     return {
         name: Scenario(name, tuple(step for step in steps if step.scenario == name))
         for name in names
     }
+
+
+def _with_replaced_form(step: Step) -> Step:
+    form = V2_REPLACED_FORMS.get(step.scenario, {}).get(step.step)
+    if form is None:
+        return step
+    request = msgspec.structs.replace(step.request, headers={"Content-Type": FORM}, body=form)
+    return msgspec.structs.replace(step, request=request)
 
 
 def replay(

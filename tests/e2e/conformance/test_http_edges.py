@@ -21,7 +21,8 @@ _METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS")
 
 
 def _form(body: bytes, content_type: str = FORM, method: str = "PUT") -> SingleRequest:
-    data = request_bytes(method, "/v2/keys/raw", {"Content-Type": content_type}, body)
+    """The query has a value, so that vard_http does not reject a body that etcd ignores."""
+    data = request_bytes(method, "/v2/keys/raw?value=query", {"Content-Type": content_type}, body)
     return SingleRequest("form", data, method)
 
 

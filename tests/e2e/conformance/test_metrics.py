@@ -48,7 +48,6 @@ REQUESTS = (
     ("PUT", "a/b", "", b"value=2"),
     ("GET", "a", "", b""),
     ("GET", "a", "quorum=true", b""),
-    ("GET", "a", "quorum=true&wait=true", b""),
     ("GET", "", "recursive=true", b""),
     ("GET", "missing", "", b""),
     ("HEAD", "a", "", b""),

@@ -137,9 +137,11 @@ def redirect(method: bytes, cleaned: bytes, query: bytes) -> Response:
 
 def body_limit(route: Route, method: bytes, content_type: bytes) -> int:
     """Returns how many bytes of the body a handler may get, or 0 if it ignores the body."""
-    if route.handler is serve_keys:
-        return route.max_body if wants_form(method, content_type) else 0
-    return route.max_body if method in (b"PUT", b"POST") else 0
+    if method not in (b"PUT", b"POST"):
+        return 0
+    if route.handler is serve_keys and not wants_form(method, content_type):
+        return 1  # It matters only whether such a body is empty.
+    return route.max_body
 
 
 def check_body(route: Route, method: bytes, body: bytes) -> Response | None:

@@ -180,9 +180,7 @@ class KeysService:
         backend = self.backend
         if type(operation) is Get:
             if operation.quorum:
-                # etcd does not count a request with wait=true, even if it is served as a read.
-                if not operation.waits:
-                    self.received[b"QGET"] += 1
+                self.received[b"QGET"] += 1
                 backend.read_index(partial(self._get, operation, b"QGET", request))
             else:
                 self.received[method] += 1

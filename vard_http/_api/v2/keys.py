@@ -25,13 +25,12 @@ larger than its name. etcd has no such limit.
 
 @final
 class Get(msgspec.Struct, frozen=True):
-    """Reads a node, linearizably if `quorum`. `waits` marks a wait=true that `quorum` overrides."""
+    """Reads a node, linearizably if `quorum`."""
 
     path: bytes
     recursive: bool
     sorted: bool
     quorum: bool
-    waits: bool = False
 
 
 class Watch(msgspec.Struct, frozen=True):
@@ -66,10 +65,16 @@ _READ_METHODS: Final = (b"GET", b"HEAD")
 _AMPERSAND, _PERCENT, _SEMICOLON = b"&%;"
 _USUAL_FIELDS: Final = frozenset((b"value", b"ttl"))
 _TOO_LARGE: Final = BrokenBody("http: POST too large")
+_PARAMETERS: Final = frozenset(
+    b"value ttl dir refresh prevExist prevIndex prevValue noValueOnSuccess"
+    b" recursive sorted quorum wait waitIndex stream".split()
+)
+_UNUSED_BODY: Final = b"the body is not a form: send value=... as " + FORM_MEDIA_TYPE
+_UNUSED_COMPARISON: Final = b'"prevValue" and "prevIndex" cannot be used when creating a key'
 
 
 def wants_form(method: bytes, content_type: bytes) -> bool:
-    """Returns whether the body holds parameters (v2 contract 4.1). Other bodies are discarded."""
+    """Returns whether the body holds parameters (v2 contract 4.1)."""
     return method in (b"PUT", b"POST") and check_media_type(content_type)[0] == FORM_MEDIA_TYPE
 
 
@@ -140,7 +145,22 @@ def parse_operation(
             errors.INVALID_FIELD, b"the key has more than %d names" % MAX_KEY_SEGMENTS, 0
         )
     form = _parse_form(method, request.query, request.content_type, body)
-    return _build_operation(method, key, form, now)
+    operation = _build_operation(method, key, form, now)
+    if b"value" not in form.values and _loses_body(request, body, form):
+        raise StoreError(errors.INVALID_FORM, _UNUSED_BODY, 0)
+    return operation
+
+
+def _loses_body(request: KeysRequest, body: bytes | BrokenBody, form: Form) -> bool:
+    """Returns whether a request without `value` would store an empty value instead of its body."""
+    if request.method not in (b"PUT", b"POST") or body == b"":
+        return False
+    if form.flag(b"dir") or form.flag(b"refresh"):
+        return False
+    if isinstance(body, BrokenBody) or not wants_form(request.method, request.content_type):
+        return True
+    # curl declares any body as a form, so the type alone proves nothing.
+    return _PARAMETERS.isdisjoint(Form(body, b"").values)
 
 
 def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operation:
@@ -167,10 +187,13 @@ def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operat
     refresh = form.refresh(expires)
 
     if method in _READ_METHODS:
-        if method == b"GET" and wait and not quorum:
+        if wait:
             return Watch(path, recursive, stream, since)
-        return Get(path, recursive, in_order, quorum and method == b"GET", wait)
+        return Get(path, recursive, in_order, quorum and method == b"GET")
     value = form.values.get(b"value", b"")
+    creates = method == b"POST" or (method == b"PUT" and prev_exist is False)
+    if creates and (prev_index or prev_value):
+        raise StoreError(errors.INVALID_FIELD, _UNUSED_COMPARISON, 0)
     command: Command
     if method == b"POST":
         # True makes the store append a unique, ordered name to the path.

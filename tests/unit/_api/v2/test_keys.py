@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
@@ -136,7 +138,7 @@ PUTS = [
     (b"prevExist=true&prevIndex=0", Update(NOW, PATH, b"")),
     (b"prevExist=true&prevIndex=3", CompareAndSwap(NOW, PATH, b"", None, 3)),
     (b"prevExist=true&prevValue=o", CompareAndSwap(NOW, PATH, b"", b"o", 0)),
-    (b"prevExist=false&prevValue=o&prevIndex=3", Create(NOW, PATH, b"", False, False)),
+    (b"prevExist=false&prevIndex=0", Create(NOW, PATH, b"", False, False)),
     (b"prevIndex=3", CompareAndSwap(NOW, PATH, b"", None, 3)),
     (b"prevIndex=0&value=v", Set(NOW, PATH, b"v")),
     (b"prevValue=o&prevIndex=3&value=v", CompareAndSwap(NOW, PATH, b"v", b"o", 3)),
@@ -153,7 +155,7 @@ def test_put_parameters_select_the_command(query: bytes, command: object) -> Non
     ("method", "query", "expected"),
     [
         (b"POST", b"value=v", Write(Create(NOW, PATH, b"v", False, True), False)),
-        (b"POST", b"dir=1&prevIndex=3", Write(Create(NOW, PATH, b"", True, True), False)),
+        (b"POST", b"dir=1&prevIndex=0", Write(Create(NOW, PATH, b"", True, True), False)),
         (b"DELETE", b"", Write(Delete(NOW, PATH, False, False), False)),
         (b"DELETE", b"recursive=1", Write(Delete(NOW, PATH, False, True), False, True)),
         (
@@ -167,7 +169,7 @@ def test_put_parameters_select_the_command(query: bytes, command: object) -> Non
         (b"POST", b"noValueOnSuccess=1", Write(Create(NOW, PATH, b"", False, True), True)),
         (b"GET", b"quorum=1&sorted=1", Get(PATH, False, True, True)),
         (b"HEAD", b"quorum=1", Get(PATH, False, False, False)),
-        (b"GET", b"wait=1&quorum=1", Get(PATH, False, False, True, True)),
+        (b"GET", b"wait=1&quorum=1", Watch(PATH, False, False, 0)),
         (b"GET", b"wait=1&recursive=1&stream=1&waitIndex=9", Watch(PATH, True, True, 9)),
         (b"GET", b"stream=1&waitIndex=9", Get(PATH, False, False, False)),
     ],
@@ -204,11 +206,38 @@ def test_bodies_of_other_methods_are_ignored(method: bytes) -> None:
 
 
 @pytest.mark.parametrize("content_type", [b"", b"application/json", b"text/plain; x=y", b"bogus"])
-def test_bodies_of_other_types_are_ignored(content_type: bytes) -> None:
+def test_a_value_in_the_query_replaces_other_bodies(content_type: bytes) -> None:
     written = parse_operation(
         parse_keys_head(b"PUT", TARGET, b"value=query", content_type), b"value=%zz", NOW
     )
     assert written == Write(Set(NOW, PATH, b"query"), brief=False)
+
+
+@given(
+    method=st.sampled_from([b"PUT", b"POST"]),
+    query=st.sampled_from([b"", b"ttl=5", b"prevExist=true", b"dir=false"]),
+    content_type=st.sampled_from([b"", b"application/json", b"text/plain", FORM_MEDIA_TYPE]),
+    document=st.dictionaries(st.sampled_from(["value", "ttl"]), st.text("ab =") | st.integers()),
+)
+def test_a_body_that_would_be_lost_is_rejected(
+    method: bytes, query: bytes, content_type: bytes, document: object
+) -> None:
+    body = json.dumps(document).encode()
+    with pytest.raises(StoreError) as raised:
+        parse_operation(parse_keys_head(method, TARGET, query, content_type), body, NOW)
+    assert raised.value.code == 210
+    assert b"not a form" in raised.value.cause
+    for complete in (b"value=v", b"value=", b"dir=true", b"refresh=true&ttl=5"):
+        request = parse_keys_head(method, TARGET, complete, content_type)
+        assert parse_operation(request, body, NOW) == operation(method, complete)
+
+
+@pytest.mark.parametrize("comparison", [b"prevValue=o", b"prevIndex=3"])
+@pytest.mark.parametrize(("method", "query"), [(b"PUT", b"prevExist=false"), (b"POST", b"")])
+def test_a_creation_takes_no_comparison(method: bytes, query: bytes, comparison: bytes) -> None:
+    code, cause, _ = error_of(method, query, comparison)
+    assert code == 209
+    assert b"when creating a key" in cause
 
 
 @pytest.mark.parametrize(
@@ -231,7 +260,7 @@ def test_the_size_of_a_form_is_limited() -> None:
     assert written.command == Set(NOW, PATH, fits[6:])
     assert error_of(b"PUT", b"", fits + b"x") == (210, b"http: POST too large", 0)
     assert parse_operation(
-        parse_keys_head(b"PUT", TARGET, b"", b""), fits + b"x", NOW
+        parse_keys_head(b"PUT", TARGET, b"value=", b""), fits + b"x", NOW
     ) == operation(b"PUT")
 
 
