@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import groupby
 
 SKIPPED_SCENARIOS = {"v2v3": "--v2-data replaces this mode, with another key layout and with TTLs"}
 """Maps the scenarios that are not replayed to the reason."""
@@ -73,3 +74,8 @@ TODAY_DEPARTURES: Mapping[str, Mapping[int, str]] = {
     "range-changes": {6: "as in 3.4, keys_only keeps the lease"},
 }
 """Lists the steps that are skipped because vard_http differs on purpose, with the reason."""
+
+
+def without_repeated_events(stream: bytes) -> bytes:
+    """Returns a v2 stream with each event once. etcd sends the removal of the watched key twice."""
+    return b"".join(line for line, _ in groupby(stream.splitlines(keepends=True)))

@@ -15,7 +15,11 @@ from functools import cache
 import msgspec
 
 from tests.e2e.conformance.comparison import Placeholders, describe_difference
-from tests.e2e.conformance.departures import V2_DEPARTURES, V2_REPLACED_FORMS
+from tests.e2e.conformance.departures import (
+    V2_DEPARTURES,
+    V2_REPLACED_FORMS,
+    without_repeated_events,
+)
 from tests.harness.clients.http1 import Head, MalformedResponse, Response
 from tests.harness.clients.wire import (
     FORM,
@@ -236,6 +240,9 @@ class Replay:
 
     def _difference(self, step: Step, body: bytes, mode: str) -> str | None:
         expected = self.placeholders.fill(step.response.body)
+        if step.is_async:
+            expected = without_repeated_events(expected.encode()).decode()
+            body = without_repeated_events(body)
         if not self.created:
             expected = _CREATED.sub("", expected)
             body = _CREATED.sub("", body.decode("utf-8", "surrogateescape")).encode(

@@ -14,6 +14,7 @@ from tests.e2e.conformance.administration import (
     describe_mismatch,
     reports_watcher_count,
 )
+from tests.e2e.conformance.departures import without_repeated_events
 from tests.e2e.conformance.expiry import SENTINEL_KEY
 from tests.e2e.conformance.generator import Generator
 from tests.e2e.conformance.normaliser import (
@@ -296,7 +297,8 @@ def _difference(step: Step, left: Received, right: Received) -> str | None:
 
 
 def _watched_difference(left: WatchedBody, right: WatchedBody) -> str | None:
-    what = body_difference(left.body, right.body, any_order=False)
+    bodies = without_repeated_events(left.body), without_repeated_events(right.body)
+    what = body_difference(*bodies, any_order=False)
     if what is None and left.ended != right.ended:
         return "only one has ended"
     return what

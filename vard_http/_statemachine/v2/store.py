@@ -220,8 +220,8 @@ class Store(Keyspace):
         if event.path[1:2] == _AUTH_DIRECTORY_NAME:
             self._report_accounts()
         if self._hub.count and not event.refresh:
-            if event.node is None:
-                self._hub.notify_removed(event, removed)
+            if event.node is None and removed is not None:
+                self._hub.notify_below(event, removed)
             self._hub.notify(event)
         return event
 

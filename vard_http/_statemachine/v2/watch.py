@@ -115,18 +115,12 @@ class WatcherHub:
             end = path.find(b"/", end + 1)
         self._notify_at(path, event, deleted=False)
 
-    def notify_removed(self, event: Event, removed: Directory | None) -> None:
-        """Notifies the watchers on and below a removed key.
-
-        Below the key, only paths that existed in the `removed` directory are notified. A stream
-        watcher on the key itself gets the event a second time from `notify`, as in etcd.
-        """
-        if removed is not None:
-            for path in self._paths_below(event.path):
-                names = split(path[len(event.path) :])
-                if locate(removed, names)[1] == len(names):
-                    self._notify_at(path, event, deleted=True)
-        self._notify_at(event.path, event, deleted=True)
+    def notify_below(self, event: Event, removed: Directory) -> None:
+        """Notifies the watchers of the paths that existed below a removed directory."""
+        for path in self._paths_below(event.path):
+            names = split(path[len(event.path) :])
+            if locate(removed, names)[1] == len(names):
+                self._notify_at(path, event, deleted=True)
 
     def notify_missed(self, event: Event) -> None:
         """Notifies watchers of an event that this member learned of from a snapshot.

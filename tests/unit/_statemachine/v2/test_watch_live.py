@@ -91,21 +91,25 @@ REMOVALS: dict[str, Callable[[Store], object]] = {
 
 
 @pytest.mark.parametrize("action", list(REMOVALS))
-def test_a_stream_on_a_deleted_key_gets_the_event_twice_and_one_above_once(action: str) -> None:
+def test_streams_on_and_above_a_deleted_key_get_the_event_once(action: str) -> None:
     store = Store()
     store.set(b"/1/p/k", b"", expires=NOW, now=NOW)
     on_it, _ = watch(store, b"/1/p/k", stream=True)
     above, _ = watch(store, b"/1/p", recursive=True, stream=True)
     REMOVALS[action](store)
-    assert on_it.received == [(action, b"/1/p/k")] * 2
+    assert on_it.received == [(action, b"/1/p/k")]
     assert above.received == [(action, b"/1/p/k")]
 
 
-def test_a_stream_below_a_deleted_directory_gets_the_event_once() -> None:
-    store = store_with(b"/1/p/k")
-    below, _ = watch(store, b"/1/p/k", stream=True)
+@pytest.mark.parametrize("recursive", [False, True])
+@pytest.mark.parametrize("watched", [b"/1/p", b"/1/p/_q", b"/1/p/_q/k"])
+def test_a_stream_on_or_below_a_deleted_directory_gets_the_event_once(
+    watched: bytes, recursive: bool
+) -> None:
+    store = store_with(b"/1/p/_q/k")
+    collector, _ = watch(store, watched, recursive=recursive, stream=True)
     store.delete(b"/1/p", recursive=True, now=NOW)
-    assert below.received == [("delete", b"/1/p")]
+    assert collector.received == [("delete", b"/1/p")]
 
 
 def test_a_stream_on_a_replaced_file_gets_the_event_once() -> None:
@@ -159,13 +163,6 @@ def test_a_stream_whose_callback_returns_false_is_dropped() -> None:
     collector.capacity = 9
     store.set(b"/1/k", b"", now=NOW)
     assert [event.index for event in collector.events] == [1, 2]
-    assert watcher.hub is None
-
-
-def test_a_stream_that_fills_up_between_the_two_deliveries_of_a_delete_is_dropped() -> None:
-    store = store_with(b"/1/k")
-    watcher = store.watch(b"/1/k", stream=True, deliver=EventCollector(capacity=1))
-    store.delete(b"/1/k", now=NOW)
     assert watcher.hub is None
 
 

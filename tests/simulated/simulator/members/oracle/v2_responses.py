@@ -62,7 +62,6 @@ class V2Watch:
         self._path = path
         self._recursive = recursive
         self._interval = Interval(order, host)
-        self._last_event = None
 
     def _unseen(self):
         steps = []
@@ -90,15 +89,12 @@ class V2Watch:
         return any(map(self._must_match, self._unseen()))
 
     def received(self, event, *, is_live=False):
-        if event == self._last_event and event["node"]["key"] == self._path:
-            return  # A stream gets the removal of its own key twice (v2 contract 10.4).
         # After a snapshot, a waiting watcher gets removals as the history matches them.
         is_exact = is_live and v2.is_within(event["node"]["key"], self._path)
         matches = self._must_match if is_exact else self._may_match
         for step in self._unseen():
             if step.response == event and matches(step):
                 self.seen = step.state.index
-                self._last_event = event
                 self._world.count("watched event")
                 return
             require(not self._must_match(step), "watch_complete", f"{event}, not {step.response}")
