@@ -69,7 +69,7 @@ TODAY_DEPARTURES: Mapping[str, Mapping[int, str]] = {
     "auth-hashed": {
         10: "a password of more than 72 bytes is accepted",
         **dict.fromkeys((21, 22), "UserAdd uses a given hash instead of the empty password"),
-        29: "as in 3.4, UserChangePassword without a password sets the empty one",
+        **dict.fromkeys((9, 30), "UserChangePassword without a password is rejected"),
     },
     "range-changes": {6: "as in 3.4, keys_only keeps the lease"},
 }

@@ -71,7 +71,12 @@ class StepGenerator:
         for _ in range(count):
             draw = self._random.random()
             if draw < 0.25:
-                yield ("root", *self._change())
+                method, message = self._change()
+                if method == f"{AUTH}RoleGrantPermission":
+                    # etcd may add to a permission on the same range, which vard_http replaces.
+                    bounds = {name: message["perm"][name] for name in ("key", "range_end")}
+                    yield "root", f"{AUTH}RoleRevokePermission", {"role": message["name"], **bounds}
+                yield "root", method, message
             elif draw < 0.35:
                 yield ("root", *self._administer())
             elif draw < 0.45:

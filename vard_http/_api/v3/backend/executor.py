@@ -55,6 +55,11 @@ class RequestExecutor:
         if not call.closed:
             self._backend.respond(call, query(self._backend.store))
 
+    @property
+    def local_store(self) -> MvccStore:
+        """Returns the store, which has every write that this member has responded to."""
+        return self._backend.store
+
     async def current_store(self) -> MvccStore:
         """Returns the store once it has every acknowledged write. Raises StatusError."""
         await await_callback(self._backend.read)

@@ -272,6 +272,13 @@ def call_locally(
     return local_call.run(handle, request)
 
 
+def as_same_user(call: Call) -> LocalCall:
+    """Returns a new call of the user of `call`, whose token may have expired since."""
+    if call.trace.user:
+        return LocalCall({}, call.peer, (call.trace.user.encode(),))
+    return LocalCall(call.metadata, call.peer, call.certificate_names)
+
+
 def task_handler(
     work: Callable[[Call, Any], Coroutine[Any, Any, Message]],
 ) -> Callable[[Call, Any], None]:

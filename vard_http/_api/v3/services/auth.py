@@ -4,6 +4,7 @@ Passwords are hashed and verified in threads before anything is proposed, so the
 a plaintext password. The changes themselves are applied by `AuthStore`.
 """
 
+import asyncio
 from base64 import b64decode
 from functools import partial
 from typing import Any, Final
@@ -13,6 +14,7 @@ from vard_http._api.v3.backend.authorizer import Authorizer
 from vard_http._api.v3.backend.executor import RequestExecutor
 from vard_http._api.v3.rpc.calls import (
     Call,
+    as_same_user,
     call_locally,
 )
 from vard_http._api.v3.services.declaration import Allow, OnStandby, Rpc, RpcService
@@ -57,6 +59,8 @@ _UNUSABLE_HASH: Final = Status(
     INVALID_ARGUMENT,
     "auth: hashedPassword is not a bcrypt hash with a cost from 4 to 14, or to --bcrypt-cost",
 )
+
+_NO_NEW_PASSWORD: Final = Status(INVALID_ARGUMENT, "auth: the new password is empty")
 
 
 class AuthService(RpcService):
@@ -132,16 +136,33 @@ class AuthService(RpcService):
         "auth/role/grant",
         Allow.PER_REQUEST,
     )
-    def grant_permission(self, call: Call, request: pb.AuthRoleGrantPermissionRequest) -> None:
+    async def grant_permission(self, call: Call, request: pb.AuthRoleGrantPermissionRequest) -> Any:
         """Serves RoleGrantPermission. Some claimed versions reject a range without keys."""
+        await self._authorizer.authorize(call, request)
+        is_empty = request.perm is not None and _covers_no_key(request.perm)
+        if is_empty and self._claim.rejects_empty_permission_range:
+            raise INVALID_MANAGEMENT.error()
+        # A client that leaves must not interrupt a replacement.
+        return await asyncio.shield(self._grant(call, request))
 
-        def admitted() -> None:
-            is_empty = request.perm is not None and _covers_no_key(request.perm)
-            if is_empty and self._claim.rejects_empty_permission_range:
-                raise INVALID_MANAGEMENT.error()
-            self._executor.propose(call, request)
+    async def _grant(self, call: Call, request: pb.AuthRoleGrantPermissionRequest) -> Any:
+        """Grants a permission, so that the role has no further rights on exactly that range.
 
-        self._authorizer.admit(call, request, admitted)
+        As in etcd, the store may keep the old permission beside the new one. Changing that would
+        make releases apply an entry differently, so the range is revoked and granted again.
+        """
+        propose = self._executor.propose
+        response = await call_locally(call, propose, request)
+        new = request.perm
+        assert new is not None  # The store has accepted it.
+        if self._executor.local_store.auth.grants_more_than(request.name, new):
+            revocation = pb.AuthRoleRevokePermissionRequest(
+                role=request.name, key=new.key, range_end=new.range_end
+            )
+            # Each change of the accounts invalidates the client's JWT.
+            await as_same_user(call).run(propose, revocation)
+            response = await as_same_user(call).run(propose, request)
+        return response
 
     @Rpc("UserAdd", pb.AuthUserAddRequest, "auth/user/add", Allow.PER_REQUEST)
     @Rpc(
@@ -156,6 +177,9 @@ class AuthService(RpcService):
         Members store what the entry holds, so all input forms are resolved here.
         """
         await self._authorizer.authorize(call, request)
+        is_change = isinstance(request, pb.AuthUserChangePasswordRequest)
+        if is_change and request.name and not (request.password or request.hashedPassword):
+            raise _NO_NEW_PASSWORD.error()
         options = getattr(request, "options", None)  # Only UserAdd has options.
         if options is not None and options.no_password:
             request.hashedPassword = ""

@@ -21,7 +21,7 @@ from math import inf
 from typing import Any, Final, NamedTuple, TypeVar
 
 from vard_http._api.v3.backend.withdrawal import WITHDRAWN
-from vard_http._api.v3.rpc.calls import Call, LocalCall, call_locally
+from vard_http._api.v3.rpc.calls import Call, as_same_user, call_locally
 from vard_http._api.v3.services.kv import KvService
 from vard_http._api.v3.services.lease import LeaseService
 from vard_http._api.v3.services.local_watch import LocalWatch
@@ -284,13 +284,13 @@ class LockQueue:
         deletion = if_created_at(place.key, place.created, delete)
         unless_first = _if_any_is_older(place.prefix, place.created, deletion)
         if place.gives_up_lock:
-            cleanup = _as_same_user(call)
+            cleanup = as_same_user(call)
             cleanup.trace.departure = departure
             with suppress(StatusError):
                 await self.execute(cleanup, _if_unchanged(place, delete, otherwise=unless_first))
                 return
         with suppress(StatusError):
-            await self.execute(_as_same_user(call), unless_first)
+            await self.execute(as_same_user(call), unless_first)
 
 
 async def _await_enqueuing(call: Call, enqueuing: asyncio.Task[TxnResponse]) -> TxnResponse:
@@ -302,13 +302,6 @@ async def _await_enqueuing(call: Call, enqueuing: asyncio.Task[TxnResponse]) -> 
         raise
     finally:
         del enqueuing  # Its exception refers to this frame, so keeping it would make a cycle.
-
-
-def _as_same_user(call: Call) -> LocalCall:
-    """Returns a new call of the user of `call`, whose token may have expired during the wait."""
-    if call.trace.user:
-        return LocalCall({}, call.peer, (call.trace.user.encode(),))
-    return LocalCall(call.metadata, call.peer, call.certificate_names)
 
 
 def prefix_end(prefix: bytes) -> bytes:

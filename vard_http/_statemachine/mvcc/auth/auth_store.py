@@ -347,6 +347,17 @@ class AuthStore:
 
     # Reads.
 
+    def grants_more_than(self, role_name: str, permission: pb.Permission) -> bool:
+        """Returns whether a role has a permission with the same range, and with another right."""
+        role = self.roles.get(role_name)
+        if role is None or permission.permType == pb.PermissionType.READWRITE:
+            return False
+        return any(
+            (other.key, other.range_end) == (permission.key, permission.range_end)
+            and other.permType != permission.permType
+            for other in role.keyPermission
+        )
+
     def status(self, _: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
         return pb.AuthStatusResponse(enabled=self.enabled, authRevision=self.revision)
 

@@ -1,0 +1,50 @@
+"""A change of a v3 permission or password does what it says, or fails."""
+
+import random
+
+import pytest
+
+from tests.harness.clients.v3 import enable_auth, log_in, post_v3, to_base64
+from tests.harness.servers.processes import start_server
+
+pytestmark = pytest.mark.ci
+
+RIGHTS = {"READ": {"read"}, "WRITE": {"write"}, "READWRITE": {"read", "write"}}
+JWT = f"--auth-token=jwt,sign-method=HS256,priv-key={__file__}"
+
+
+@pytest.mark.parametrize("flags", [[], [JWT]], ids=["simple", "jwt"])
+def test_the_last_grant_on_a_range_decides_its_rights(flags):
+    rng = random.Random(0)
+    with start_server("vard", ["--bcrypt-cost=4", *flags]) as server:
+        enable_auth(server)
+
+        def as_root(path, **message):
+            response = post_v3(server, path, token=log_in(server, "root"), **message)
+            assert "error" not in response
+            return response
+
+        as_root("auth/role/add", name="granted")
+        expected = {}
+        for _ in range(30):
+            key, end = to_base64(rng.choice("ab")), to_base64(rng.choice(("", "c", "d")))
+            kind = rng.choice(list(RIGHTS))
+            permission = {"permType": kind, "key": key, "range_end": end}
+            as_root("auth/role/grant", name="granted", perm=permission)
+            expected[key, end] = RIGHTS[kind]
+            found = {}
+            for stored in as_root("auth/role/get", role="granted")["perm"]:
+                rights = found.setdefault((stored["key"], stored.get("range_end", "")), set())
+                rights |= RIGHTS[stored.get("permType", "READ")]
+            assert found == expected
+
+
+@pytest.mark.parametrize("message", [{}, {"password": ""}, {"passwd": "misspelt"}])
+def test_a_password_change_without_a_password_keeps_the_old_one(message):
+    with start_server("vard", ["--bcrypt-cost=4"]) as server:
+        enable_auth(server)
+        token = log_in(server, "root")
+        response = post_v3(server, "auth/user/changepw", token=token, name="root", **message)
+        assert "the new password is empty" in response.get("error", "")
+        assert "token" not in post_v3(server, "auth/authenticate", name="root", password="")
+        assert log_in(server, "root")
