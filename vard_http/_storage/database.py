@@ -423,6 +423,13 @@ class Database:
         """Returns the combined size of the main file and the WAL."""
         return _file_size(self.path) + _file_size(files.wal_path(self.path))
 
+    def free_disk_bytes(self) -> int:
+        """Returns the free space of the file system, or 0 if that is unknown."""
+        with suppress(OSError):
+            stats = os.fstatvfs(self._mark.descriptor)
+            return stats.f_bavail * stats.f_frsize
+        return 0
+
     def space(self) -> FreeSpace:
         """Returns how much can be written without growing the files."""
         page_count = self.setting("page_count")

@@ -43,6 +43,9 @@ CLOSE_TIMEOUT_SECONDS = 5.0
 MIN_WRITTEN_CHUNK_BYTES = 512 << 10
 """Smaller chunks share a transaction, so a snapshot with little v2 data takes a single sync."""
 
+_MIN_FREE_DISK_BYTES = 16 << 20
+"""With less than this, a snapshot's draft gets the database's free pages. A step writes less."""
+
 _VACUUM_PAGES = 256
 """One step of `_shrink` frees at most this many pages, which have to fit into the WAL."""
 
@@ -355,6 +358,10 @@ class Storage:
 
     def _with_room(self, staged: StagedState, step: Callable[[], None]) -> None:
         """Runs a step that writes to the draft, which cannot use the database's free pages."""
+        # Making room takes some space itself, so it should not wait until the disk is full.
+        is_short = self._database.free_disk_bytes() < _MIN_FREE_DISK_BYTES
+        if is_short and (staged.has_duplicates or self.space().pages):
+            self._make_room(staged)
         has_made_room = False
         while True:
             try:
@@ -497,6 +504,8 @@ class Storage:
 
     def checkpoint(self, *, truncate: bool = False) -> None:
         """Merges the write-ahead log into the database file. `truncate` also frees its space."""
+        # On a full disk this precedes each retry, and `clean_up` does not run.
+        self._other_files.close_discarded()
         if truncate:
             self._database.truncate_wal()
         else:

@@ -48,8 +48,8 @@ from vard_http._storage.generations import Generation
 from vard_http._storage.row_table import RowTable
 from vard_http._storage.salvage.remains import open_remains
 from vard_http._storage.staging import StagedState
-from vard_http.raft import Configuration, HardState, SnapshotMeta
-from vard_http.raft.messages import Chunk
+from vard_http.raft import NORMAL, Configuration, HardState, SnapshotMeta
+from vard_http.raft.messages import Chunk, Entry
 
 SEEDS = int(os.environ.get("SEEDS", "6"))
 MIB = 1 << 20
@@ -362,6 +362,21 @@ def test_free_pages_are_returned_even_if_the_wal_cannot_grow(cramped, free_bytes
     leader = Leader()
     leader.fill(100, 100_000)
     install_with_room(cramped, leader, free_bytes)
+
+
+@pytest.mark.ci
+def test_the_checkpoint_before_a_retry_frees_the_replaced_file(cramped):
+    leader = Leader()
+    for _ in range(2):
+        leader.fill(100, 100_000)
+        cramped.install(leader)
+    cramped.v3.free_replaced()
+    fill_disk(cramped.directory.parent, 0)
+    entries = [Entry(len(leader.log) + 1, 1, NORMAL, bytes(MIB))]
+    with pytest.raises(StorageFull):
+        cramped.storage.append(entries, None)
+    cramped.storage.checkpoint()
+    cramped.storage.append(entries, None)
 
 
 def test_other_threads_read_the_old_rows_throughout_the_switch(follower, leader):
