@@ -160,7 +160,7 @@ class System:
         with self.root() as root, Server("vard", extra_flags=self.flags) as copy:
             path = copy.directory / "backup"
             path.write_bytes(_etcd_snapshot(root) if as_etcd else _backup(root))
-            command = [sys.executable, "-m", "vard_http", "restore", path]
+            command = [sys.executable, "-m", "vard_http", "restore", "--bump-revision=0", path]
             command += ["--data-dir", copy.directory / "data"]
             command += ["--initial-cluster", f"default={copy.endpoint.peer_url}"]
             restored = subprocess.run(command, capture_output=True, check=False)

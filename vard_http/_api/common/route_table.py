@@ -80,7 +80,7 @@ class Route:
         """Returns whether the route also covers the paths below `base`."""
         return self.path.endswith("/*")
 
-    @property
+    @cached_property
     def base(self) -> str:
         """Returns the path without a final /*."""
         return self.path.removesuffix("/*")

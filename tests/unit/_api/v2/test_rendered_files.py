@@ -11,7 +11,7 @@ def test_a_body_is_reused_until_the_file_changes() -> None:
     store = Store()
     files = RenderedFiles()
     for value in (b"old", b"new"):
-        store.overwrite(b"/1/a", value, 0)
+        store.overwrite(b"/1/a", value, None, 0)
         body = files.body_of(store.get(b"/1/a", now=NOW))
         assert value in body
         assert files.body_of(store.get(b"/1/a", now=NOW + SECOND)) is body
@@ -30,6 +30,6 @@ def test_the_number_and_size_of_bodies_are_limited() -> None:
     files = RenderedFiles()
     small = {b"/1/%d" % number: b"" for number in range(MAX_FILES + 1)}
     for path, value in {**small, b"/1/large": b"v" * MAX_BODY_BYTES}.items():
-        store.overwrite(path, value, 0)
+        store.overwrite(path, value, None, 0)
         files.body_of(store.get(path, now=NOW))
     assert list(files._reads) == [b"/1/%d" % MAX_FILES]
