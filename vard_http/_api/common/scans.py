@@ -100,15 +100,26 @@ async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) 
 
     v2's key history needs this. The call comes before the next write, so writes cannot starve it.
     """
-
-    def attempt(callback: Callable[[T | Exception], None]) -> None:
-        if replica.is_storage_busy:
-            replica.writer.when_free(lambda _: attempt(callback))
-            return
-        try:
-            callback(read())
-        except Exception as error:
-            callback(error)
-
-    result: T = await await_callback(attempt)
+    # A cycle of references would keep the source of `read` alive, and with it compacted rows or a
+    # replaced database file. So the error does not pass through the future, which its frames hold.
+    errors: list[Exception] = []
+    result: T = await await_callback(partial(_read_if_idle, replica, read, errors))
+    if errors:
+        raise errors.pop()
     return result
+
+
+def _read_if_idle(
+    replica: ServerReplica,
+    read: Callable[[], object],
+    errors: list[Exception],
+    done: Callable[[object], None],
+) -> None:
+    if replica.is_storage_busy:
+        replica.writer.when_free(lambda _: _read_if_idle(replica, read, errors, done))
+        return
+    try:
+        done(read())
+    except Exception as error:
+        errors.append(error)
+        done(None)

@@ -1,7 +1,7 @@
 """Sends responses whose body is produced over time, such as backups and watches."""
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Generator
 from contextlib import aclosing
 from functools import partial
 from typing import Final
@@ -32,10 +32,14 @@ async def chunks_of(service: Service, response: Response) -> AsyncGenerator[byte
     """Yields the body of a streamed response. Closing the generator releases the body's source."""
     if response.parts is not None:
         next_part = partial(next, response.parts, None)
-        while (part := await read_when_storage_idle(service.replica, next_part)) is not None:
-            yield part
-            # Sending does not yield to the event loop if the client keeps up.
-            await asyncio.sleep(0)
+        try:
+            while (part := await read_when_storage_idle(service.replica, next_part)) is not None:
+                yield part
+                # Sending does not yield to the event loop if the client keeps up.
+                await asyncio.sleep(0)
+        finally:
+            if isinstance(response.parts, Generator):
+                response.parts.close()
     elif response.lines is not None:
         try:
             async for line in response.lines:
