@@ -16,7 +16,7 @@ from tests.harness.samples.etcd_files import write_file
 from tests.harness.samples.etcd_histories import KEEP_ALARMS, History, content_of, download
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.stable_clusters import STABLE_LEADER
-from tests.harness.servers.transfers import run
+from tests.harness.servers.transfers import EXACT, run
 from vard_http._protobuf import messages as pb
 
 pytestmark = pytest.mark.etcd
@@ -35,7 +35,8 @@ def create(server, command, *arguments):
     """Creates the server's data directory with "import" or "restore", and returns the output."""
     flag = "--into" if command == "import" else "--data-dir"
     cluster = f"--initial-cluster=default={server.endpoint.peer_url}"
-    return run(command, *arguments, flag, server.directory / "data", cluster)
+    exact = [EXACT] if command == "restore" else []
+    return run(command, *exact, *arguments, flag, server.directory / "data", cluster)
 
 
 def assert_exact_import(etcd, *flags):

@@ -23,7 +23,6 @@ from tests.harness.servers.repairs import (
 )
 from tests.harness.servers.stable_clusters import leader_first, stable_cluster
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from tests.harness.waiting import wait_until
 
 
 def alter_snapshot(server, leader):
@@ -128,13 +127,12 @@ def test_an_empty_member_does_not_elect_one_that_lacks_a_write():
         leader.kill()
         wipe(victim)
         victim.spawn()
-        wait_until(lambda: victim.log().count("listening for peers") == 2, "it has a new directory")
         lagging.spawn()
         assert victim.wait_end() == 1
         assert "has already been bootstrapped" in victim.log()
         victim.spawn()
         assert victim.wait_end() == 1
-        shutil.rmtree(victim.directory / "data")
+        wipe(victim)
         victim.extra_flags = [EXISTING]
         victim.spawn()
         assert victim.wait_end() == 1
