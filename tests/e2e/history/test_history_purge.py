@@ -101,7 +101,7 @@ def test_a_purge_erases_the_values_from_every_member() -> None:
 
 
 def test_purge_needs_confirmation_and_root_and_does_not_shadow_a_key_named_purge() -> None:
-    with start_server("vard") as server:
+    with start_server("vard", ["--unauthenticated-api=v2"]) as server:
         for value in ("old-value", "new"):
             write(server, "purge", value)
         rejected = run(server, "history", "purge")

@@ -61,10 +61,13 @@ def test_a_member_of_another_cluster_logs_what_bitnami_waits_for() -> None:
     cluster = f"ours={ours.peer_url},theirs={theirs.peer_url}"
     flags = ["--claim-version=3.6.5"]
     with (
+        Server("vard", theirs, initial_cluster=cluster) as founder,
         Server("vard", theirs) as stranger,
         Server("vard", ours, initial_cluster=cluster, extra_flags=flags) as member,
     ):
         member.spawn()
-        wait_until(lambda: "peer not reachable" in member.log(), "it has its data")
+        founder.spawn()
+        wait_until(lambda: "ready to serve" in member.log(), "it has its data")
+        founder.kill()
         stranger.start()
         wait_until(lambda: '"error":"cluster ID mismatch"' in member.log(), "it is rejected")

@@ -55,9 +55,11 @@ class AddressInUse(StartFailed):
 class Endpoint:
     """Holds the name and the two leased ports of one member."""
 
-    def __init__(self, name: str = "default", peer_port: int | None = None) -> None:
+    def __init__(
+        self, name: str = "default", peer_port: int | None = None, client_port: int | None = None
+    ) -> None:
         self.name = name
-        self._client = lease_port()
+        self._client = lease_port() if client_port is None else lease_fixed_port(client_port)
         self._peer = lease_port() if peer_port is None else lease_fixed_port(peer_port)
 
     @property

@@ -13,11 +13,11 @@ pytestmark = pytest.mark.etcd
 
 
 @contextmanager
-def stored_pair(name):
+def stored_pair(name, client_port=None):
     """Yields an etcd and its standby. Neither has been started."""
     with (
         unpacked(name) as (directory, facts),
-        Server("etcd", Endpoint("etcd", facts["peer port"])) as etcd,
+        Server("etcd", Endpoint("etcd", facts["peer port"], client_port)) as etcd,
         Server("vard", extra_flags=[f"--standby-of={url_of(etcd)}"]) as standby,
     ):
         give_data(etcd, directory)
@@ -36,7 +36,8 @@ def test_an_upgraded_standby_follows_and_can_take_over(version):
 
 
 def test_a_takeover_that_0_8_began_can_be_finished():
-    with stored_pair("0.8.0-standby-drained") as (etcd, standby):
+    # The standby has recorded this port of etcd, and aborts a takeover if the members change.
+    with stored_pair("0.8.0-standby-drained", client_port=27977) as (etcd, standby):
         etcd.start()
         standby.start()
         await_status(standby, state="drained")

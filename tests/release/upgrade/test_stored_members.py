@@ -86,7 +86,8 @@ def test_the_data_of_0_1_reads_the_same_after_an_interrupted_upgrade():
 
 def test_the_data_of_0_5_reads_the_same_after_an_interrupted_upgrade():
     """It has auth, and a deletion at the compaction revision, for which 0.5 keeps no row."""
-    with stored_member("0.5.0-killed", ["--snapshot-count=30"]) as (server, facts):
+    flags = ["--snapshot-count=30", "--unauthenticated-api=v2"]
+    with stored_member("0.5.0-killed", flags) as (server, facts):
 
         def changed_reads():
             observed = observe(server, facts["times"], v3.log_in(server, "root"))

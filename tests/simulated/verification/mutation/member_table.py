@@ -212,7 +212,7 @@ STORE = (
         members("v2_watches,v2_keys", "watch_complete"),
         unit(
             "_statemachine/v2/test_watch_history.py"
-            "::test_the_removal_of_a_directory_matches_any_path_with_that_prefix"
+            "::test_the_removal_of_a_directory_matches_any_path_in_it"
         ),
     ),
     caught(
