@@ -79,6 +79,11 @@ class V3Call:
         self._world.count("checked operation")
         self._world.count(f"rejected: {text}" if text in _UNAUTHORIZED else "rejected")
 
+    @property
+    def has_lacked_permission(self):
+        """Returns whether any state since the request has forbidden it to its user."""
+        return any(self._authorizations(stale=True))
+
     def _record_use_of_token(self):
         if self._token_used_at and self._kind in v3.KV_KINDS and "" not in self._users:
             known = self._known_tokens

@@ -16,8 +16,9 @@ _DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
 
 
 class _Watcher:
-    def __init__(self, request, revision):
+    def __init__(self, request, call, revision):
         self.request = request
+        self.call = call
         self.next = request.start_revision or revision + 1
         self.fragments = []
         self.is_cancelled = False
@@ -83,6 +84,10 @@ class WatchStream:
         if watcher is None:
             require(response.canceled, "watch_complete", f"nobody waits for {response}")
             self._compacted_ids.discard(response.watch_id)
+        elif response.canceled and response.cancel_reason.endswith("permission denied"):
+            require(watcher.call.has_lacked_permission, "permissions_hold", response)
+            self._order.world.count("watch ended without permission")
+            del self.watchers[response.watch_id]
         elif response.canceled:
             is_compacted = watcher.next < response.compact_revision <= self.state.compacted
             require(is_compacted or watcher.is_cancelled, "watch_complete", response)
@@ -123,7 +128,7 @@ class WatchStream:
         is_right = earliest <= revision <= self.state.latest.number
         is_right &= request.watch_id in (0, response.watch_id) and not self._objection(request)
         require(is_right and response.watch_id not in self.watchers, "watch_complete", response)
-        self.watchers[response.watch_id] = _Watcher(request, revision)
+        self.watchers[response.watch_id] = _Watcher(request, call, revision)
 
     def _objection(self, request):
         if request.range_end not in (b"", NO_END) and request.range_end <= request.key:
