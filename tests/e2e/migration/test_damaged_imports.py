@@ -12,8 +12,10 @@ import shutil
 import pytest
 
 from tests.harness.clients import v2, v3
+from tests.harness.samples.etcd_files import written as bbolt_file
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.transfers import run
+from vard_http._backup.etcd.database import open_database
 from vard_http._cli.main import main
 
 pytestmark = pytest.mark.etcd
@@ -100,6 +102,22 @@ def test_no_damage_costs_a_write_in_silence(snapshot_count):
                 losses[damage] = len(lost)
             path.write_bytes(original)
         assert losses == {}
+
+
+def test_a_database_that_lacks_only_its_last_revisions_is_rejected():
+    with start_server("etcd") as etcd:
+        for number in range(3):
+            v3.put(etcd, f"k{number}", "value")
+        etcd.terminate()
+        data = etcd.directory / "data"
+        database = data / "member/snap/db"
+        with open_database(database) as reader:
+            buckets = {name: list(reader.bucket(name)) for name in reader.buckets}
+        database.write_bytes(bbolt_file(buckets))
+        assert silently_lost(data, {(v3, "k2"): "value"}) == []
+        buckets[b"key"].pop()
+        database.write_bytes(bbolt_file(buckets))
+        assert silently_lost(data, {(v3, "k2"): "value"}) is None
 
 
 def test_a_database_that_is_copied_while_etcd_writes_is_not_restored_unasked(tmp_path):

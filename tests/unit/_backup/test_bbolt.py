@@ -51,7 +51,7 @@ def test_a_damaged_page_is_detected(at: int) -> None:
 @pytest.mark.parametrize("name", BUCKETS)
 def test_the_last_key_is_found(name: str) -> None:
     reader = DatabaseReader(io.BytesIO(written({b"b": BUCKETS[name]})), "file")
-    assert reader.last_key(b"b") == max(dict(BUCKETS[name]), default=b"")
+    assert reader.last(b"b") == max(BUCKETS[name], default=None)
 
 
 def read_all(data: bytes) -> dict[bytes, list[tuple[bytes, bytes]]] | None:

@@ -82,9 +82,9 @@ class DatabaseReader:
         """
         return self._read_bucket(name, only_last_page=False)
 
-    def last_key(self, name: bytes) -> bytes:
-        """Returns the last key of a bucket, or b"" if it has none. Raises TransferError."""
-        return max((key for key, _ in self._read_bucket(name, only_last_page=True)), default=b"")
+    def last(self, name: bytes) -> Pair | None:
+        """Returns the last key of a bucket with its value, if it has any. Raises TransferError."""
+        return max(self._read_bucket(name, only_last_page=True), default=None)
 
     def _read_bucket(self, name: bytes, *, only_last_page: bool) -> Iterator[Pair]:
         head = self.buckets.get(name)

@@ -35,6 +35,7 @@ class DatabasePosition(msgspec.Struct, frozen=True):
     revision: int = 0
     version: str = ""
     """The version of the cluster."""
+    last_change: KeyValue | None = None
 
 
 class Flaws(msgspec.Struct, frozen=True):
@@ -62,13 +63,14 @@ def read_position(path: Path) -> DatabasePosition:
         return DatabasePosition()
     with open_database(path) as database:
         index = dict(database.bucket(b"meta")).get(b"consistent_index", b"")
-        last_key = database.last_key(b"key")
+        last = database.last(b"key")
         version = dict(database.bucket(b"cluster")).get(b"clusterVersion", b"")
         return DatabasePosition(
             database.transaction,
             int.from_bytes(index, "big"),
-            read_revision_key(last_key)[0] if last_key else 0,
+            read_revision_key(last[0])[0] if last else 0,
             version.decode("latin-1"),
+            decode(KeyValue, last[1]) if last else None,
         )
 
 

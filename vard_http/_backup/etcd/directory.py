@@ -22,14 +22,16 @@ from vard_http._backup.etcd.database import (
 )
 from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._backup.etcd.messages import Position
-from vard_http._backup.etcd.requests import replay_log, replay_members
+from vard_http._backup.etcd.requests import last_v3_write, replay_log, replay_members
 from vard_http._backup.etcd.snapshot import restore_members, restore_snapshot
 from vard_http._backup.etcd.v2_bucket import is_v2_withheld, restore_v2
 from vard_http._backup.etcd.wal import entries_after, files_from, read_wal
 from vard_http._config.identity import format_id
+from vard_http._protobuf.messages import PutRequest
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.members import read_cluster
 from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._statemachine.protocol import Cluster
 from vard_http._statemachine.v2 import Store
 from vard_http._util.formatting import pluralize, summarize_paths
@@ -137,6 +139,8 @@ class EtcdDirectory:
         if self._stored.transaction is not None:
             is_behind = any(entry.data for entry in self._log if entry.index > self._stored.index)
             flaws = read_database(self._database, applier, with_index=is_behind)
+        if self._lacks_last_put(applier.store):
+            notes += self._risk("its database lacks a put that its log has", allow_loss)
         notes += replay_log(machine.store, applier, self._log, release, self._stored.version)
         # `etcdctl migrate` uses v2's indexes as revisions, which leaves gaps.
         if (revision := flaws.missing_revision) > machine.store.index:
@@ -160,6 +164,21 @@ class EtcdDirectory:
         applier.store.applied = index
         term = max(self._state.term, self.last.term)
         return Content(machine, self.cluster_id, index, term, self.seed, (), notes)
+
+    def _lacks_last_put(self, store: MvccStore) -> bool:
+        """Returns whether the database ends before the last put that it claims to have.
+
+        If a disk has lost the write of a page, an older page may take its place in a valid tree.
+        That leaves no gap if it holds the last revisions. Only a put that etcd cannot have rejected
+        shows this, because the outcome of any other request depends on the earlier state.
+        """
+        change = self._stored.last_change
+        if change is None or store.auth.enabled or store.alarms.raised:
+            return False
+        put = last_v3_write([entry for entry in self._log if entry.index <= self._stored.index])
+        if not isinstance(put, PutRequest) or put.lease or put.ignore_value or put.ignore_lease:
+            return False
+        return (put.key, put.value) != (change.key, change.value)
 
     @property
     def seed(self) -> str:

@@ -16,7 +16,7 @@ from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd import messages as pb
 from vard_http._backup.etcd.apply_rules import Release, possible_releases
 from vard_http._backup.etcd.v3_replay import V3Replay
-from vard_http._protobuf.protobuf import DecodeError, decode
+from vard_http._protobuf.protobuf import DecodeError, Message, decode
 from vard_http._statemachine import members
 from vard_http._statemachine import v2 as v2
 from vard_http._statemachine.mvcc.log.apply import V3Applier
@@ -74,6 +74,15 @@ def replay_members(store: Store, entries: Sequence[pb.EtcdEntry]) -> None:
     """Applies only the changes of membership. Raises TransferError for an invalid one."""
     changes = [entry for entry in entries if entry.kind == CONFIGURATION]
     _replay_v2(store, changes, [*map(_decode_entry, changes)])
+
+
+def last_v3_write(entries: Sequence[pb.EtcdEntry]) -> Message | None:
+    """Returns the last request that writes to v3. Raises TransferError for an invalid entry."""
+    for entry in reversed(entries):
+        request = _decode_entry(entry)
+        if isinstance(request, pb.InternalRequest) and (write := request.write()) is not None:
+            return write
+    return None
 
 
 def _replay_v2(store: Store, entries: Sequence[pb.EtcdEntry], requests: Sequence[_Request]) -> None:

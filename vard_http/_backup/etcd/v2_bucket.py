@@ -13,12 +13,12 @@ from vard_http._statemachine.v2 import StoreSnapshotError
 
 
 def is_v2_withheld(database: DatabaseReader) -> bool:
-    return V2_BUCKET in database.buckets and not database.last_key(V2_BUCKET)
+    return V2_BUCKET in database.buckets and not database.last(V2_BUCKET)
 
 
 def restore_v2(machine: ServerMachine, database: DatabaseReader, path: Path) -> None:
     """Replaces the machine's v2 store if the database has one. Raises TransferError."""
-    if database.last_key(V2_BUCKET):
+    if database.last(V2_BUCKET):
         try:
             machine.restore(chunk for _, chunk in database.bucket(V2_BUCKET))
         except StoreSnapshotError as error:

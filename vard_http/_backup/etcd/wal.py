@@ -83,13 +83,14 @@ def files_from(files: Sequence[Path], index: int) -> Sequence[Path]:
 def read_wal(files: Sequence[Path], applied: int = 0) -> Wal:
     """Reads all records in `files`, up to one that looks torn by a crash.
 
-    The v3 values up to the index `applied` are in the database, so those entries come back empty.
-    Raises TransferError for a wrong checksum or a malformed record.
+    The v3 values up to the index `applied` are in the database, so those entries come back empty,
+    except for the last one. Raises TransferError for a wrong checksum or a malformed record.
     """
     identities: set[bytes] = set()
     state = pb.EtcdHardState()
     snapshots: set[pb.Position] = set()
     entries: list[pb.EtcdEntry] = []
+    last_applied = pb.EtcdEntry()
     doubt = ""
     try:
         for path, record in _records(files):
@@ -100,7 +101,8 @@ def read_wal(files: Sequence[Path], applied: int = 0) -> Wal:
                     case _Kind.ENTRY:
                         entry = decode(pb.EtcdEntry, record.data)
                         if entry.index <= applied and entry.data.startswith(_V3_WRITE_TAGS):
-                            entry.data = b""
+                            last_applied.data = b""
+                            last_applied = entry
                         entries.append(entry)
                     case _Kind.STATE:
                         state = decode(pb.EtcdHardState, record.data)
