@@ -1,4 +1,4 @@
-"""A v2 write whose body is no form leaves the key alone, however the body arrives."""
+"""A v2 write whose body etcd would ignore leaves the key alone, however the body arrives."""
 
 import pytest
 
@@ -29,5 +29,6 @@ def test_a_body_that_would_be_lost_gets_status_400(http_server):
             response = send("PUT", "", headers, body)
             assert response.status == 400
             assert b"not a form" in response.body
+        assert send("DELETE", "", {"Content-Type": FORM}, b"prevValue=other").status == 412
         assert b'"value":"old"' in send("GET").body
         assert send("PUT", "", JSON, b"").status == 200

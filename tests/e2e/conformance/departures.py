@@ -22,10 +22,11 @@ V2_DEPARTURES: Mapping[str, Mapping[int, str]] = {
 V2_REPLACED_FORMS: Mapping[str, Mapping[int, str]] = {
     "content-types": dict.fromkeys((*range(4, 9), *range(13, 19), 20), "value="),
     "form-parsing": dict.fromkeys((10, 13, 16, 17), "value="),
+    "query-vs-body": {12: ""},
     "cas": {27: "value=v&prevExist=false"},
     "in-order": {8: "value=d&prevExist=true"},
 }
-"""Lists the writes that vard_http rejects because etcd ignores their body or their comparison.
+"""Lists the writes whose body or comparison etcd ignores, and vard_http does not.
 
 Later steps depend on them, so each is sent with this form, which is what etcd has made of it.
 """

@@ -161,7 +161,7 @@ class Generator:
     def _delete(self, category: str) -> Step:
         draft = RequestDraft(category, "DELETE", self.choose.key(existing=0.7))
         if self.random.random() < 0.1:
-            draft.raw_form = self.random.choice((b"prevValue=nope", *words.BAD_FORMS))
+            draft.raw_form = self.random.choice((b"recursive=true", *words.BAD_FORMS))
         return draft.to_step()
 
     def _delete_directory(self, category: str) -> Step:

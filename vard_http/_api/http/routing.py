@@ -137,11 +137,13 @@ def redirect(method: bytes, cleaned: bytes, query: bytes) -> Response:
 
 def body_limit(route: Route, method: bytes, content_type: bytes) -> int:
     """Returns how many bytes of the body a handler may get, or 0 if it ignores the body."""
+    is_keys = route.handler is serve_keys
+    if is_keys and wants_form(method, content_type):
+        return route.max_body
     if method not in (b"PUT", b"POST"):
         return 0
-    if route.handler is serve_keys and not wants_form(method, content_type):
-        return 1  # It matters only whether such a body is empty.
-    return route.max_body
+    # For a key, it matters only whether any other body is empty.
+    return 1 if is_keys else route.max_body
 
 
 def check_body(route: Route, method: bytes, body: bytes) -> Response | None:

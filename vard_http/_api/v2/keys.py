@@ -64,6 +64,7 @@ Operation = Get | Watch | Write
 _READ_METHODS: Final = (b"GET", b"HEAD")
 _AMPERSAND, _PERCENT, _SEMICOLON = b"&%;"
 _USUAL_FIELDS: Final = frozenset((b"value", b"ttl"))
+_COMPARISONS: Final = frozenset((b"prevValue", b"prevIndex"))
 _TOO_LARGE: Final = BrokenBody("http: POST too large")
 _PARAMETERS: Final = frozenset(
     b"value ttl dir refresh prevExist prevIndex prevValue noValueOnSuccess"
@@ -75,7 +76,7 @@ _UNUSED_COMPARISON: Final = b'"prevValue" and "prevIndex" cannot be used when cr
 
 def wants_form(method: bytes, content_type: bytes) -> bool:
     """Returns whether the body holds parameters (v2 contract 4.1)."""
-    return method in (b"PUT", b"POST") and check_media_type(content_type)[0] == FORM_MEDIA_TYPE
+    return method not in _READ_METHODS and check_media_type(content_type)[0] == FORM_MEDIA_TYPE
 
 
 class KeysRequest(msgspec.Struct, frozen=True):
@@ -215,7 +216,7 @@ def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operat
 
 
 def _parse_form(method: bytes, query: bytes, content_type: bytes, body: bytes | BrokenBody) -> Form:
-    """Returns the parameters of the query, and of the body if a PUT or POST sent a form."""
+    """Returns the parameters of the query, and of the body if a write sent a form."""
     text = b""
     error = None
     if method in (b"PUT", b"POST"):
@@ -225,6 +226,12 @@ def _parse_form(method: bytes, query: bytes, content_type: bytes, body: bytes | 
                 error = body.error
             else:
                 text = body
+    elif wants_form(method, content_type):
+        # etcd ignores the form of a DELETE, which turns a comparison into a plain deletion.
+        if isinstance(body, BrokenBody):
+            error = body.error
+        elif not _COMPARISONS.isdisjoint(Form(body, b"").values):
+            text = body
     form = Form(text, query)
     error = error or form.error
     if error:

@@ -205,6 +205,11 @@ def test_bodies_of_other_methods_are_ignored(method: bytes) -> None:
     assert operation(method, b"", b"%zz&dir=x") == operation(method)
 
 
+@pytest.mark.parametrize("form", [b"prevValue=o", b"prevIndex=3", b"a=b&prev%56alue=o&prevIndex=3"])
+def test_a_comparison_in_the_form_of_a_delete_counts(form: bytes) -> None:
+    assert operation(b"DELETE", b"", form) == operation(b"DELETE", form) != operation(b"DELETE")
+
+
 @pytest.mark.parametrize("content_type", [b"", b"application/json", b"text/plain; x=y", b"bogus"])
 def test_a_value_in_the_query_replaces_other_bodies(content_type: bytes) -> None:
     written = parse_operation(
@@ -290,11 +295,11 @@ def test_a_path_maps_to_a_key_below_the_stores_prefix(path: bytes, key: bytes) -
         (b"PUT", FORM_MEDIA_TYPE, True),
         (b"POST", FORM_MEDIA_TYPE.upper() + b"; charset=utf-8", True),
         (b"PUT", b"application/json", False),
-        (b"DELETE", FORM_MEDIA_TYPE, False),
+        (b"DELETE", FORM_MEDIA_TYPE, True),
         (b"GET", FORM_MEDIA_TYPE, False),
     ],
 )
-def test_only_put_and_post_with_a_form_need_their_body(
+def test_only_writes_with_a_form_need_their_body(
     method: bytes, content_type: bytes, wanted: bool
 ) -> None:
     assert wants_form(method, content_type) is wanted
