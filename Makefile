@@ -1,6 +1,7 @@
 # `make help` lists the targets. They install Python packages only into the virtual environment.
 
-PYTHON ?= python3
+# docs/internals/dependencies.md says why this version comes before a newer one.
+PYTHON ?= $(shell command -v python$$(cat .python-version) || echo python3)
 VENV := .venv
 BIN := $(VENV)/bin
 CONSTRAINTS := constraints.txt
@@ -74,7 +75,7 @@ test-slow: etcd system-deps ## all tests that those two leave out
 	@$(END_TO_END) --tier slow
 
 test-all: SKIPS :=
-test-all: system-deps lint test test-ci test-slow ## lint and all tests; PYTHONS='3.13 3.14' repeats it
+test-all: system-deps lint test test-ci test-slow ## lint and all tests; PYTHONS=3.15 repeats it
 	@$(call on_pythons,$(PYTHONS),test-all)
 
 # CI fails without these programs. Elsewhere, the tests that need a missing one are left out.

@@ -39,8 +39,8 @@ seaweedfs helm:
 on_pythons = for version in $(1); do $(PROGRAMS) python-$$version \
     && $(MAKE) $(2) PYTHONS= PYTHON=build/python-$$version/bin/python VENV=.venv-$$version || exit; done
 
-test-pythons: ## run lint, test and test-ci on Python 3.13 and 3.14 (needs micromamba)
-	@$(call on_pythons,$(or $(PYTHONS),3.13 3.14),lint test test-ci)
+test-pythons: ## run lint, test and test-ci on Python 3.15 (needs micromamba and Rust)
+	@$(call on_pythons,$(or $(PYTHONS),3.15),lint test test-ci)
 
 test-lowest: ## run `make test` with the lowest declared version of each dependency
 	@mkdir -p build

@@ -32,7 +32,7 @@ MAIN_ROWS: Final = "kubernetes,big,rows,apps,fan-out,flood-puts,large,v2-cluster
 
 FAST_DISK_ROWS: Final = "kubernetes,rows,apps,v2-cluster"
 
-PYTHONS: Final = ("3.13", "3.14")
+PYTHONS: Final = ("3.15",)
 
 MANUAL: Final = ("docs", "*.md")
 FOLLOWED_PAGES: Final = ("guides/hand-back.md", "guides/helm.md")
